@@ -76,13 +76,19 @@ enum Fault {
 
 impl OpenDatabase {
     /// Opens the file if it exists. `owner` is the incarnation of the log to which it belongs.
-    pub(crate) fn open(disk: Arc<dyn Disk>, path: PathBuf, owner: u64) -> Result<Self, StartError> {
+    pub(crate) fn open(
+        disk: Arc<dyn Disk>,
+        path: PathBuf,
+        owner: u64,
+        cache_bytes: Option<usize>,
+    ) -> Result<Self, StartError> {
         loop {
             let news = Arc::new(Notify::new());
             let file = Arc::new(TableFile::open(
                 Arc::clone(&disk),
                 path.clone(),
                 owner,
+                cache_bytes,
                 Arc::clone(&news),
             ));
             let woken = Arc::clone(&news);

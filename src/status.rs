@@ -209,6 +209,9 @@ pub struct AppStatus {
     pub rejected_commands: u64,
     /// The approximate size of the encoded state at the last comparison of the replicas.
     pub state_bytes: u64,
+    /// The time for which captures of the state have held commands back since this node started, in
+    /// milliseconds. See [`STANDBY`](crate::App::STANDBY).
+    pub capture_wait_ms: u64,
 }
 
 /// The replication to another member, as the leader knows it.

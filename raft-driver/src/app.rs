@@ -16,6 +16,7 @@
 //! | `image` | a snapshot is written only if it can be read, and read only if nothing is lost |
 //! | `replica` | applies entries under these rules |
 //! | `savepoint` | undoes a command that has panicked |
+//! | `standby` | a second copy of the state is captured in place of the first, and must equal it |
 //!
 //! A replica only reacts to entries. The engine proposes them; see [`protocol`].
 
@@ -32,6 +33,7 @@ mod group;
 mod image;
 mod keys;
 mod outside;
+mod pauses;
 mod query;
 mod registry;
 mod rejections;
@@ -39,6 +41,8 @@ mod replica;
 mod runner;
 mod sample;
 mod savepoint;
+mod standby;
+mod steps;
 mod timers;
 
 use std::time::Duration;
@@ -111,6 +115,18 @@ pub trait App: Serialize + DeserializeOwned + Send + Sync + 'static {
     /// that panics in a large state without a [`cheap_copy`](Self::cheap_copy). No data is at risk.
     const IS_QUICK: bool = false;
 
+    /// Set this to keep a second copy of the state, so that commands do not wait for snapshots and
+    /// comparisons. That *standby* repeats each command on another thread, and stands still while it
+    /// is encoded. It costs the memory of another state, and twice the time in [`apply`](Self::apply).
+    ///
+    /// The standby is decoded from the first copy, so a field that serde skips has its default in it.
+    /// The two take turns at serving. If they differ, the node stops serving, and saves neither.
+    /// Commands still wait while one that has panicked is undone.
+    ///
+    /// This has no effect with a [cheap copy](Self::cheap_copy) or with [tables](Self::disk_tables).
+    /// Any release may change it.
+    const STANDBY: bool = false;
+
     /// The [queries](Query) that other processes may ask. None by default.
     const QUERIES: Queries<Self> = &[];
 
@@ -149,7 +165,7 @@ pub trait App: Serialize + DeserializeOwned + Send + Sync + 'static {
 
     /// Returns a copy of the state that shares nearly all of its memory with it, such as the clone
     /// of a persistent collection. Another thread then encodes the copy for snapshots and compares
-    /// it with the other replicas. Without a copy, which is the default, commands wait meanwhile.
+    /// it with the other replicas. Without a copy or a [standby](Self::STANDBY), commands wait meanwhile.
     ///
     /// One copy is kept at all times, to undo a command that panics.
     fn cheap_copy(&self) -> Option<Self> {

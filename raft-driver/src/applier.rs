@@ -5,8 +5,9 @@
 
 use std::any::Any;
 use std::fmt;
-use std::io::Read;
+use std::io::{self, Read};
 use std::panic::{self, AssertUnwindSafe};
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use kontiki_core::{Entry, Index, LogPosition, LogReader, Payload, Saved, SnapshotStore};
@@ -72,6 +73,14 @@ pub struct Applier<S, L> {
     replica: Mutex<Replica<S>>,
     reader: L,
     snapshots: Arc<dyn SnapshotStore>,
+    snapshot_bytes: Arc<AtomicU64>,
+}
+
+/// A captured state that notes its size when it has been read.
+struct Measured {
+    state: Box<dyn Read + Send>,
+    len_bytes: u64,
+    snapshot_bytes: Arc<AtomicU64>,
 }
 
 struct Replica<S> {
@@ -96,7 +105,7 @@ impl<S: StateMachine, L: LogReader> Applier<S, L> {
     pub fn new(machine: S, reader: L, snapshots: Arc<dyn SnapshotStore>) -> Self {
         let index = machine.applied();
         let replica = Replica { machine, index, is_whole: true, clock: None };
-        Self { replica: Mutex::new(replica), reader, snapshots }
+        Self { replica: Mutex::new(replica), reader, snapshots, snapshot_bytes: Arc::default() }
     }
 
     /// Tells this clock the time in the responses, if they are the [answers](sessions::Answer) of sessions.
@@ -104,6 +113,11 @@ impl<S: StateMachine, L: LogReader> Applier<S, L> {
     pub fn with_clock(mut self, clock: ReplicatedClock) -> Self {
         self.replica.get_mut().unwrap_or_else(PoisonError::into_inner).clock = Some(clock);
         self
+    }
+
+    /// Returns the size of the last snapshot that was restored or captured, or zero.
+    pub fn snapshot_bytes(&self) -> u64 {
+        self.snapshot_bytes.load(Relaxed)
     }
 
     /// Returns the state machine.
@@ -142,7 +156,9 @@ impl<S: StateMachine, L: LogReader> Applier<S, L> {
             match task {
                 Task::Apply(batch) => replica.change(|replica| self.apply(replica, batch)),
                 Task::Install(last) => replica.change(|replica| self.install(replica, last)),
-                Task::Capture if replica.is_whole => Ok(TaskOutput::Captured(capture(&replica))),
+                Task::Capture if replica.is_whole => {
+                    Ok(TaskOutput::Captured(self.capture(&replica)))
+                }
                 Task::Capture => {
                     Ok(TaskOutput::Captured(Err("the state machine has failed".into())))
                 }
@@ -212,6 +228,7 @@ impl<S: StateMachine, L: LogReader> Applier<S, L> {
                 return Err(wrong(format!("is missing, and the newest ends at index {found}")));
             }
             tracing::info!(index = %found, bytes = source.len_bytes(), "restoring a snapshot");
+            self.snapshot_bytes.store(source.len_bytes(), Relaxed);
             let mut state = SourceReader::new(source);
             let restored = replica.machine.restore(found, &mut state);
             if let Some(error) = state.error() {
@@ -221,6 +238,24 @@ impl<S: StateMachine, L: LogReader> Applier<S, L> {
             replica.index = found;
         }
         Ok(TaskOutput::Installed(last.index))
+    }
+
+    fn capture(&self, replica: &Replica<S>) -> Result<Captured, String> {
+        let state = replica.machine.snapshot().map_err(|error| error.to_string())?;
+        let snapshot_bytes = Arc::clone(&self.snapshot_bytes);
+        let state = Box::new(Measured { state, len_bytes: 0, snapshot_bytes });
+        Ok(Captured { index: replica.index, state })
+    }
+}
+
+impl Read for Measured {
+    fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
+        let count = self.state.read(into)?;
+        self.len_bytes += count as u64;
+        if count == 0 && !into.is_empty() {
+            self.snapshot_bytes.store(self.len_bytes, Relaxed);
+        }
+        Ok(count)
     }
 }
 
@@ -238,12 +273,6 @@ pub fn preview(machine: &mut impl StateMachine, reader: &impl LogReader, saved: 
         Some(entries)
     });
     machine.preview(&mut batches.flatten());
-}
-
-fn capture<S: StateMachine>(replica: &Replica<S>) -> Result<Captured, String> {
-    let index = replica.index;
-    let state = replica.machine.snapshot().map_err(|error| error.to_string())?;
-    Ok(Captured { index, state })
 }
 
 /// A batch that is being applied.

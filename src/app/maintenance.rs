@@ -14,6 +14,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use kontiki_core::Index;
+use kontiki_driver::View;
 use kontiki_driver::codec::CodecError;
 use kontiki_driver::protocol::{Control, Format, Overview, Phase, Response, Standing};
 use kontiki_driver::sessions::Outcome;
@@ -118,27 +119,24 @@ impl Service {
     }
 
     async fn perform_duties(self: &Arc<Self>) {
-        let duties = async {
-            let has_joined = self.facts.borrow().has_joined;
-            let caught_up = if has_joined { None } else { Some(self.catch_up().await) };
-            let join = async {
-                if let Some(index) = caught_up {
-                    self.join(index).await;
-                }
-            };
-            tokio::join!(
-                join,
-                self.session.keep_time(),
-                self.report(),
-                self.call_for_checks(),
-                self.convert(),
-                self.decide_panics(),
-                self.fire_timers(),
-                self.compact(),
-                self.repair(),
-            );
+        let has_joined = self.facts.borrow().has_joined;
+        let caught_up = if has_joined { None } else { Some(self.catch_up().await) };
+        let join = async {
+            if let Some(index) = caught_up {
+                self.join(index).await;
+            }
         };
-        tokio::join!(self.digest_copies(), duties);
+        tokio::join!(
+            join,
+            self.session.keep_time(),
+            self.report(),
+            self.call_for_checks(),
+            self.convert(),
+            self.decide_panics(),
+            self.fire_timers(),
+            self.compact(),
+            self.repair(),
+        );
     }
 
     /// Waits until this node leads a group without a state.
@@ -187,11 +185,32 @@ impl Service {
         }
     }
 
-    /// Publishes every change of the replica.
+    /// Publishes every change of the replica, and lets a thread work on the copies of its state.
     async fn follow(&self) {
         loop {
             self.publish().await;
-            self.host.news.notified().await;
+            if self.facts.borrow().has_background_work {
+                Box::pin(self.work_in_background()).await;
+            } else {
+                self.host.news.notified().await;
+            }
+        }
+    }
+
+    async fn work_in_background(&self) {
+        let publishing = async {
+            loop {
+                self.host.news.notified().await;
+                self.publish().await;
+            }
+        };
+        let done = tokio::select! {
+            biased;
+            done = self.blocking(View::work_in_background) => done,
+            () = publishing => Ok(()),
+        };
+        if let Err(reason) = done {
+            tracing::error!(%reason, "cannot compute the digest of the state");
         }
     }
 
@@ -286,16 +305,6 @@ impl Service {
             self.facts.send_modify(|facts| facts.has_joined = true);
         };
         tokio::join!(announce, admit);
-    }
-
-    async fn digest_copies(&self) {
-        loop {
-            self.wait(|it| it.undigested.is_some()).await;
-            if let Err(reason) = self.blocking(|view| view.digest_copy()).await {
-                tracing::error!(%reason, "cannot compute the digest of the state");
-            }
-            self.publish().await;
-        }
     }
 
     /// Proposes the digests of this replica after each check.

@@ -58,6 +58,7 @@ pub(super) struct Facts {
     pub(super) overview: Overview,
     pub(super) has_format_4: bool,
     pub(super) members_know_format_4: bool,
+    pub(super) has_background_work: bool,
     /// True once the node has caught up after its start, and was compared with the group.
     pub(super) has_joined: bool,
     /// True once a call has waited for that.
@@ -190,6 +191,7 @@ impl Service {
                 facts.overview = replica.overview();
                 facts.has_format_4 = replica.has_format_4();
                 facts.members_know_format_4 = replica.members_know_format_4();
+                facts.has_background_work = replica.has_background_work();
                 let Overview { active_version, repairs, rejected, state_bytes, .. } =
                     facts.overview;
                 let app = AppStatus {
@@ -199,6 +201,7 @@ impl Service {
                     repairs,
                     rejected_commands: rejected,
                     state_bytes,
+                    capture_wait_ms: replica.capture_wait().as_millis() as u64,
                 };
                 self.link.status.lock().unwrap_or_else(PoisonError::into_inner).app = Some(app);
             });

@@ -51,7 +51,7 @@ type Result<T, E = redb::Error> = std::result::Result<T, E>;
 
 const BASE: TableDefinition<'_, Raw, Raw> = TableDefinition::new("rows");
 const SPACE_BYTES: usize = 8;
-/// The memory for pages, besides the cache of the operating system. The heap of each thread that has
+/// The default memory for pages, besides the cache of the operating system. The heap of each thread that has
 /// filled it may keep as much.
 const CACHE_BYTES: Threshold = Threshold { usual: 32 << 20, shrunk: 256 << 10 };
 
@@ -67,17 +67,19 @@ impl Btree {
     pub(super) fn open(
         file: Arc<dyn DiskFile>,
         owner: u64,
+        cache_bytes: Option<usize>,
         health: &Arc<Health>,
     ) -> Result<Self, Fault> {
-        Self::on(Pages::open(file, owner)?, health, |_| Ok(()))
+        Self::on(Pages::open(file, owner)?, cache_bytes, health, |_| Ok(()))
     }
 
     pub(super) fn create(
         file: Arc<dyn DiskFile>,
         owner: u64,
+        cache_bytes: Option<usize>,
         health: &Arc<Health>,
     ) -> Result<Self, Fault> {
-        Self::on(Pages::create(file, owner), health, |database| {
+        Self::on(Pages::create(file, owner), cache_bytes, health, |database| {
             let edit = Edit::begin(database, Vec::new())?;
             edit.base()?;
             edit.commit().map(drop)
@@ -122,6 +124,7 @@ impl Btree {
 
     fn on(
         pages: Pages,
+        cache_bytes: Option<usize>,
         health: &Arc<Health>,
         prepare: impl FnOnce(&Database) -> Result<()>,
     ) -> Result<Self, Fault> {
@@ -129,7 +132,7 @@ impl Btree {
         let backend = Backend { pages: Arc::clone(&pages), health: Arc::clone(health) };
         checked(|| {
             let database = Database::builder()
-                .set_cache_size(CACHE_BYTES.get())
+                .set_cache_size(cache_bytes.unwrap_or(CACHE_BYTES.get()))
                 .create_with_backend(backend)?;
             prepare(&database)?;
             let transaction = database.begin_read()?;

@@ -11,16 +11,22 @@ use super::file::Health;
 pub(super) enum Btree {}
 
 impl Btree {
-    pub(super) fn open(_: Arc<dyn DiskFile>, _: u64, _: &Arc<Health>) -> Result<Self, Fault> {
+    pub(super) fn open(
+        _: Arc<dyn DiskFile>,
+        _: u64,
+        _: Option<usize>,
+        _: &Arc<Health>,
+    ) -> Result<Self, Fault> {
         Err(Fault::Failed("kontiki was built without its feature `tables`".into()))
     }
 
     pub(super) fn create(
         file: Arc<dyn DiskFile>,
         owner: u64,
+        cache_bytes: Option<usize>,
         health: &Arc<Health>,
     ) -> Result<Self, Fault> {
-        Self::open(file, owner, health)
+        Self::open(file, owner, cache_bytes, health)
     }
 
     pub(super) fn view(&self) -> Arc<dyn StoreView> {

@@ -22,6 +22,7 @@ use crate::sync::lock;
 pub(super) struct TableFile {
     health: Arc<Health>,
     owner: u64,
+    cache_bytes: Option<usize>,
     /// Locked during a change. `None` before the file exists, and after it was closed.
     open: Mutex<Option<Open>>,
     /// The file of `open`, which can be checked during a change.
@@ -48,12 +49,19 @@ pub(super) struct Health {
 
 impl TableFile {
     /// Opens the file if it exists. A failure becomes its [fault](Self::fault).
-    pub(super) fn open(disk: Arc<dyn Disk>, path: PathBuf, owner: u64, news: Arc<Notify>) -> Self {
+    pub(super) fn open(
+        disk: Arc<dyn Disk>,
+        path: PathBuf,
+        owner: u64,
+        cache_bytes: Option<usize>,
+        news: Arc<Notify>,
+    ) -> Self {
         let found = disk.open(&path, Access::ReadWrite);
         let health = Health::new(disk, path, news);
         let this = Self {
             health,
             owner,
+            cache_bytes,
             open: Mutex::default(),
             file: Mutex::default(),
             view: Mutex::default(),
@@ -106,7 +114,7 @@ impl TableFile {
         // A process that was killed may have left its last writes, or the name, without a sync.
         file.sync_data()?;
         self.health.sync_dir()?;
-        let btree = Btree::open(Arc::clone(&file), self.owner, &self.health)?;
+        let btree = Btree::open(Arc::clone(&file), self.owner, self.cache_bytes, &self.health)?;
         *lock(&self.view) = Some(btree.view());
         *lock(&self.file) = Some(file);
         *lock(&self.open) = Some(Open { btree, _lock });
@@ -119,7 +127,7 @@ impl TableFile {
         let _lock = self.lock()?;
         let draft = path.with_added_extension("new");
         let file = disk.create(&draft)?;
-        let btree = Btree::create(Arc::clone(&file), self.owner, &self.health)?;
+        let btree = Btree::create(Arc::clone(&file), self.owner, self.cache_bytes, &self.health)?;
         disk.rename(&draft, path)?;
         self.health.sync_dir()?;
         *lock(&self.file) = Some(file);

@@ -83,7 +83,7 @@ impl SetAside {
         let file = self.disk.open(path, Access::Read)?;
         let overlay = Overlay { len: Mutex::new(file.len()?), file, sectors: Mutex::default() };
         let health = Health::of_set_aside(Arc::clone(&self.disk), path.to_owned());
-        Btree::open(Arc::new(overlay), self.owner, &health)
+        Btree::open(Arc::new(overlay), self.owner, None, &health)
     }
 }
 

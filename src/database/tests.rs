@@ -72,7 +72,7 @@ fn key(dice: &mut Dice) -> Key {
 
 impl Bench {
     fn open(disk: &SimDisk) -> Option<Self> {
-        let open = OpenDatabase::open(Arc::new(disk.clone()), FILE.into(), 7).ok()?;
+        let open = OpenDatabase::open(Arc::new(disk.clone()), FILE.into(), 7, None).ok()?;
         let machine = Runner::new(Plain::default()).expect("encodable");
         machine.view().load(open.database(), id(), Use::Replica).ok()?;
         Some(Self { open, machine })
@@ -400,8 +400,9 @@ fn a_recorded_file_with_runs_opens() {
 
 #[test]
 fn a_newer_or_locked_file_is_refused_and_that_of_another_log_is_not_used() {
-    let open =
-        |disk: &SimDisk, owner| OpenDatabase::open(Arc::new(disk.clone()), FILE.into(), owner);
+    let open = |disk: &SimDisk, owner| {
+        OpenDatabase::open(Arc::new(disk.clone()), FILE.into(), owner, None)
+    };
     let mut newer = FORMAT_1.to_vec();
     newer[488] = 3;
     let check = crc_fast::crc32_iscsi(&newer[..508]);

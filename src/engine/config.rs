@@ -2,9 +2,13 @@
 
 use std::time::Duration;
 
+use kontiki_driver::threshold::Threshold;
 use kontiki_driver::trace::Sink;
 
 use crate::error::StartError;
+
+const SNAPSHOT_ENTRIES: Threshold<u64> = Threshold { usual: 100_000, shrunk: 20 };
+const SNAPSHOT_BYTES: u64 = 64 << 20;
 
 /// The settings of a node: those of the core, and those of the engine.
 #[derive(Clone, Debug)]
@@ -21,9 +25,14 @@ pub struct Config {
     /// The number of applied entries after which the next snapshot is taken. Default 100 000.
     pub snapshot_entries: u64,
     /// The size of the applied entries after which the next snapshot is taken. Default 64 MiB.
+    ///
+    /// While both have their defaults, a snapshot also waits until the log is as large as the last one, or
+    /// would take a second to replay for each 10 MB of that one.
     pub snapshot_bytes: u64,
     /// Records every event and effect of the core. Default: off.
     pub trace: Option<Sink>,
+    /// True if the user has chosen one of the two thresholds, even at its default.
+    pub(crate) has_own_snapshots: bool,
     pub(crate) callers: Callers,
     /// True if the transport reports the disk of every peer, and refuses all but the recorded one.
     pub(crate) identifies_disks: bool,
@@ -45,12 +54,18 @@ impl Config {
             call_timeout: Self::default_call_timeout(raft.election_timeout),
             raft,
             proposing_bytes_max: 64 << 20,
-            snapshot_entries: 100_000,
-            snapshot_bytes: 64 << 20,
+            snapshot_entries: SNAPSHOT_ENTRIES.get(),
+            snapshot_bytes: SNAPSHOT_BYTES,
+            has_own_snapshots: false,
             trace: None,
             callers: Callers::default(),
             identifies_disks: false,
         }
+    }
+
+    pub(crate) fn snapshots_follow_size(&self) -> bool {
+        let thresholds = (self.snapshot_entries, self.snapshot_bytes);
+        !self.has_own_snapshots && thresholds == (SNAPSHOT_ENTRIES.get(), SNAPSHOT_BYTES)
     }
 
     pub(crate) fn default_call_timeout(election_timeout: Duration) -> Duration {

@@ -159,7 +159,7 @@ fn replication(status: &Status) -> [MetricFamily; 2] {
     ]
 }
 
-fn app(app: &AppStatus) -> [MetricFamily; 6] {
+fn app(app: &AppStatus) -> [MetricFamily; 7] {
     [
         gauge("kontiki_app_version", "The version that this node runs.", app.version.into()),
         gauge(
@@ -187,6 +187,11 @@ fn app(app: &AppStatus) -> [MetricFamily; 6] {
             "The approximate size of the encoded state.",
             app.state_bytes as f64,
         ),
+        counter(
+            "kontiki_app_capture_wait_seconds_total",
+            "The time for which captures of the state have held commands back.",
+            app.capture_wait_ms as f64 / 1000.0,
+        ),
     ]
 }
 
@@ -207,6 +212,7 @@ mod tests {
             repairs: 4,
             rejected_commands: 5,
             state_bytes: 6,
+            capture_wait_ms: 7500,
         };
         let page = TextEncoder::new().encode_to_string(&app(&status)).expect("encoded");
         let values: Vec<&str> = page.lines().filter(|line| !line.starts_with('#')).collect();
@@ -217,6 +223,7 @@ mod tests {
             "kontiki_app_repairs_total 4",
             "kontiki_app_rejected_commands_total 5",
             "kontiki_app_state_bytes 6",
+            "kontiki_app_capture_wait_seconds_total 7.5",
         ];
         assert_eq!(values, expected);
     }

@@ -58,8 +58,8 @@ impl<A: App> Import<A> {
         let scratch =
             Scratch { disk: Platform::current().log_options().disk, path: path.to_owned() };
         scratch.delete(); // An earlier import may have been killed.
-        let _database =
-            OpenDatabase::open(Arc::clone(&scratch.disk), scratch.file(), 0).map_err(at(path))?;
+        let _database = OpenDatabase::open(Arc::clone(&scratch.disk), scratch.file(), 0, None)
+            .map_err(at(path))?;
         let id = ReplicaId { group: GroupId::ROOT, member: founder() };
         machine.view().load(_database.database(), id, Use::Replica).map_err(at(path))?;
         let mut import = Self { machine, writer, _database, scratch };

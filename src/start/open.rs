@@ -281,6 +281,7 @@ fn finish(plan: &Plan, intent: Intent, begun: Begun) -> Result<Opened, StartErro
         recovered,
         database: None,
         has_tables: false,
+        table_cache_bytes: settings.table_cache_bytes,
     })
 }
 

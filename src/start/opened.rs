@@ -93,6 +93,7 @@ pub struct Opened {
     /// Set for an `App`.
     pub(super) database: Option<OpenDatabase>,
     pub(super) has_tables: bool,
+    pub(super) table_cache_bytes: Option<usize>,
 }
 
 impl Opened {

@@ -61,6 +61,7 @@ pub(super) struct Settings {
     pub(super) has_open_admin: bool,
     pub(super) engine: EngineSettings,
     pub(super) segment_bytes: Option<u64>,
+    pub(super) table_cache_bytes: Option<usize>,
     pub(super) snapshot_bytes_per_second: Option<u64>,
     pub(super) host_limits: HostLimits,
     pub(super) on_removed: OnRemoved,
@@ -114,6 +115,7 @@ impl Settings {
             has_open_admin: false,
             engine: EngineSettings::default(),
             segment_bytes: None,
+            table_cache_bytes: None,
             snapshot_bytes_per_second: None,
             host_limits: HostLimits::default(),
             on_removed: OnRemoved::default(),
@@ -183,6 +185,7 @@ impl EngineSettings {
         set(&mut config.call_timeout, self.call_timeout);
         set(&mut config.snapshot_entries, self.snapshot_entries);
         set(&mut config.snapshot_bytes, self.snapshot_bytes);
+        config.has_own_snapshots = self.snapshot_entries.or(self.snapshot_bytes).is_some();
         config.trace = self.trace.clone();
         config.callers = self.callers;
         config.validate()?;

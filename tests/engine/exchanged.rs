@@ -88,3 +88,28 @@ fn a_caller_follows_an_exchange_that_it_has_missed_only_with_evidence() {
         });
     }
 }
+
+#[test]
+fn a_caller_waits_for_a_node_that_waits_to_rejoin() {
+    simulate(async {
+        let site = Site::new(3);
+        let founder = |number| start(site.founder(number).rejoin());
+        let (one, two, three) = tokio::join!(biased; founder(1), founder(2), founder(3));
+        one.execute(note("a")).await.expect("executed");
+        sleep(ELECTION).await;
+        tokio::join!(two.shutdown(), three.shutdown());
+        site.lose_disk(3);
+        let calling = async {
+            sleep(3 * ELECTION).await;
+            let caller = Caller::builder([site.new_address(3)]).connect();
+            let caller = world().machine(CALLER).spawn(caller).await.expect("it runs");
+            caller.expect("it is not refused").root::<Journal>().execute(note("b")).await
+        };
+        let returning = async {
+            sleep(6 * ELECTION).await;
+            founder(2).await
+        };
+        let (outcome, ..) = tokio::join!(biased; calling, returning, founder(3));
+        assert_eq!(outcome.expect("executed").0, 2);
+    });
+}

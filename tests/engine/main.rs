@@ -17,6 +17,7 @@ mod identity;
 mod in_memory;
 mod keys;
 mod kit;
+mod large_states;
 mod leader_tasks;
 mod leadership;
 mod life;

@@ -5,6 +5,7 @@
 
 use std::any::Any;
 use std::io::{Read, Write};
+use std::mem;
 use std::sync::Arc;
 
 use super::App;
@@ -82,6 +83,9 @@ pub struct AppType {
     pub(super) encoding: Encoding,
     pub(super) decode: fn(Encoding, &[u8]) -> Decoded,
     pub(super) read: fn(Encoding, &mut dyn Read) -> Decoded,
+    pub(super) has_standby: bool,
+    /// Exchanges two states of this type.
+    pub(super) exchange: fn(&mut dyn AnyApp, &mut dyn AnyApp),
 }
 
 type Decoded = Result<Box<dyn AnyApp>, CodecError>;
@@ -107,6 +111,8 @@ pub(super) struct Execution<'a> {
     pub(super) survey: &'a mut Survey,
     /// Set once the command has been applied.
     pub(super) is_responding: bool,
+    /// Set for an app with a standby.
+    pub(super) response_hash: u64,
 }
 
 /// The command of a caller, and the destination of its response.
@@ -119,6 +125,18 @@ pub(super) struct Call<'a> {
     pub(super) responses: &'a mut Vec<u8>,
 }
 
+impl<'a> Execution<'a> {
+    #[inline]
+    pub(super) fn new(
+        context: &'a Context,
+        call: Option<Call<'a>>,
+        rows: Option<&'a Arc<Rows>>,
+        survey: &'a mut Survey,
+    ) -> Self {
+        Self { context, call, rows, survey, is_responding: false, response_hash: 0 }
+    }
+}
+
 impl AppType {
     /// Returns the constants of `A`.
     pub const fn of<A: App>() -> &'static Self {
@@ -129,6 +147,8 @@ impl AppType {
                 encoding: A::ENCODING,
                 decode: |encoding, bytes| Ok(Box::new(encoding.decode::<A>(bytes)?)),
                 read: |encoding, from| Ok(Box::new(encoding.read::<A>(from)?)),
+                has_standby: A::STANDBY,
+                exchange: |one, other| mem::swap(one.typed_mut::<A>(), other.typed_mut()),
             }
         }
     }
@@ -141,6 +161,10 @@ impl dyn AnyApp {
     /// The state has another type.
     pub fn typed<A: App>(&self) -> &A {
         (self as &dyn Any).downcast_ref().expect("the state has this type")
+    }
+
+    fn typed_mut<A: App>(&mut self) -> &mut A {
+        (self as &mut dyn Any).downcast_mut().expect("the state has this type")
     }
 
     /// Returns the state in the encoding of its app.
@@ -209,7 +233,7 @@ impl<A: App> AnyApp for A {
     }
 
     fn execute(&mut self, execution: &mut Execution<'_>) -> Result<(), CodecError> {
-        let Execution { context, call, rows, survey, is_responding } = execution;
+        let Execution { context, call, rows, survey, is_responding, response_hash } = execution;
         let command = match call {
             Some(Call { encoding, command: bytes, unchecked, .. }) => {
                 let command = encoding.decode(bytes)?;
@@ -233,6 +257,11 @@ impl<A: App> AnyApp for A {
         });
         if let Err(error) = recorded {
             panic!("its response: {error}");
+        }
+        if A::STANDBY {
+            // The rules of the survey above change with the group's format.
+            let summary = Survey::for_responses(Rules::Fields).summarize(&response);
+            *response_hash = summary.unwrap_or_default().identity.whole;
         }
         Ok(())
     }

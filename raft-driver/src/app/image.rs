@@ -10,26 +10,26 @@
 //! A snapshot replaces the log, so its last byte is given out only after [`Image::read`] has read all
 //! of it, and has found the state that was written. That takes the memory of a second state.
 
+mod capture;
 mod stream;
 
-use std::io::{Cursor, Read, Write};
+use std::io::{Cursor, Read};
 use std::marker::PhantomData;
-use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
 use super::App;
 use super::any::{AnyApp, AppType};
 use super::digest::{Digest, Identity, Survey};
-use super::fidelity::{changed, refusal};
 use super::format::Format;
 use super::group::Group;
-use super::runner::Host;
 use crate::codec::{CodecError, Encoding, decode_first};
 use crate::sessions::Sessions;
 use crate::tables::Tables;
 use crate::tables::rows::Contents;
 use crate::tables::stream::{Destination, Incoming};
+pub(super) use capture::{Capture, Encoded};
+pub(super) use stream::later;
 
 const MAGIC: [u8; 2] = [0xff, b'K'];
 /// The tag of an earlier format is its number. A [snapshot with rows](crate::tables) has the tag 4.
@@ -58,89 +58,6 @@ struct Header {
     /// The digest of the state, which names all fields that the writer has.
     #[serde(default)]
     digest: Option<Digest>,
-}
-
-/// The parts of a snapshot besides the state.
-pub(super) struct Capture {
-    pub(super) sessions: Sessions,
-    pub(super) group: Group,
-    /// The digest of the state with which this node was started.
-    pub(super) first: Digest,
-}
-
-impl Capture {
-    /// Returns the snapshot of a state. Reading it fails unless a restart would get this state.
-    ///
-    /// A cheap copy is encoded and checked on other threads while the snapshot is read. Any other
-    /// state is encoded now, and checked at the first read.
-    pub(super) fn snapshot(
-        self,
-        state: &dyn AnyApp,
-        host: Option<&Arc<dyn Host>>,
-    ) -> Result<Box<dyn Read + Send>, CodecError> {
-        if let Some(host) = host
-            && let Some(copy) = state.copy_cheaply()
-        {
-            let threads = Arc::clone(host);
-            return Ok(stream::produced(Arc::clone(host), move |into| {
-                let (head, written) = self.head(&*copy)?;
-                let encoding = written.encoding;
-                let encoded = stream::produced(threads, move |into| {
-                    into.write_all(&head).map_err(CodecError::encoding)?;
-                    copy.write_to(encoding, into)
-                });
-                written.check(&mut stream::copying(encoded, into))
-            }));
-        }
-        let (mut bytes, written) = self.head(state)?;
-        state.append_to(written.encoding, &mut bytes)?;
-        Ok(stream::checked(bytes, move |mut bytes| written.check(&mut bytes)))
-    }
-
-    /// Returns the bytes before the state.
-    fn head(self, state: &dyn AnyApp) -> Result<(Vec<u8>, Written), CodecError> {
-        let Self { sessions, group, first } = self;
-        let format = group.format;
-        let tag = if group.has_format_4 { FORMAT_4_TAG } else { format as u8 };
-        let mut survey = Survey::new(format.fields());
-        let summary = state.add_to(&mut survey)?;
-        let app = state.app_type();
-        let encoding = format.encoding(app.encoding, &summary);
-        let head = if format == Format::One {
-            Encoding::Bincode.encode(&sessions)?
-        } else {
-            let is_changed = |id: &u64| first.sum(*id) != survey.digest.sum(*id);
-            let changed = survey.digest.used().filter(is_changed);
-            let fields = changed.map(|id| (id, survey.path(id).to_owned())).collect();
-            let digest = Some(survey.digest.clone());
-            let header = Header { version: app.version, encoding, sessions, group, fields, digest };
-            let header = Encoding::MessagePack.encode(&header)?;
-            let len = (header.len() as u64).to_le_bytes();
-            [&MAGIC[..], &[tag], &len, &header].concat()
-        };
-        Ok((head, Written { app, encoding, survey, identity: summary.identity }))
-    }
-}
-
-/// The state that a snapshot must give back.
-struct Written {
-    app: &'static AppType,
-    encoding: Encoding,
-    survey: Survey,
-    identity: Identity,
-}
-
-impl Written {
-    fn check(&self, snapshot: &mut dyn Read) -> Result<(), CodecError> {
-        let reason = match self.app.try_read(snapshot) {
-            Ok(image) if image.identity == self.identity => return Ok(()),
-            Ok(image) => changed(&self.survey, &image.survey),
-            Err(Unreadable::Snapshot(error)) => error.0,
-            Err(Unreadable::State { problem, .. }) => problem,
-        };
-        let reason = format!("the state could not be restored from its snapshot: {reason}");
-        Err(refusal(self.encoding, self.app.encoding, &reason))
-    }
 }
 
 /// The reason why a snapshot is not read.

@@ -1,6 +1,7 @@
 //! One replica of an [`App`](super::App): applies entries, and tells the engine what to propose next.
 
 mod control;
+mod digests;
 mod execute;
 mod founding;
 mod repair;
@@ -21,12 +22,14 @@ use super::digest::{Rules, Survey};
 use super::entry::{Command, Contents, Control, is_in_format_4};
 use super::format::{Format, NEWEST_FORMAT_NUMBER};
 use super::group::{Group, Phase};
+use super::pauses::Pauses;
 use super::registry::Registry;
-use super::runner::Host;
+use super::runner::{Host, WeakView};
 use super::savepoint::Savepoint;
 use crate::codec::CodecError;
 use crate::sessions::{Admission, Answer, Head, Outcome, Sessions};
 use crate::threshold::Threshold;
+pub(super) use digests::{DIGESTS_MAX, survey};
 use execute::Executor;
 use founding::{First, FirstState};
 use replay::Replay;
@@ -63,7 +66,8 @@ pub struct Replica<A: ?Sized> {
     fetched: Index,
     /// The entry that has founded the group, if this run has applied it.
     founded_at: Index,
-    host: Option<Arc<dyn Host>>,
+    /// The lock around this replica, which a standby needs.
+    pub(super) view: Option<WeakView>,
     storage: Option<Box<saving::Storage>>,
     /// The index of the last check.
     checked: Index,
@@ -177,7 +181,7 @@ impl<A: ?Sized> Replica<A> {
 
     /// Lets the replica use the threads and the clock of an engine.
     pub fn set_host(&mut self, host: Arc<dyn Host>) {
-        self.host = Some(host);
+        self.app.pauses.host = Some(host);
         self.is_news = true;
     }
 
@@ -194,7 +198,11 @@ impl<A: ?Sized> Replica<A> {
     }
 
     pub(super) fn take_news(&mut self) -> (Option<Arc<dyn Host>>, bool) {
-        (self.host.clone(), mem::take(&mut self.is_news))
+        (self.host(), mem::take(&mut self.is_news))
+    }
+
+    pub(super) fn host(&self) -> Option<Arc<dyn Host>> {
+        self.app.pauses.host.clone()
     }
 }
 
@@ -202,9 +210,11 @@ impl<A: AnyApp> Replica<A> {
     pub(super) fn new(mut state: A) -> Result<Self, CodecError> {
         let rows = saving::adopt(&mut state)?;
         let first = First::of(&state)?;
+        rows.iter().for_each(|rows| rows.set_savepoint());
         Ok(Self {
             app: Executor {
-                savepoint: Savepoint::new(&state, first.bytes)?.with_rows(rows.clone()),
+                savepoint: Savepoint::new(&state, first.bytes, rows.clone())?,
+                pauses: Pauses::default(),
                 state,
                 rows,
                 state_bytes: first.bytes,
@@ -226,7 +236,7 @@ impl<A: AnyApp> Replica<A> {
             replay: Replay::default(),
             fetched: Index::ZERO,
             founded_at: Index::ZERO,
-            host: None,
+            view: None,
             storage: None,
             checked: Index::ZERO,
             digest_time: Duration::ZERO,
@@ -310,8 +320,8 @@ impl<A: AnyApp + ?Sized> Replica<A> {
     pub(super) fn is_quick(&self, entries: &[Entry]) -> bool {
         let bytes = entries.iter().map(Entry::size_bytes).sum();
         let is_small = self.image_bytes() <= QUICK_STATE_BYTES_MAX.get();
-        let is_light =
-            || self.app.savepoint.has_room(bytes) && entries.iter().all(Contents::is_command);
+        let has_room = || self.app.savepoint.has_room(bytes, self.app.state_bytes);
+        let is_light = || has_room() && entries.iter().all(Contents::is_command);
         !self.has_tables()
             && self.group.phase == Phase::Founded
             && bytes <= QUICK_BYTES_MAX.get()
@@ -346,6 +356,23 @@ impl<A: AnyApp + ?Sized> Replica<A> {
 
     /// Applies entries until their writes to the tables exceed `weight_max`. Returns their number.
     pub(super) fn apply(
+        &mut self,
+        entries: &[Entry],
+        answers: &mut Vec<Answer>,
+        weight_max: usize,
+    ) -> Result<usize, CodecError> {
+        let had_work = self.has_background_work();
+        let start = self.app.savepoint.standby().map(|_| self.app.pauses.now());
+        let applied = self.apply_entries(entries, answers, weight_max);
+        if let Some(start) = start {
+            // Also after an error, the standby must get all steps that the state has.
+            self.app.savepoint.hand_over(self.app.pauses.now().saturating_sub(start));
+        }
+        self.is_news |= !had_work && self.has_background_work();
+        applied
+    }
+
+    fn apply_entries(
         &mut self,
         entries: &[Entry],
         answers: &mut Vec<Answer>,

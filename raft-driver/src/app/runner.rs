@@ -3,7 +3,7 @@
 use std::fmt;
 use std::io::{self, Read};
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
-use std::sync::{Arc, PoisonError, RwLock, RwLockWriteGuard, TryLockError};
+use std::sync::{Arc, PoisonError, RwLock, RwLockWriteGuard, TryLockError, Weak};
 use std::time::Duration;
 
 use kontiki_core::{Entry, Index};
@@ -28,6 +28,9 @@ pub struct Runner<A: ?Sized> {
 
 /// Gives readers access to the state. Clones share it.
 pub struct View<A: ?Sized>(Arc<Locked<A>>);
+
+/// A view that does not keep its replica.
+pub(super) struct WeakView(Weak<Locked<dyn AnyApp>>);
 
 struct Locked<A: ?Sized> {
     /// The number of calls of [`View::try_look`] that hold the lock. They may take long.
@@ -127,6 +130,12 @@ fn with_lock<A: ?Sized, T>(
     result
 }
 
+impl WeakView {
+    pub(super) fn upgrade(&self) -> Option<View<dyn AnyApp>> {
+        self.0.upgrade().map(View)
+    }
+}
+
 impl<A: ?Sized> Clone for View<A> {
     fn clone(&self) -> Self {
         Self(Arc::clone(&self.0))
@@ -155,7 +164,8 @@ impl<A: App> Runner<A> {
         let has_tables = replica.has_tables();
         let locked = Locked { reads: 0.into(), skips: 0.into(), replica: RwLock::new(replica) };
         let locked = Arc::new(locked);
-        let erased = View(Arc::<Locked<A>>::clone(&locked) as _);
+        let erased: View<dyn AnyApp> = View(Arc::<Locked<A>>::clone(&locked) as _);
+        erased.introduce();
         Ok(Self { view: View(locked), erased, has_tables, is_quick: A::IS_QUICK })
     }
 }
@@ -214,6 +224,11 @@ impl<A: AnyApp + ?Sized> StateMachine for Runner<A> {
 
 /// The work of a [`Runner`], which is compiled once.
 impl View<dyn AnyApp> {
+    fn introduce(&self) {
+        let mut replica = self.0.replica.write().unwrap_or_else(PoisonError::into_inner);
+        replica.view = Some(WeakView(Arc::downgrade(&self.0)));
+    }
+
     fn reserve_if_quick(&self, entries: &[Entry]) -> bool {
         // The lock for writing shows that no reader is there, and the reservation keeps it so.
         let reserve = |replica: &mut Replica<dyn AnyApp>| {
@@ -230,16 +245,23 @@ impl View<dyn AnyApp> {
 
     fn apply(&self, mut entries: &[Entry], answers: &mut Vec<Answer>) -> Result<(), CodecError> {
         while !entries.is_empty() {
-            let applied = self.advance(|replica| {
+            let (applied, pacing) = self.advance(|replica| {
                 replica.is_reserved = false;
-                replica.apply(entries, answers, URGENT_WEIGHT.get())
+                Ok((replica.apply(entries, answers, URGENT_WEIGHT.get())?, replica.pacing()))
             })?;
+            if let Some(pace) = pacing {
+                pace(self);
+            }
             entries = &entries[applied..];
         }
         Ok(())
     }
 
     fn snapshot(&self) -> Result<Box<dyn Read + Send>, CodecError> {
-        self.look(Replica::snapshot)
+        let (snapshot, host) = self.look(|replica| (replica.snapshot(), replica.host()));
+        if let Some(host) = host {
+            host.on_unlock(true); // The capture has taken time, and may be the next savepoint.
+        }
+        snapshot
     }
 }

@@ -2,15 +2,26 @@
 //! each node, so the state is rebuilt:
 //!
 //! ```text
-//!   savepoint (a copy, or the encoded state) ──▶ steps since then ──▶ state before the panic
+//!   savepoint (the encoded state, a copy, or the standby) ──▶ steps since then ──▶ state before the panic
 //! ```
+//! Invariant: an encoded state becomes the savepoint only after it was decoded and found equal. For a
+//! large state, another thread does that, and the capture is mostly that of a snapshot.
 
-use std::sync::Arc;
+use std::mem;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use bytes::Bytes;
 
 use super::any::{AnyApp, AppType, Step, attach};
-use crate::codec::CodecError;
+use super::image::{Capture, Encoded};
+use super::pauses::Pauses;
+use super::standby::{Batch, Standby};
+use super::steps::Steps;
+use crate::codec::{CodecError, Encoding};
 use crate::sessions::Context;
 use crate::tables::rows::Rows;
+use crate::threshold::Threshold;
 
 /// The least size of steps after which a new savepoint is made.
 pub(super) const BYTES_MIN: usize = 64 << 10;
@@ -19,135 +30,238 @@ const SMALL_STEPS_BYTES_MAX: usize = 8 << 20;
 /// A copy is renewed after steps of this fraction of the state, which bounds the memory that it
 /// keeps from being freed.
 const COPY_FRACTION: usize = 64;
+/// The largest state that is checked while commands wait.
+const SMALL_STATE_BYTES: Threshold = Threshold { usual: 256 << 10, shrunk: 256 };
 
 /// An earlier state, and the steps since.
 pub(super) struct Savepoint {
     state: Saved,
-    /// The bytes of all commands.
-    commands: Vec<u8>,
-    /// Each step with its context, and the end of its bytes.
-    steps: Vec<(Step, Context, usize)>,
+    steps: Steps,
     /// The size of steps after which a new savepoint is made. It grows with the state, so that the
     /// cost of saving the state stays proportional to the bytes of commands.
     bytes_max: usize,
+    successor: Mutex<Option<Box<Successor>>>,
     /// The rows of the state's tables, which record their own changes, and the size of those records.
     rows: Option<Arc<Rows>>,
     rows_bytes: usize,
 }
 
 enum Saved {
+    Encoded(&'static AppType, Encoding, Bytes),
     Copy(Box<dyn AnyApp>),
-    Encoded(&'static AppType, Vec<u8>),
+    /// It gets the steps after each batch, with the hashes of their responses.
+    Standby(Arc<Standby>, Vec<u64>),
+}
+
+/// A later state that is not checked yet.
+struct Successor {
+    state: Arc<Encoded>,
+    /// The number of steps that it contains.
+    steps: usize,
+    /// True once the limit of the steps was raised to give the check time.
+    is_overdue: bool,
 }
 
 impl Savepoint {
     /// Saves a state whose encoding has about this size, and is known to give it back.
-    pub(super) fn new(state: &dyn AnyApp, state_bytes: u64) -> Result<Self, CodecError> {
+    pub(super) fn new(
+        state: &dyn AnyApp,
+        state_bytes: u64,
+        rows: Option<Arc<Rows>>,
+    ) -> Result<Self, CodecError> {
+        let app = state.app_type();
         let (state, bytes_max) = match state.copy_cheaply() {
             Some(copy) => (Saved::Copy(copy), state_bytes as usize / COPY_FRACTION),
+            None if app.has_standby && rows.is_none() => {
+                (Saved::Standby(Standby::new(app, state.encode()?), Vec::new()), usize::MAX)
+            }
             None => {
                 let bytes = state.encode()?;
-                let len = bytes.len();
-                (
-                    Saved::Encoded(state.app_type(), bytes),
-                    len.max((8 * len).min(SMALL_STEPS_BYTES_MAX)),
-                )
+                let bytes_max = steps_bytes_max(bytes.len());
+                (Saved::Encoded(app, app.encoding, bytes.into()), bytes_max)
             }
         };
-        let bytes_max = bytes_max.max(BYTES_MIN);
         Ok(Self {
             state,
-            commands: Vec::new(),
-            steps: Vec::new(),
-            bytes_max,
-            rows: None,
+            steps: Steps::default(),
+            bytes_max: bytes_max.max(BYTES_MIN),
+            successor: Mutex::default(),
+            rows,
             rows_bytes: 0,
         })
     }
 
-    /// Includes the present rows of the state.
-    pub(super) fn with_rows(self, rows: Option<Arc<Rows>>) -> Self {
-        rows.iter().for_each(|rows| rows.set_savepoint());
-        Self { rows, ..self }
-    }
-
-    /// Records a step.
     #[inline]
-    pub(super) fn add(&mut self, step: Step, context: &Context, command: &[u8]) {
-        self.rows_bytes = self.rows.as_deref().map_or(0, Rows::end_command);
-        self.commands.extend_from_slice(command);
-        self.steps.push((step, *context, self.commands.len()));
+    pub(super) fn standby(&self) -> Option<&Arc<Standby>> {
+        let Saved::Standby(standby, _) = &self.state else { return None };
+        Some(standby)
     }
 
-    /// Returns whether steps of this size stay within the limit.
-    pub(super) fn has_room(&self, bytes: usize) -> bool {
-        self.len_bytes() + bytes <= self.bytes_max
+    /// Continues without a standby until the next renewal, because the state changes without steps.
+    pub(super) fn dismiss_standby(&mut self, state: &dyn AnyApp) -> Result<(), CodecError> {
+        if self.standby().is_some() {
+            let app = state.app_type();
+            self.state = Saved::Encoded(app, app.encoding, state.encode()?.into());
+            self.bytes_max = BYTES_MIN;
+        }
+        Ok(())
+    }
+
+    /// Records a step, and the hash of its response.
+    #[inline]
+    pub(super) fn add(&mut self, step: Step, context: &Context, command: &[u8], response: u64) {
+        self.rows_bytes = self.rows.as_deref().map_or(0, Rows::end_command);
+        self.steps.add(step, context, command);
+        if let Saved::Standby(_, responses) = &mut self.state {
+            responses.push(response);
+        }
+    }
+
+    /// Passes the steps to the standby, if there is one. Executing them has taken this time.
+    pub(super) fn hand_over(&mut self, time: Duration) {
+        if let Saved::Standby(standby, responses) = &mut self.state
+            && !responses.is_empty()
+        {
+            let steps = mem::take(&mut self.steps);
+            standby.follow_later(Batch { steps, responses: mem::take(responses), time });
+        }
+    }
+
+    /// Returns whether steps of this size cause no work on the whole of a state of that size.
+    pub(super) fn has_room(&self, bytes: usize, state_bytes: u64) -> bool {
+        match self.standby() {
+            Some(standby) => standby.has_room(bytes, state_bytes),
+            None => self.len_bytes() + bytes <= self.bytes_max,
+        }
     }
 
     /// Saves the current state if the steps have reached their limit.
     #[inline]
-    pub(super) fn renew(&mut self, state: &dyn AnyApp, state_bytes: u64) {
-        if !self.has_room(0) {
-            self.save(state, state_bytes);
+    pub(super) fn renew(&mut self, state: &dyn AnyApp, state_bytes: u64, pauses: &Pauses) {
+        if self.len_bytes() > self.bytes_max {
+            self.renew_now(state, state_bytes, pauses);
         }
     }
 
-    #[cold]
-    fn save(&mut self, state: &dyn AnyApp, state_bytes: u64) {
-        match Self::new(state, state_bytes).and_then(|new| new.checked(state)) {
-            Ok(savepoint) => {
-                // Use the memory of the steps again.
-                let Self { mut commands, mut steps, rows, .. } = std::mem::replace(self, savepoint);
-                commands.clear();
-                commands.shrink_to(self.bytes_max);
-                steps.clear();
-                rows.iter().for_each(|rows| rows.set_savepoint());
-                self.commands = commands;
-                self.steps = steps;
-                self.rows = rows;
-            }
-            Err(error) => {
-                tracing::warn!(%error, "the state cannot be saved, so no snapshot can be taken");
-                self.bytes_max *= 2;
-            }
+    /// Takes a capture of the current state as the next savepoint, if that spares a pause.
+    pub(super) fn offer(&self, state: &Arc<Encoded>) {
+        if self.steps.len() > 0 && self.is_checked_later(state.len_bytes()) {
+            let steps = self.steps.len();
+            let new = || Box::new(Successor { state: Arc::clone(state), steps, is_overdue: false });
+            self.successor().get_or_insert_with(new);
         }
     }
 
-    /// Fails unless the saved state would come back as `value`.
-    fn checked(self, value: &dyn AnyApp) -> Result<Self, CodecError> {
-        if let Saved::Encoded(_, bytes) = &self.state {
-            value.check_encoded(bytes)?;
+    /// Returns the capture that waits to become the savepoint.
+    pub(super) fn offered(&self) -> Option<Arc<Encoded>> {
+        self.successor().as_ref().map(|successor| Arc::clone(&successor.state))
+    }
+
+    /// Makes that capture the savepoint if it passes its check. Waits for the check, or makes it.
+    pub(super) fn take_offered(&mut self) {
+        let Some(successor) = self.successor().take() else { return };
+        if let Err(error) = successor.state.check() {
+            return warn_of(&error);
         }
-        Ok(self)
+        let (app, encoding, bytes) = successor.state.state();
+        self.bytes_max = steps_bytes_max(bytes.len()).max(BYTES_MIN);
+        self.state = Saved::Encoded(app, encoding, bytes);
+        self.steps.remove_first(successor.steps, self.bytes_max);
     }
 
     /// Returns the state after the last step.
     pub(super) fn rebuild(&self) -> Result<Box<dyn AnyApp>, CodecError> {
         let mut state = match &self.state {
+            Saved::Encoded(app, encoding, bytes) => (app.decode)(*encoding, bytes)?,
             Saved::Copy(copy) => copy.copy_cheaply().ok_or_else(|| {
                 CodecError("`cheap_copy` returns `None` for a copy; return `Some` always".into())
             })?,
-            Saved::Encoded(app, bytes) => (app.decode)(app.encoding, bytes)?,
+            Saved::Standby(standby, _) => standby.copy()?,
         };
         if let Some(rows) = &self.rows {
             rows.undo();
             attach(&mut *state, rows);
         }
-        let mut start = 0;
-        for (step, context, end) in &self.steps {
-            let is_executed = state.repeat(*step, context, &self.commands[start..*end])?;
+        for (step, context, command) in self.steps.iter() {
+            let is_executed = state.repeat(step, context, command)?;
             if is_executed && let Some(rows) = &self.rows {
                 attach(&mut *state, rows);
                 rows.end_command();
             }
-            start = *end;
         }
         Ok(state)
     }
 
+    #[inline]
     pub(super) fn len_bytes(&self) -> usize {
-        self.rows_bytes
-            + self.commands.len()
-            + self.steps.len() * size_of::<(Step, Context, usize)>()
+        self.rows_bytes + self.steps.size_bytes()
     }
+
+    #[cold]
+    fn renew_now(&mut self, state: &dyn AnyApp, state_bytes: u64, pauses: &Pauses) {
+        let (renewed, _) = pauses.measure(|| {
+            if pauses.host.is_some() && self.is_checked_later(state_bytes as usize) {
+                self.renew_later(state)
+            } else {
+                self.renew_at_once(state, state_bytes)
+            }
+        });
+        if let Err(error) = renewed {
+            warn_of(&error);
+            self.bytes_max *= 2;
+        }
+    }
+
+    fn renew_at_once(&mut self, state: &dyn AnyApp, state_bytes: u64) -> Result<(), CodecError> {
+        let mut new = Self::new(state, state_bytes, self.rows.clone())?;
+        if let Saved::Encoded(.., bytes) = &new.state {
+            state.check_encoded(bytes)?;
+        }
+        new.rows.iter().for_each(|rows| rows.set_savepoint());
+        // Use the memory of the steps again.
+        self.steps.remove_first(self.steps.len(), new.bytes_max);
+        new.steps = mem::take(&mut self.steps);
+        *self = new;
+        Ok(())
+    }
+
+    /// Captures the state unless a snapshot has, and gives the check time. Waits for it when that is up.
+    fn renew_later(&mut self, state: &dyn AnyApp) -> Result<(), CodecError> {
+        let mut successor = self.successor();
+        let Successor { is_overdue, .. } = &mut **match &mut *successor {
+            Some(successor) => successor,
+            None => {
+                let state = Arc::new(Capture::bare().encode(state)?);
+                let steps = self.steps.len();
+                successor.insert(Box::new(Successor { state, steps, is_overdue: false }))
+            }
+        };
+        let was_overdue = mem::replace(is_overdue, true);
+        drop(successor);
+        if was_overdue {
+            self.take_offered();
+        } else {
+            self.bytes_max *= 2;
+        }
+        Ok(())
+    }
+
+    /// Tables remember only one savepoint, so theirs is made at once.
+    fn is_checked_later(&self, state_bytes: usize) -> bool {
+        let Saved::Encoded(.., saved) = &self.state else { return false };
+        self.rows.is_none() && state_bytes.max(saved.len()) > SMALL_STATE_BYTES.get()
+    }
+
+    fn successor(&self) -> MutexGuard<'_, Option<Box<Successor>>> {
+        self.successor.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// A large state gets a snapshot after a log of its own size, which comes before this limit.
+fn steps_bytes_max(state_bytes: usize) -> usize {
+    (state_bytes + state_bytes / 2).max((8 * state_bytes).min(SMALL_STEPS_BYTES_MAX))
+}
+
+fn warn_of(error: &CodecError) {
+    tracing::warn!(%error, "the state cannot be saved, so no snapshot can be taken");
 }

@@ -1,3 +1,4 @@
+mod captures;
 mod crates;
 mod format;
 mod generated;
@@ -6,6 +7,7 @@ mod order;
 mod releases;
 mod replicas;
 mod runs;
+mod standby;
 mod values;
 
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -180,12 +182,12 @@ fn a_savepoint_is_bounded_by_the_size_of_the_state() {
     use any::Step;
     use savepoint::{BYTES_MIN, Savepoint};
     let mut state = Numbers::default();
-    let mut savepoint = Savepoint::new(&state, 0).expect("encodable");
+    let mut savepoint = Savepoint::new(&state, 0, None).expect("encodable");
     let (context, append) = (Context::default(), encoded(&Command::Append(1)));
     for _ in 0..5000 {
         state.numbers.push(1);
-        savepoint.add(Step::Command(Encoding::Bincode), &context, &append);
-        savepoint.renew(&state, 0);
+        savepoint.add(Step::Command(Encoding::Bincode), &context, &append, 0);
+        savepoint.renew(&state, 0, &pauses::Pauses::default());
         assert!(savepoint.len_bytes() <= BYTES_MIN);
     }
     assert_eq!(savepoint.rebuild().expect("decodable").typed::<Numbers>().numbers, state.numbers);

@@ -3,7 +3,7 @@
 //! Stored data was also written and read by `rmp-serde`, so this reader calls the same methods of a
 //! visitor as that crate does.
 
-use std::io::{self, BufReader, Read};
+use std::io::{self, BufRead, BufReader, Read};
 
 use rmp::Marker;
 use serde::de::value::{BytesDeserializer, SeqDeserializer};
@@ -37,6 +37,12 @@ impl Source<'_> {
 
     #[inline(never)]
     fn read_array<const N: usize>(&mut self) -> Result<[u8; N], CodecError> {
+        if let Self::Stream(stream, _) = self
+            && let Some(&bytes) = stream.buffer().first_chunk()
+        {
+            stream.consume(N);
+            return Ok(bytes);
+        }
         let mut bytes = [0; N];
         match self {
             Self::Slice(slice) => slice.read_exact(&mut bytes),
@@ -182,8 +188,7 @@ impl<'de> Unpacker<'de> {
         let data = match &mut self.source {
             Source::Slice(slice) => slice.split_off(..len as usize).map(Data::Lasting),
             Source::Stream(stream, last) => {
-                last.clear();
-                stream.take(len.into()).read_to_end(last).map_err(CodecError::decoding)?;
+                fill(last, stream, len)?;
                 (last.len() == len as usize).then_some(Data::Passing(last))
             }
         };
@@ -383,6 +388,21 @@ impl<'de> Deserializer<'de> for &mut Unpacker<'de> {
     scalars!(deserialize_u8, deserialize_u16, deserialize_u32, deserialize_u64, deserialize_bool);
     scalars!(deserialize_i8, deserialize_i16, deserialize_i32, deserialize_i64);
     forward_to_deserialize_any!(f32 f64 char str string bytes byte_buf unit map identifier ignored_any);
+}
+
+/// Replaces `bytes` by the next `len` bytes of a stream, or by fewer at its end.
+fn fill(
+    bytes: &mut Vec<u8>,
+    stream: &mut BufReader<&mut dyn Read>,
+    len: u32,
+) -> Result<(), CodecError> {
+    bytes.clear();
+    if let Some(buffered) = stream.buffer().get(..len as usize) {
+        bytes.extend_from_slice(buffered);
+        stream.consume(bytes.len());
+        return Ok(());
+    }
+    stream.take(len.into()).read_to_end(bytes).map(drop).map_err(CodecError::decoding)
 }
 
 #[inline]

@@ -1,6 +1,7 @@
 //! The callers that wait for a snapshot, and the snapshots that are due after a step.
 
 use std::mem;
+use std::time::Duration;
 
 use kontiki_core::{Event, Index, Instant, Refusal, Snapshot, Ticket};
 
@@ -74,6 +75,12 @@ impl<W> Driver<W> {
         self.snapshots.request_file();
         self.snapshot_calls.next_file.push(waiter);
         self.follow_up(now, work);
+    }
+
+    /// Delays the snapshots that the policy asks for, until the log has outgrown the last one, or would take
+    /// long to replay. Call this before each `Input::Applied`, with the time that the batch has taken.
+    pub fn follow_snapshot_size(&mut self, snapshot_bytes: u64, apply_time: Duration) {
+        self.snapshots.follow_size(snapshot_bytes, apply_time);
     }
 
     /// Handles a state machine that has become durable up to `index` since its last batch.

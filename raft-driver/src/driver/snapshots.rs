@@ -28,6 +28,9 @@ const RETRY_AFTER: Duration = Duration::from_secs(5);
 /// The time after which a file for peers is removed if no peer has needed it.
 const FILE_IDLE: Duration = Duration::from_secs(600);
 
+/// The size of a snapshot that takes about as long to write and to read as a second of `apply`.
+const BYTES_PER_SECOND: f64 = 10e6;
+
 /// The size of the chunks in which a file is verified.
 const VERIFY_BYTES: usize = 64 << 10;
 
@@ -112,6 +115,9 @@ pub(crate) struct Snapshots {
     taken: Index,
     /// The size of the entries that were applied since.
     bytes: u64,
+    /// The time that they have taken, and the size of the last file. Zero unless files follow that size.
+    apply_time: Duration,
+    file_bytes: u64,
     /// Whether a snapshot was due but could not be taken.
     is_overdue: bool,
     /// True if a caller needs a file of a state that is not captured yet.
@@ -154,6 +160,8 @@ impl Snapshots {
             durable_state,
             taken,
             bytes: 0,
+            apply_time: Duration::ZERO,
+            file_bytes: 0,
             is_overdue: false,
             is_file_requested: false,
             stage: Stage::Idle,
@@ -170,6 +178,11 @@ impl Snapshots {
     pub(crate) fn on_applied(&mut self, progress: Progress) {
         self.bytes = self.bytes.saturating_add(progress.bytes);
         self.on_durable(progress.durable);
+    }
+
+    pub(crate) fn follow_size(&mut self, file_bytes: u64, apply_time: Duration) {
+        self.file_bytes = file_bytes;
+        self.apply_time += apply_time;
     }
 
     /// Handles a durable index of the state machine. The reports of two threads may cross.
@@ -225,6 +238,7 @@ impl Snapshots {
             self.is_file_requested = false;
             self.stage = Stage::Capturing;
             (self.bytes, self.is_overdue) = (0, false);
+            self.apply_time = Duration::ZERO;
             return Some(Due::Capture);
         }
         let durable = self.durable_state.durable?.min(applied);
@@ -244,7 +258,14 @@ impl Snapshots {
     }
 
     fn is_file_due(&self, applied: Index) -> bool {
-        self.durable_state.durable.is_none() && (self.is_overdue || self.is_due(applied))
+        let is_due = self.is_due(applied) && self.has_outgrown_file();
+        self.durable_state.durable.is_none() && (self.is_overdue || is_due)
+    }
+
+    /// Thesis §5.1.2: a file is worth its cost once the log is as large, or as slow to replay.
+    fn has_outgrown_file(&self) -> bool {
+        let replay_bytes = (self.apply_time.as_secs_f64() * BYTES_PER_SECOND) as u64;
+        self.bytes.max(replay_bytes) >= self.file_bytes
     }
 
     fn is_due(&self, covered: Index) -> bool {

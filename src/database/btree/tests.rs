@@ -23,7 +23,7 @@ fn health(disk: &SimDisk) -> Arc<Health> {
 }
 
 fn open(disk: &SimDisk) -> Result<Btree, Fault> {
-    Btree::open(disk.open(FILE.as_ref(), Access::ReadWrite)?, 7, &health(disk))
+    Btree::open(disk.open(FILE.as_ref(), Access::ReadWrite)?, 7, None, &health(disk))
 }
 
 /// Returns a file whose spaces have every second key.
@@ -31,7 +31,7 @@ fn filled(disk: &SimDisk) -> (Btree, Model) {
     disk.create_dir("/data".as_ref()).expect("created");
     let file = disk.create(FILE.as_ref()).expect("created");
     disk.sync_dir("/data".as_ref()).expect("synced");
-    let mut btree = Btree::create(file, 7, &health(disk)).expect("created");
+    let mut btree = Btree::create(file, 7, None, &health(disk)).expect("created");
     let keys = SPACES.iter().flat_map(|space| (0..KEYS).step_by(2).map(|key| (*space, key)));
     let mut model = Model::new();
     write(&mut btree, &mut model, keys.map(|key| (key, Some(vec![1; 100]))).collect())

@@ -89,6 +89,10 @@ impl<R: Send + 'static> Replica<R> {
                 let entries = progress.applied.0.saturating_sub(raft.applied_index().0);
                 let backlog = raft.last().index.0.saturating_sub(progress.applied.0);
                 self.window.on_applied(now, entries, busy_for, backlog);
+                if self.facilities.config.snapshots_follow_size() {
+                    let snapshot_bytes = self.worker.applier.snapshot_bytes();
+                    self.driver.follow_snapshot_size(snapshot_bytes, busy_for);
+                }
                 self.proposals.on_answered(answers.len());
                 for (caller, applied) in answers {
                     if let Caller::Propose(seat) = caller {

@@ -58,6 +58,9 @@ impl Builder {
     }
 
     /// Sets after how many entries another snapshot is taken. 100 000 by default.
+    ///
+    /// Unless this or [`snapshot_bytes`](Self::snapshot_bytes) is set, a snapshot also waits until the log is
+    /// as large as the last one, or would take a second to replay for each 10 MB of that one.
     #[must_use]
     pub fn snapshot_entries(mut self, entries: u64) -> Self {
         self.settings.engine.snapshot_entries = Some(entries);
@@ -68,6 +71,14 @@ impl Builder {
     #[must_use]
     pub fn snapshot_bytes(mut self, bytes: u64) -> Self {
         self.settings.engine.snapshot_bytes = Some(bytes);
+        self
+    }
+
+    /// Sets how many bytes of the file with the [tables](crate::Tables) are kept in memory, for all groups
+    /// together. 32 MiB by default.
+    #[must_use]
+    pub fn table_cache_bytes(mut self, bytes: usize) -> Self {
+        self.settings.table_cache_bytes = Some(bytes);
         self
     }
 

@@ -53,7 +53,8 @@ impl Opened {
         let report = self.report;
         let Identity { node_id, incarnation, .. } = self.recovered.identity;
         let disk = witnessed(Arc::clone(&self.options.disk), &self.dir);
-        let open = OpenDatabase::open(Arc::clone(&disk), self.dir.join(FILE_NAME), incarnation)
+        let path = self.dir.join(FILE_NAME);
+        let open = OpenDatabase::open(Arc::clone(&disk), path, incarnation, self.table_cache_bytes)
             .map_err(report)?;
         let root = ReplicaId { group: GroupId::ROOT, member: node_id };
         let resumed = open.database().resume(root, self.recovered.snapshot.index);

@@ -13,7 +13,7 @@ use crate::codec::CodecError;
 /// The hashes that tell two values of one release apart, if they differ in serde's data model.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(in crate::app) struct Identity {
-    pub(super) whole: u64,
+    pub(in crate::app) whole: u64,
     /// The sum over the names of structs and the widths of numbers, which a release may change.
     types: u64,
 }

@@ -4,6 +4,8 @@ use std::io::{self, BufWriter, Cursor, Read, Write};
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 
+use bytes::Bytes;
+
 use crate::app::runner::Host;
 use crate::codec::CodecError;
 
@@ -89,24 +91,24 @@ impl<R: Read> Read for Copying<'_, R> {
     }
 }
 
-/// Returns bytes that can be read only if they pass `check`, which runs at the first read.
-pub(super) fn checked(
-    bytes: Vec<u8>,
-    check: impl Fn(&[u8]) -> Result<(), CodecError> + Send + 'static,
+/// Returns the bytes that `produce` returns at the first read.
+pub(in crate::app) fn later(
+    produce: impl FnOnce() -> Result<Bytes, CodecError> + Send + 'static,
 ) -> Box<dyn Read + Send> {
-    Box::new(Checked { bytes: Cursor::new(bytes), check })
+    Box::new(Later { produce: Some(produce), bytes: Ok(Cursor::default()) })
 }
 
-struct Checked<F> {
-    bytes: Cursor<Vec<u8>>,
-    check: F,
+struct Later<F> {
+    produce: Option<F>,
+    bytes: Result<Cursor<Bytes>, CodecError>,
 }
 
-impl<F: Fn(&[u8]) -> Result<(), CodecError>> Read for Checked<F> {
+impl<F: FnOnce() -> Result<Bytes, CodecError>> Read for Later<F> {
     fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
-        if self.bytes.position() == 0 {
-            (self.check)(self.bytes.get_ref()).map_err(io::Error::other)?;
+        if let Some(produce) = self.produce.take() {
+            self.bytes = Err(CodecError::encoding("it has panicked"));
+            self.bytes = produce().map(Cursor::new);
         }
-        self.bytes.read(into)
+        self.bytes.as_mut().map_err(|error| io::Error::other(error.clone()))?.read(into)
     }
 }

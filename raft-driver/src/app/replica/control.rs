@@ -4,24 +4,19 @@ use kontiki_core::{Entry, Index};
 
 use super::Replica;
 use crate::app::any::AnyApp;
-use crate::app::comparison::{Own, Remedy};
-use crate::app::digest::{Rules, Survey};
+use crate::app::comparison::Remedy;
+use crate::app::digest::Survey;
 use crate::app::entry::{Control, Digests, Roster};
 use crate::app::format::Format;
 use crate::app::group::{Group, Phase};
 use crate::app::image::check_version;
 use crate::app::rejections::Rejection;
-use crate::app::runner::View;
 use crate::codec::CodecError;
 use crate::sessions::Outcome;
 
 /// The outcomes of a control entry.
 pub(super) const EFFECTIVE: Outcome = Outcome::Ticked;
 pub(super) const IGNORED: Outcome = Outcome::Forgotten;
-
-/// The most copies that wait for their digest: those of the last reports in the log at the start,
-/// and the newest one.
-const COPIES_MAX: usize = 8;
 
 impl<A: AnyApp + ?Sized> Replica<A> {
     /// Returns [`Outcome::Ticked`] if the entry has taken effect.
@@ -84,29 +79,6 @@ impl<A: AnyApp + ?Sized> Replica<A> {
         self.comparison.on_check(entry.index, roster, responses, state);
     }
 
-    /// Computes the digest of the state, or leaves a copy for the engine to do that.
-    fn take_digest(&mut self, check: Index, rules: Rules) -> Own {
-        let reported = || self.last_reported.values();
-        if reported().any(|last| *last > check) && !reported().any(|last| *last == check) {
-            return Own::Skipped;
-        }
-        if let Some(copy) = self.host.as_ref().and_then(|_| self.app.state.copy_cheaply()) {
-            if self.copies.len() == COPIES_MAX
-                && let Some((replaced, ..)) = self.copies.pop_back()
-            {
-                self.comparison.on_digest(replaced, Own::Skipped);
-            }
-            self.copies.push_back((check, rules, copy));
-            return Own::Pending;
-        }
-        let now = || self.host.as_ref().map(|host| host.now()).unwrap_or_default();
-        let start = now();
-        let survey = survey(self.app.state.erased(), rules);
-        self.digest_time = now().saturating_sub(start);
-        self.app.state_bytes = survey.bytes;
-        Own::Taken(survey)
-    }
-
     fn on_report(&mut self, node: u64, check: Index, digests: Digests) {
         if let Some(index) = self.group.rejections.on_report(check.0) {
             let finding = format!(
@@ -136,27 +108,4 @@ impl<A: AnyApp + ?Sized> Replica<A> {
         self.group.changed_at = at.0;
         self.comparison.force(at, node);
     }
-}
-
-impl<A: AnyApp + ?Sized> View<A> {
-    /// Computes the digest of the first copy that waits for one. The replica is not locked meanwhile.
-    pub fn digest_copy(&self) {
-        let taken = self.change(|it| it.copies.pop_front().zip(it.host.clone()));
-        let Some(((check, rules, copy), host)) = taken else { return };
-        let start = host.now();
-        let survey = survey(&*copy, rules);
-        drop(copy);
-        let digest_time = host.now().saturating_sub(start);
-        self.change(|replica| {
-            replica.digest_time = digest_time;
-            replica.app.state_bytes = survey.bytes;
-            replica.comparison.on_digest(check, Own::Taken(survey));
-            replica.is_news = true;
-        });
-    }
-}
-
-/// Surveys a state. One that cannot be serialized is not compared; its snapshots report the error.
-fn survey(state: &dyn AnyApp, rules: Rules) -> Survey {
-    state.survey(rules).unwrap_or_default()
 }

@@ -15,6 +15,7 @@ use crate::app::entry::{Command, Label};
 use crate::app::format::Format;
 use crate::app::group::{Group, Phase};
 use crate::app::image::CONVERT_FIRST;
+use crate::app::pauses::Pauses;
 use crate::app::savepoint::Savepoint;
 use crate::applier::describe;
 use crate::codec::{CodecError, Encoding, encode};
@@ -31,6 +32,7 @@ pub(super) struct Executor<A: ?Sized> {
     /// The rows of the state's tables.
     pub(super) rows: Option<Arc<Rows>>,
     pub(super) savepoint: Savepoint,
+    pub(super) pauses: Pauses,
     pub(super) state_bytes: u64,
     /// The last entry that has executed a command or replaced the state.
     pub(super) changed_at: Index,
@@ -74,7 +76,7 @@ impl<A: AnyApp + ?Sized> Executor<A> {
         let start = responses.len();
         let call = Call { encoding, command: bytes, unchecked, format, responses };
         let reason = match self.run(context, Some(call))? {
-            Run::Executed => {
+            Run::Executed(response) => {
                 match label {
                     Some(label) => group.on_command(label),
                     // It was in flight at the conversion, and needs a snapshot like those before it.
@@ -87,7 +89,7 @@ impl<A: AnyApp + ?Sized> Executor<A> {
                 if let Some(key) = key {
                     group.keys.insert(key, clock_ms(), &responses[start..]);
                 }
-                self.record(Step::Command(encoding), context, bytes);
+                self.record(Step::Command(encoding), context, bytes, response);
                 return Ok(());
             }
             Run::Panicked => Rejected::Panicked,
@@ -125,12 +127,12 @@ impl<A: AnyApp + ?Sized> Executor<A> {
         if first_ms.is_none_or(|at_ms| u128::from(at_ms) > context.time.as_millis()) {
             return Ok(None);
         }
-        if let Run::Executed = self.run(context, None)? {
-            self.record(Step::Timer, context, &[]);
+        if let Run::Executed(response) = self.run(context, None)? {
+            self.record(Step::Timer, context, &[], response);
             return Ok(None);
         }
         self.state.repeat(Step::DroppedTimer, context, &[])?;
-        self.record(Step::DroppedTimer, context, &[]);
+        self.record(Step::DroppedTimer, context, &[], 0);
         self.reject(group, context.index);
         Ok(Some(panic_response(context.index)))
     }
@@ -154,19 +156,14 @@ impl<A: AnyApp + ?Sized> Executor<A> {
                     &mut unused
                 }
             };
-            let mut execution = Execution {
-                context,
-                call: call.as_mut().map(|call| Call { responses: call.responses, ..*call }),
-                rows: self.rows.as_ref(),
-                survey,
-                is_responding: false,
-            };
+            let attempt = call.as_mut().map(|call| Call { responses: call.responses, ..*call });
+            let mut execution = Execution::new(context, attempt, self.rows.as_ref(), survey);
             let run = panic::catch_unwind(AssertUnwindSafe(|| self.state.execute(&mut execution)));
-            let is_responding = execution.is_responding;
+            let Execution { is_responding, response_hash, .. } = execution;
             // A failure of the tables is one of this node, and says nothing about the command.
             self.rows.as_deref().map_or(Ok(()), Rows::check)?;
             match run {
-                Ok(Ok(())) => return Ok(Run::Executed),
+                Ok(Ok(())) => return Ok(Run::Executed(response_hash)),
                 Ok(Err(error)) => return Ok(Run::Undecodable(error)),
                 Err(panic) => {
                     let reason = describe(&*panic);
@@ -184,10 +181,10 @@ impl<A: AnyApp + ?Sized> Executor<A> {
     }
 
     #[inline(always)]
-    fn record(&mut self, step: Step, context: &Context, command: &[u8]) {
+    fn record(&mut self, step: Step, context: &Context, command: &[u8], response: u64) {
         self.changed_at = context.index;
-        self.savepoint.add(step, context, command);
-        self.savepoint.renew(self.state.erased(), self.state_bytes);
+        self.savepoint.add(step, context, command, response);
+        self.savepoint.renew(self.state.erased(), self.state_bytes, &self.pauses);
     }
 
     fn note_exceeded(&mut self, index: Index) {
@@ -209,7 +206,8 @@ impl<A: AnyApp + ?Sized> Executor<A> {
 }
 
 enum Run {
-    Executed,
+    /// With the hash of the response.
+    Executed(u64),
     Panicked,
     Undecodable(CodecError),
 }

@@ -2,7 +2,7 @@
 //!
 //! A replica that was started with the same state keeps its own, with the fields that serde skips.
 
-use std::io::{self, Cursor};
+use std::io::Cursor;
 
 use kontiki_core::Index;
 
@@ -15,7 +15,7 @@ use crate::app::format::Format;
 use crate::app::group::{Founding, Group};
 use crate::app::image::{Capture, Image, check_version};
 use crate::codec::CodecError;
-use crate::sessions::{Outcome, Sessions};
+use crate::sessions::Outcome;
 
 /// The facts about the state with which this node was started.
 pub(super) struct First {
@@ -29,10 +29,7 @@ pub(super) struct First {
 impl First {
     /// Surveys a first state. Fails unless a snapshot would give it back.
     pub(super) fn of(state: &dyn AnyApp) -> Result<Self, CodecError> {
-        let group = Group::new(Format::NEWEST, 1, 0);
-        let capture = Capture { sessions: Sessions::default(), group, first: Digest::default() };
-        io::copy(&mut capture.snapshot(state, None)?, &mut io::sink())
-            .map_err(|error| CodecError(error.to_string()))?;
+        Capture::bare().encode(state)?.check()?;
         let Survey { digest: fields, bytes, .. } = state.survey(Rules::Fields)?;
         let total = state.survey(Rules::Format2)?.total;
         Ok(Self { fields, bytes, total, whole: whole(state)? })

@@ -172,7 +172,7 @@ impl<A: AnyApp + ?Sized> View<A> {
             let changed = storage.map(|storage| {
                 storage.durable.index().get_or_insert(Index::ZERO);
                 let durable = storage.durable.clone();
-                let saver = Saver { view: self.clone(), rows, durable, host: replica.host.clone() };
+                let saver = Saver { view: self.clone(), rows, durable, host: replica.host() };
                 (Arc::clone(&storage.database), storage.id, saver, weight)
             });
             Ok::<_, CodecError>((result, changed))
@@ -202,6 +202,7 @@ impl<A: AnyApp + ?Sized> View<A> {
         self.advance(|replica| {
             replica.group = Group::new(Format::NEWEST, replica.version(), 0);
             replica.app.rows.iter().for_each(|rows| rows.set_savepoint());
+            replica.app.savepoint.dismiss_standby(replica.app.state.erased())?;
             Ok(edit(&mut replica.app.state))
         })
     }
@@ -277,7 +278,7 @@ impl<A: AnyApp + ?Sized> Replica<A> {
         if !is_due || !self.is_complete() || *self.standing() != Standing::Sound {
             return None;
         }
-        let threads = self.host.as_ref().filter(|_| bytes > SMALL_STATE_BYTES.get());
+        let threads = self.app.pauses.host.as_ref().filter(|_| bytes > SMALL_STATE_BYTES.get());
         let image = self.image(self.group.format, threads);
         image.inspect_err(|error| tracing::warn!(%error, "cannot save the state")).ok()
     }

@@ -5,13 +5,13 @@ use std::sync::Arc;
 
 use kontiki_core::Index;
 
-use super::Replica;
+use super::{Executor, Replica};
 use crate::app::any::{AnyApp, attach};
 use crate::app::comparison::Standing;
 use crate::app::digest::Survey;
 use crate::app::format::Format;
-use crate::app::image::{Capture, Image};
-use crate::app::runner::Host;
+use crate::app::image::{Capture, Image, later};
+use crate::app::runner::{Host, WeakView};
 use crate::app::savepoint::Savepoint;
 use crate::codec::CodecError;
 use crate::tables::rows::Contents;
@@ -44,13 +44,13 @@ impl<A: AnyApp + ?Sized> Replica<A> {
     }
 
     pub(super) fn capture(&self, format: Format) -> Result<Box<dyn Read + Send>, CodecError> {
-        let image = self.image(format, self.host.as_ref())?;
+        let image = self.image(format, self.app.pauses.host.as_ref())?;
         let Some(rows) = &self.app.rows else { return Ok(image) };
         rows.check()?;
         Ok(stream::snapshot(image, rows))
     }
 
-    /// Returns a snapshot without the rows.
+    /// Returns a snapshot without the rows. Reading it fails unless a restart would get this state.
     pub(super) fn image(
         &self,
         format: Format,
@@ -61,7 +61,20 @@ impl<A: AnyApp + ?Sized> Replica<A> {
         group.has_format_4 &= format == Format::Three;
         let capture =
             Capture { sessions: self.sessions.clone(), group, first: self.first.fields.clone() };
-        capture.snapshot(self.app.state.erased(), threads)
+        let Executor { savepoint, pauses, state, .. } = &self.app;
+        if let Some(standby) = savepoint.standby() {
+            let view = self.view.as_ref().and_then(WeakView::upgrade);
+            return Ok(standby.snapshot(capture, view.expect("the caller has locked it")));
+        }
+        if let Some(host) = threads
+            && let Some(copy) = state.copy_cheaply()
+        {
+            return Ok(capture.stream(copy, host));
+        }
+        let (encoded, _) = pauses.measure(|| capture.encode(state.erased()));
+        let encoded = Arc::new(encoded?);
+        savepoint.offer(&encoded);
+        Ok(later(move || encoded.check().map(|()| encoded.bytes())))
     }
 
     pub(in crate::app) fn restore(
@@ -93,7 +106,8 @@ impl<A: AnyApp + ?Sized> Replica<A> {
     ) -> Result<(), CodecError> {
         // An equal first state is kept, with its fields that serde skips.
         let is_kept = self.app.changed_at == Index::ZERO && self.first.equals(&*state, survey)?;
-        let savepoint = (!is_kept).then(|| Savepoint::new(&*state, survey.bytes)).transpose()?;
+        let new = || Savepoint::new(&*state, survey.bytes, self.app.rows.clone());
+        let savepoint = (!is_kept).then(new).transpose()?;
         if let Some(own) = &self.app.rows {
             own.replace(rows);
             own.set_savepoint();
@@ -102,7 +116,7 @@ impl<A: AnyApp + ?Sized> Replica<A> {
             if let Some(rows) = &self.app.rows {
                 attach(&mut *state, rows);
             }
-            self.app.savepoint = savepoint.with_rows(self.app.rows.clone());
+            self.app.savepoint = savepoint;
             self.app.state.replace(state);
             self.app.state_bytes = survey.bytes;
             self.app.changed_at = at;

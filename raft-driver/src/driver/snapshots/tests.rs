@@ -194,3 +194,19 @@ fn transfers_are_cancelled_when_leadership_is_lost() {
     assert_eq!(jobs.last(), Some(&SnapshotJob::Cancel));
     assert_eq!(snapshots.due(NOW, Index(50)), None, "no peer is waiting");
 }
+
+#[test]
+fn a_file_waits_until_the_log_is_as_large_or_as_slow_to_replay() {
+    for (bytes, seconds, due) in
+        [(49_999_999, 4, None), (50_000_000, 0, Some(Due::Capture)), (1, 5, Some(Due::Capture))]
+    {
+        let mut snapshots = in_memory();
+        snapshots.follow_size(50_000_000, Duration::from_secs(seconds));
+        snapshots.on_applied(applied(100, bytes, None));
+        assert_eq!(snapshots.due(Instant(0), Index(100)), due);
+    }
+    let mut snapshots = surviving();
+    snapshots.follow_size(50_000_000, Duration::ZERO);
+    snapshots.on_applied(applied(100, 1, Some(100)));
+    assert_eq!(snapshots.due(Instant(0), Index(100)), Some(Due::Compact(Index(100))));
+}

@@ -129,6 +129,7 @@ pub(super) const KINDS: &[Kind] = kinds! {
     groups::resend [Usual, Hosts, Unplaced, Snapshots],
     groups::fail_snapshot [Usual, Hosts, Unplaced, Snapshots],
     groups::reclaim [Hosts, Unplaced, ShortCalls],
+    groups::dismiss [Hosts, Unplaced, ShortCalls, Last],
     groups::thwart_moves [Usual, Hosts, Unplaced, Unpaced],
     groups::activate_early [Usual, Hosts, Unplaced, OldRelease],
     groups::outage [Usual, Hosts, Unplaced],

@@ -32,6 +32,7 @@ pub(super) struct Plan {
     pub(super) socket_bytes: usize,
     pub(super) limits: HostLimits,
     pub(super) shrinks_thresholds: bool,
+    pub(super) offers_copy: bool,
     heartbeats_per_election: u32,
     has_leases: bool,
     snapshot_entries: u64,
@@ -165,6 +166,7 @@ impl Plan {
             entry_bytes: dice.pick(&[1 << 20, 8 << 20]),
             stall_timeout: dice.pick(&[1, 3, 3]) * election_timeout,
             shrinks_thresholds: dice.chance(400),
+            offers_copy: dice.chance(400),
         }
     }
 
@@ -236,12 +238,15 @@ impl Plan {
         if self.has_secret {
             builder = builder.secret(&secret());
         }
+        // Without these two settings, snapshots follow the size of the state.
+        if (self.snapshot_entries, self.snapshot_bytes) != (100_000, 64 << 20) {
+            builder =
+                builder.snapshot_entries(self.snapshot_entries).snapshot_bytes(self.snapshot_bytes);
+        }
         builder
             .election_timeout(self.election_timeout)
             .heartbeat_interval(self.election_timeout / self.heartbeats_per_election)
             .disk_stall_timeout(self.stall_timeout)
-            .snapshot_entries(self.snapshot_entries)
-            .snapshot_bytes(self.snapshot_bytes)
             .log_retention(self.log_retention)
             .log_retention_bytes(self.log_retention_bytes)
             .recent_bytes_max(self.recent_bytes)

@@ -101,7 +101,9 @@ impl Cluster {
 
     pub(super) fn first_state<const RELEASE: u32>(&self, group: GroupId) -> Lists<RELEASE> {
         let is_excepted = self.plan.tables == Tables::ExceptInRoot && group == GroupId::ROOT;
-        Lists::new(self.plan.has(Need::Tables) && !is_excepted)
+        let mut state = Lists::new(self.plan.has(Need::Tables) && !is_excepted);
+        state.offers_copy = self.plan.offers_copy;
+        state
     }
 
     /// Adds the settings with which a machine finds its group.

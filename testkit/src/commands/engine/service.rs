@@ -38,6 +38,8 @@ pub(super) struct Lists<const RELEASE: u32> {
     ballast: String,
     /// The positions of the executed steps of each sequence.
     steps: BTreeMap<u64, Vec<u64>>,
+    /// Without a cheap copy or tables, release 2 has a standby.
+    pub(super) offers_copy: bool,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -104,6 +106,7 @@ impl Command {
 impl<const RELEASE: u32> App for Lists<RELEASE> {
     const VERSION: u32 = RELEASE;
     const IS_QUICK: bool = RELEASE == 2;
+    const STANDBY: bool = RELEASE == 2;
     const KEY_RETENTION: Duration = KEY_RETENTION;
     const KEY_MEMORY_BYTES: u64 = 16 << 10;
 
@@ -170,7 +173,7 @@ impl<const RELEASE: u32> App for Lists<RELEASE> {
     }
 
     fn cheap_copy(&self) -> Option<Self> {
-        (RELEASE == 2).then(|| self.clone())
+        (RELEASE == 2 && self.offers_copy).then(|| self.clone())
     }
 
     fn timers(&mut self) -> Option<&mut Timers<Command>> {

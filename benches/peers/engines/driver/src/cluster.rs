@@ -32,6 +32,9 @@ pub struct Sample {
     pub failures_per_second: f64,
     pub p50_micros: f64,
     pub p99_micros: f64,
+    /// The slowest successful call, and the snapshots of the leader. Measured only with accounts.
+    pub slowest_micros: f64,
+    pub snapshots: f64,
     /// The CPU time of all processes for each call.
     pub cpu_micros: f64,
     /// The largest resident memory of any process.
@@ -78,9 +81,9 @@ impl Cluster {
         workload: Workload,
     ) -> Result<Self, Error> {
         let variant = workload.variant(system).expect("the plan has only pairs that can run");
-        let variant = match workload.setup {
-            Setup::Rows(rows) => &format!("{variant}:{rows}"),
-            _ => variant,
+        let variant = match workload.setup.state_size() {
+            Some(size) => &format!("{variant}:{size}"),
+            None => variant,
         };
         let dir = TempDir::with_prefix_in("kontiki-engines-", base)?;
         let buffers = TempDir::with_prefix_in("kontiki-engines-", "/dev/shm")?;
@@ -102,7 +105,7 @@ impl Cluster {
 
     /// Waits until node 1 leads every group.
     pub fn elect(&self) -> Result<(), Error> {
-        if let Setup::Rows(rows) = self.workload.setup {
+        if let Some(rows) = self.workload.setup.state_size() {
             // A node answers once it has written its rows.
             for node in &self.nodes {
                 node.send("status")?;
@@ -143,6 +146,12 @@ impl Cluster {
             self.load_compiled(warming, timing, None, &mut bytes)?;
         }
         let mut sample = self.load_compiled(self.workload, timing, perf, &mut bytes)?;
+        if self.workload.setup.has_accounts() {
+            self.nodes[0].send("pauses")?;
+            let [slowest_nanos, snapshots] = self.nodes[0].answer(PATIENCE)?;
+            sample.slowest_micros = slowest_nanos as f64 / 1e3;
+            sample.snapshots = snapshots as f64;
+        }
         for node in &self.nodes {
             let megabytes = node.process.peak_bytes()? as f64 / 1e6;
             sample.peak_megabytes = sample.peak_megabytes.max(megabytes);
@@ -195,7 +204,7 @@ impl Cluster {
         let bytes = workload.bytes();
         let is_on_follower = matches!(setup, Setup::Follower | Setup::Remote | Setup::Outside);
         let node = &self.nodes[usize::from(is_on_follower)];
-        let kind = if setup == Setup::Rate { "arrive" } else { "load" };
+        let kind = if setup.has_rate() { "arrive" } else { "load" };
         node.send(&format!(
             "{kind} {bytes} {callers} {} {}",
             warm.as_millis(),

@@ -46,7 +46,7 @@ struct Options {
     /// The systems to compare, separated by commas
     #[arg(long, value_delimiter = ',')]
     #[arg(
-        default_value = "execute,many,stream,tables,propose,dragonboat,hashicorp,jraft,aeron,openraft,limit"
+        default_value = "execute,many,stream,standby,tables,propose,dragonboat,hashicorp,jraft,aeron,openraft,limit"
     )]
     systems: Vec<System>,
     /// Workloads or sets of them, separated by commas; see below
@@ -184,7 +184,7 @@ fn run(
             // An election takes as long as a run, so all systems hold theirs at once, and then idle
             // until their turn. Aeron never idles, and a JVM compiles, so those start in their turn.
             // So do large states, which would take each other's memory.
-            let is_small = !matches!(workload.setup, Setup::Rows(_));
+            let is_small = workload.setup.state_size().is_none();
             let start = |system| Cluster::start(programs, base, system, workload);
             let start_early = |&it: &System| {
                 (it, (is_small && it.language() != Language::Java).then(|| start(it)))
@@ -222,6 +222,10 @@ fn describe(sample: &Sample) -> String {
         number(sample.cpu_micros),
         number(sample.peak_megabytes),
     );
+    if sample.slowest_micros > 0.0 {
+        let slowest = number(sample.slowest_micros);
+        text += &format!("  slowest {slowest} µs  {} snapshots", sample.snapshots);
+    }
     if sample.failures_per_second > 0.0 {
         text += &format!("  {} refused/s", number(sample.failures_per_second));
     }

@@ -8,7 +8,7 @@ use clap::ValueEnum;
 pub const PEAK_CALLERS: u64 = 1024;
 
 /// The sets of workloads, by their names.
-const SETS: [(&str, &str); 7] = [
+const SETS: [(&str, &str); 8] = [
     ("disk", "disk/16/1 disk/16/64 disk/16/1024 disk/1024/1024 disk/read/64"),
     ("slow", "slow/16/8192"),
     ("rate", "rate/16/1000 rate/16/10000 rate/16/30000 rate/16/100000"),
@@ -16,6 +16,10 @@ const SETS: [(&str, &str); 7] = [
     ("memory", "memory/16/1 memory/16/1024"),
     ("overload", "disk/16/1024 disk/16/102400"),
     ("groups", "groups/1/256 groups/64/256"),
+    (
+        "accounts",
+        "accounts/100000/256 accounts/1000000/256 arrivals/100000/5000 arrivals/1000000/5000",
+    ),
 ];
 
 /// Returns the part of `--help` that explains the workloads.
@@ -32,6 +36,8 @@ pub fn help() -> String {
   memory/BYTES/CALLERS   one group in one process, without disk and network
   groups/GROUPS/CALLERS  like disk, with 16-byte commands that are spread over many groups
   rows/ROWS/CALLERS      like disk, with commands that replace random rows of 256 bytes
+  accounts/KEYS/CALLERS  like disk, with commands that replace random accounts in a hash map
+  arrivals/KEYS/RATE     like accounts, with so many calls per second that begin independently
 
   BYTES is the size of a command, or `read` for linearizable reads. CALLERS is the number of calls
   in flight. A system skips the workloads that it cannot run.
@@ -51,6 +57,8 @@ pub enum System {
     Many,
     /// The same with execute_stream in one task: writes of disk and slow
     Stream,
+    /// The same with App::STANDBY: accounts and arrivals
+    Standby,
     /// The same with its rows in tables: rows
     Tables,
     /// Like execute, at the commit of --earlier
@@ -61,7 +69,7 @@ pub enum System {
     Propose,
     /// The Go library: all but remote, outside and memory
     Dragonboat,
-    /// The Go library hashicorp/raft: disk and rate
+    /// The Go library hashicorp/raft: disk, rate, accounts and arrivals
     Hashicorp,
     /// The Java library SOFAJRaft: writes of disk
     Jraft,
@@ -80,6 +88,7 @@ impl System {
             Self::Execute => "execute",
             Self::Many => "execute_many",
             Self::Stream => "execute_stream",
+            Self::Standby => "STANDBY",
             Self::Tables => "Tables",
             Self::Earlier => "earlier execute",
             Self::EarlierMany => "earlier execute_many",
@@ -96,9 +105,12 @@ impl System {
     /// Returns the file name of the node program. Those of `Language::Rust` are also packages.
     pub fn program(self) -> &'static str {
         match self {
-            Self::Execute | Self::Many | Self::Stream | Self::Tables | Self::Propose => {
-                "node-kontiki"
-            }
+            Self::Execute
+            | Self::Many
+            | Self::Stream
+            | Self::Standby
+            | Self::Tables
+            | Self::Propose => "node-kontiki",
             Self::Earlier | Self::EarlierMany => "node-earlier",
             Self::Dragonboat => "dragonboat",
             Self::Hashicorp => "hashicorp",
@@ -119,7 +131,7 @@ impl System {
     }
 
     pub fn is_kontiki(self) -> bool {
-        matches!(self, Self::Execute | Self::Many | Self::Stream | Self::Tables | Self::Propose)
+        self.program() == Self::Execute.program()
     }
 }
 
@@ -153,6 +165,28 @@ pub enum Setup {
     Groups(u64),
     /// Like `Disk`, with a state of so many rows.
     Rows(u64),
+    /// Like `Disk`, with so many accounts in memory.
+    Accounts(u64),
+    /// The same, with calls that begin independently.
+    Arrivals(u64),
+}
+
+impl Setup {
+    /// Returns the number of rows or accounts, unless the state is a counter.
+    pub fn state_size(self) -> Option<u64> {
+        match self {
+            Self::Rows(size) | Self::Accounts(size) | Self::Arrivals(size) => Some(size),
+            _ => None,
+        }
+    }
+
+    pub fn has_accounts(self) -> bool {
+        matches!(self, Self::Accounts(_) | Self::Arrivals(_))
+    }
+
+    pub fn has_rate(self) -> bool {
+        matches!(self, Self::Rate | Self::Arrivals(_))
+    }
 }
 
 /// The work of one run.
@@ -160,7 +194,7 @@ pub enum Setup {
 pub struct Workload {
     pub setup: Setup,
     pub call: Call,
-    /// The calls in flight, or those per second for [`Setup::Rate`].
+    /// The calls in flight, or those per second if the setup [has a rate](Setup::has_rate).
     pub callers: u64,
 }
 
@@ -196,6 +230,12 @@ impl Workload {
             ["rows", rows, callers] => {
                 (Setup::Rows(number("ROWS", rows, 1 << 30)?), Call::Write(256), callers)
             }
+            ["accounts", keys, callers] => {
+                (Setup::Accounts(number("KEYS", keys, 1 << 30)?), Call::Write(100), callers)
+            }
+            ["arrivals", keys, rate] => {
+                (Setup::Arrivals(number("KEYS", keys, 1 << 30)?), Call::Write(100), rate)
+            }
             ["groups", groups, callers] => {
                 (Setup::Groups(number("GROUPS", groups, 1000)?), Call::Write(16), callers)
             }
@@ -206,7 +246,7 @@ impl Workload {
                 );
             }
         };
-        let name = if setup == Setup::Rate { "RATE" } else { "CALLERS" };
+        let name = if setup.has_rate() { "RATE" } else { "CALLERS" };
         let workload = Self { setup, call, callers: number(name, callers, 1_000_000)? };
         if workload.bytes() * workload.callers > 1 << 30 {
             return Err(
@@ -242,6 +282,12 @@ impl Workload {
         match (setup, system) {
             (_, System::Earlier) => self.variant(System::Execute),
             (_, System::EarlierMany) => self.variant(System::Many),
+            (_, System::Standby) if setup.has_accounts() => Some("standby"),
+            (_, System::Execute | System::Dragonboat | System::Hashicorp)
+                if setup.has_accounts() =>
+            {
+                Some("accounts")
+            }
             (Setup::Remote, System::Execute) if is_plain => Some("remote"),
             (Setup::Outside, System::Execute) if is_plain => Some("outside"),
             (Setup::Disk | Setup::Rate | Setup::Follower, System::Execute) => Some("execute"),
@@ -282,6 +328,8 @@ impl fmt::Display for Workload {
             Setup::Outside => write!(f, "outside/{call}/{}", self.callers),
             Setup::Memory => write!(f, "memory/{call}/{}", self.callers),
             Setup::Rows(rows) => write!(f, "rows/{rows}/{}", self.callers),
+            Setup::Accounts(keys) => write!(f, "accounts/{keys}/{}", self.callers),
+            Setup::Arrivals(keys) => write!(f, "arrivals/{keys}/{}", self.callers),
             Setup::Groups(groups) => write!(f, "groups/{groups}/{}", self.callers),
         }
     }

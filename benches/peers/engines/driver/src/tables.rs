@@ -4,7 +4,7 @@ use std::fmt;
 
 use crate::plan::System::{
     Aeron, Dragonboat, Earlier, EarlierMany, Execute, Hashicorp, Jraft, Limit, Many, Openraft,
-    Propose, Stream, Tables,
+    Propose, Standby, Stream, Tables,
 };
 use crate::plan::{Call, PEAK_CALLERS, Setup, System, Workload};
 use crate::results::{Figure, P50, P99, Results, THROUGHPUT, grouped, number};
@@ -31,8 +31,8 @@ pub struct Table {
 }
 
 /// Returns the tables that the page does not take from a default run.
-pub fn details(results: &Results) -> [Table; 3] {
-    [cpu, overload, rows].map(|table| table(results).without_empty_columns())
+pub fn details(results: &Results) -> [Table; 4] {
+    [cpu, overload, rows, accounts].map(|table| table(results).without_empty_columns())
 }
 
 /// Returns the tables of the page. Those whose workloads have not run are empty.
@@ -66,7 +66,8 @@ fn cpu(results: &Results) -> Table {
 fn arrangements(results: &Results) -> Table {
     let systems = [Execute, Earlier, Propose, Dragonboat, Openraft];
     let is_other = |it: &Workload| {
-        !matches!(it.setup, Setup::Disk | Setup::Slow | Setup::Rate | Setup::Rows(_))
+        !matches!(it.setup, Setup::Disk | Setup::Slow | Setup::Rate)
+            && it.setup.state_size().is_none()
     };
     grid(results, "other arrangements, calls per second", &systems, is_other, THROUGHPUT)
 }
@@ -80,6 +81,26 @@ fn rows(results: &Results) -> Table {
         has_rows,
         THROUGHPUT,
     )
+}
+
+fn accounts(results: &Results) -> Table {
+    let figures: [(&str, Figure); 6] = [
+        ("calls per second", THROUGHPUT),
+        ("failed per second", |sample| sample.failures_per_second),
+        ("p99, ms", |sample| sample.p99_micros / 1e3),
+        ("slowest call, ms", |sample| sample.slowest_micros / 1e3),
+        ("memory, MB", |sample| sample.peak_megabytes),
+        ("snapshots", |sample| sample.snapshots),
+    ];
+    let systems = [Execute, Standby, Earlier, Dragonboat, Hashicorp];
+    let mut table = Table::new("accounts", &systems, &[]);
+    for workload in results.workloads(|it| it.setup.has_accounts()) {
+        for (name, figure) in figures {
+            let cells = systems.map(|system| results.cell(workload, system, figure));
+            table.row(format!("{}: {name}", label(workload)), cells);
+        }
+    }
+    table
 }
 
 /// Returns one figure for each system and workload.
@@ -151,14 +172,19 @@ fn label(workload: Workload) -> String {
     let work = match (workload.setup, workload.call) {
         (Setup::Groups(groups), _) => count(groups, "group"),
         (Setup::Rows(rows), _) => count(rows, "row"),
+        (Setup::Accounts(keys) | Setup::Arrivals(keys), _) => count(keys, "key"),
         (_, Call::Write(bytes)) => count(bytes, "byte"),
         (_, Call::Read) => "reads".into(),
     };
     let callers = count(workload.callers, "caller");
     match workload.setup {
-        Setup::Disk | Setup::Groups(_) | Setup::Rows(_) => format!("{work}, {callers}"),
+        Setup::Disk | Setup::Groups(_) | Setup::Rows(_) | Setup::Accounts(_) => {
+            format!("{work}, {callers}")
+        }
         Setup::Slow => format!("{work}, {callers}, syncs of 10 ms"),
-        Setup::Rate => format!("{work}, {} per second", grouped(workload.callers)),
+        Setup::Rate | Setup::Arrivals(_) => {
+            format!("{work}, {} per second", grouped(workload.callers))
+        }
         Setup::Follower => format!("{work}, {callers} on a follower"),
         Setup::Remote => format!("{work}, {callers} through `remote`"),
         Setup::Outside => format!("{work}, {callers} outside"),

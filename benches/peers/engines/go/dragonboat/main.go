@@ -1,5 +1,5 @@
 // A node of dragonboat, with NoOP sessions. Variants: the log store, `tan` or `pebble`.
-// With `tan:ROWS`, the state machine keeps so many rows on disk.
+// With `tan:ROWS`, the state machine keeps so many rows on disk, and with `accounts:KEYS` so many accounts in memory.
 package main
 
 import (
@@ -20,6 +20,7 @@ import (
 	"github.com/lni/dragonboat/v4/plugin/tan"
 	sm "github.com/lni/dragonboat/v4/statemachine"
 
+	"engines/accounts"
 	"engines/load"
 )
 
@@ -33,9 +34,9 @@ func main() {
 	}
 
 	expert := config.GetDefaultExpertConfig()
-	store, rowCount, hasRows := strings.Cut(program.Variant, ":")
+	store, size, hasRows := strings.Cut(program.Variant, ":")
 	switch store {
-	case "tan":
+	case "tan", "accounts":
 		expert.LogDBFactory = tan.Factory
 	case "pebble":
 		// The groups of a shard share their syncs. The default of 16 shards suits larger machines.
@@ -66,8 +67,17 @@ func main() {
 			CheckQuorum:  true,
 			PreVote:      true,
 		}
-		if hasRows {
-			machine := fill(program.Dir+"/rows", load.Must(strconv.ParseUint(rowCount, 10, 64)), &m.counter)
+		var served load.Member = m
+		if store == "accounts" {
+			keys := load.Must(strconv.ParseUint(size, 10, 64))
+			b := bank{m, accounts.New(keys, &m.counter.Uint64)}
+			served = b
+			settings.SnapshotEntries = keys / 2 // The log is then about as large as the state.
+			settings.CompactionOverhead = keys / 2
+			create := func(_, _ uint64) sm.IConcurrentStateMachine { return b }
+			load.Check(host.StartConcurrentReplica(addresses, false, create, settings))
+		} else if hasRows {
+			machine := fill(program.Dir+"/rows", load.Must(strconv.ParseUint(size, 10, 64)), &m.counter)
 			create := func(_, _ uint64) sm.IOnDiskStateMachine { return machine }
 			load.Check(host.StartOnDiskReplica(addresses, false, create, settings))
 		} else {
@@ -75,7 +85,7 @@ func main() {
 			load.Check(host.StartConcurrentReplica(addresses, false, create, settings))
 		}
 		m.session = host.GetNoOPSession(shard)
-		members = append(members, m)
+		members = append(members, served)
 	}
 	program.Serve(members)
 }

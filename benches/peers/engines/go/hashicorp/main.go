@@ -1,10 +1,12 @@
-// A node of hashicorp/raft, on raft-wal.
+// A node of hashicorp/raft, on raft-wal. With the variant `accounts:KEYS`, it keeps so many accounts.
 package main
 
 import (
 	"encoding/binary"
 	"fmt"
 	"io"
+	"strconv"
+	"strings"
 	"sync/atomic"
 	"time"
 
@@ -12,6 +14,7 @@ import (
 	"github.com/hashicorp/raft"
 	wal "github.com/hashicorp/raft-wal"
 
+	"engines/accounts"
 	"engines/load"
 )
 
@@ -45,11 +48,18 @@ func main() {
 		servers = append(servers, raft.Server{ID: serverID(id), Address: address})
 	}
 	m := &member{first: servers[0]}
-	m.raft = load.Must(raft.NewRaft(config, &m.counter, cached, store, snapshots, transport))
+	var machine raft.FSM = &m.counter
+	var served load.Member = m
+	if keys, hasAccounts := strings.CutPrefix(program.Variant, "accounts:"); hasAccounts {
+		b := bank{m, accounts.New(load.Must(strconv.ParseUint(keys, 10, 64)), &m.counter.Uint64)}
+		machine, served = b, b
+		config.SnapshotInterval = 10 * time.Second // With the default of two minutes, a run has none.
+	}
+	m.raft = load.Must(raft.NewRaft(config, machine, cached, store, snapshots, transport))
 	if program.ID == 1 { // The others learn the members from it, so it is the first leader.
 		load.Check(m.raft.BootstrapCluster(raft.Configuration{Servers: servers}).Error())
 	}
-	program.Serve([]load.Member{m})
+	program.Serve([]load.Member{served})
 }
 
 func serverID(id uint64) raft.ServerID { return raft.ServerID(fmt.Sprint(id)) }

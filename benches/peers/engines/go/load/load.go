@@ -61,6 +61,9 @@ func Check(err error) {
 
 func number(text string) uint64 { return Must(strconv.ParseUint(text, 10, 64)) }
 
+// Snapshots counts the snapshots of accounts that this process has written.
+var Snapshots atomic.Uint64
+
 // Member is this process's member of one group.
 type Member interface {
 	// Write replicates a command, and returns once it is applied here.
@@ -77,6 +80,7 @@ type Member interface {
 
 // Serve answers the commands of the driver.
 func (p Program) Serve(members []Member) {
+	t := new(tally)
 	for line := range p.commands {
 		switch words := strings.Split(line, " "); words[0] {
 		case "status":
@@ -97,7 +101,7 @@ func (p Program) Serve(members []Member) {
 			}
 			fmt.Println(0)
 		case "load", "arrive":
-			t := new(tally)
+			t = new(tally)
 			bytes := number(words[1])
 			if words[0] == "arrive" {
 				t.running.Go(func() { t.arrive(members[0], noise(0, bytes), number(words[2])) })
@@ -108,6 +112,8 @@ func (p Program) Serve(members []Member) {
 			}
 			warm := time.Duration(number(words[3])) * time.Millisecond
 			t.measure(warm, time.Duration(number(words[4]))*time.Millisecond)
+		case "pauses":
+			fmt.Println(t.percentileNanos(100), t.snapshots)
 		default:
 			log.Fatalf("unknown command %q", words)
 		}
@@ -129,6 +135,8 @@ type tally struct {
 	firstFailure                    sync.Once
 	// Calls by their nanoseconds, in 64 steps for each power of two.
 	buckets [4096]atomic.Uint64
+	// The snapshots of the measurement.
+	snapshots uint64
 }
 
 func (t *tally) record(d time.Duration) {
@@ -158,11 +166,13 @@ func (t *tally) percentileNanos(percent uint64) int {
 func (t *tally) measure(warm, measure time.Duration) {
 	time.Sleep(warm)
 	start := time.Now()
+	earlierSnapshots := Snapshots.Load()
 	t.isMeasuring.Store(true)
 	fmt.Println(0)
 	time.Sleep(measure)
 	t.isMeasuring.Store(false)
 	nanos := time.Since(start).Nanoseconds()
+	t.snapshots = Snapshots.Load() - earlierSnapshots
 	fmt.Println(t.calls(), t.failed.Load(), nanos)
 	t.isOver.Store(true)
 	t.running.Wait()

@@ -1,17 +1,19 @@
 //! A node of Kontiki, with the default settings. Variants: `execute`, `many` and `stream` run an `App`, `host`
 //! runs one in each group of a `Host`, `propose` runs a `StateMachine`, and `memory` is three such nodes
-//! without disk and network. `tables:ROWS` and `map:ROWS` keep so many rows. `remote` calls through
+//! without disk and network. `tables:ROWS` and `map:ROWS` keep so many rows, and `accounts:KEYS` and
+//! `standby:KEYS` so many accounts. `remote` calls through
 //! `Host::remote`, and `outside` through a `Caller`.
 //!
-//! The driver also builds this program with an earlier release, so later API needs the feature `streams`.
+//! The driver also builds this program with an earlier release, so later API needs the feature `today`.
 
+mod accounts;
 mod memory;
 mod rows;
-#[cfg(feature = "streams")]
+#[cfg(feature = "today")]
 mod stream;
 
 use std::io::{self, Cursor, Read};
-#[cfg(feature = "streams")]
+#[cfg(feature = "today")]
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
@@ -24,6 +26,8 @@ use kontiki::machine::{Entry, Handle, Payload, StateMachine};
 use kontiki::{App, Caller, CallerLimits, Consistency, Context, GroupId, Host, Index};
 use kontiki::{Node, NodeId, Tables};
 use serde::{Deserialize, Serialize};
+
+use accounts::Bank;
 
 /// The longest wait for the other nodes.
 const START_MAX: Duration = Duration::from_secs(30);
@@ -38,10 +42,17 @@ fn main() -> Result<(), Error> {
     let _context = runtime.enter();
     let members = (1..).zip(program.addresses.clone());
     let builder = Node::builder(program.id).members(members).data_dir(&program.dir);
-    if let Some((place, rows)) = program.variant.split_once(':') {
-        let tables = (place == "tables").then(Tables::default);
-        let node = runtime.block_on(rows::Rows::start(builder, tables, rows.parse()?))?;
-        return program.serve(&[Executing::<1, _>(node)]);
+    if let Some((place, size)) = program.variant.split_once(':') {
+        let size = size.parse()?;
+        return match place {
+            "accounts" => program.serve(&[runtime.block_on(Bank::<false>::start(builder, size))?]),
+            "standby" => program.serve(&[runtime.block_on(Bank::<true>::start(builder, size))?]),
+            _ => {
+                let tables = (place == "tables").then(Tables::default);
+                let node = runtime.block_on(rows::Rows::start(builder, tables, size))?;
+                program.serve(&[Executing::<1, _>(node)])
+            }
+        };
     }
     match program.variant.as_str() {
         "execute" => program.serve(&[Executing::<1>(runtime.block_on(builder.start(Counter(0)))?)]),
@@ -139,7 +150,7 @@ impl<const BATCH_MAX: usize, A: Counting> Member for Executing<BATCH_MAX, A> {
         Ok(outcomes.into_iter().try_for_each(|outcome| outcome.map(drop))?)
     }
 
-    #[cfg(feature = "streams")]
+    #[cfg(feature = "today")]
     fn write_stream(
         &self,
         feed: engines_load::Feed,

@@ -76,7 +76,7 @@ impl Rows {
     }
 }
 
-fn scramble(number: u64) -> u64 {
+pub fn scramble(number: u64) -> u64 {
     let product = number.wrapping_mul(0x9e37_79b9_7f4a_7c15);
     (product ^ product >> 32).wrapping_mul(0x9e37_79b9_7f4a_7c15)
 }

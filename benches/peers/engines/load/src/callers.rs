@@ -27,6 +27,13 @@ pub struct Load {
     pub measure: Duration,
 }
 
+/// The slowest successful call of a measurement, and the snapshots that were written during it.
+#[derive(Default)]
+pub struct Pauses {
+    pub slowest_nanos: u64,
+    pub snapshots: u64,
+}
+
 pub enum Pace {
     /// The end of a call begins the next one.
     InFlight(usize),
@@ -36,17 +43,19 @@ pub enum Pace {
 
 impl Load {
     /// Runs the callers, and prints the three answers.
-    pub fn run(&self, runtime: &Runtime, members: &[impl Member]) {
+    pub fn run(&self, runtime: &Runtime, members: &[impl Member]) -> Pauses {
         let tally = Arc::new(Tally::new());
         self.start(runtime, members, &tally);
 
         sleep(self.warm);
         let start = Instant::now();
+        let earlier_snapshots = members[0].snapshots();
         tally.is_measuring.store(true, Relaxed);
         println!("0");
         sleep(self.measure);
         tally.is_measuring.store(false, Relaxed);
         let nanos = start.elapsed().as_nanos();
+        let snapshots = members[0].snapshots() - earlier_snapshots;
         println!("{} {} {nanos}", tally.calls(), tally.failed.load(Relaxed));
 
         tally.is_over.store(true, Relaxed);
@@ -55,12 +64,14 @@ impl Load {
             sleep(PAUSE_MIN);
         }
         let tally = Arc::into_inner(tally).expect("all callers have ended");
-        let [p50, p99] = [50, 99].map(|percent| tally.percentile_nanos(percent));
+        let [p50, p99, slowest_nanos] =
+            [50, 99, 100].map(|percent| tally.percentile_nanos(percent));
         println!(
             "{p50} {p99} {} {}",
             tally.all_succeeded.into_inner(),
             tally.all_failed.into_inner()
         );
+        Pauses { slowest_nanos, snapshots }
     }
 
     fn start<M: Member>(&self, runtime: &Runtime, members: &[M], tally: &Arc<Tally>) {

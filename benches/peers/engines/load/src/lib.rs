@@ -10,6 +10,7 @@
 //!                                          CALLS FAILED NANOS, when it ends
 //!                                          P50_NANOS P99_NANOS ALL_CALLS ALL_FAILED, at the end
 //! arrive BYTES RATE WARM_MS MEASURE_MS     the same, for calls that begin independently
+//! pauses                                   SLOWEST_NANOS SNAPSHOTS of the last load; not in Java
 //! compiled                                 MILLIS for which the JVM has compiled; only in Java
 //! ```
 
@@ -25,7 +26,7 @@ use bytes::Bytes;
 use tokio::runtime::Runtime;
 
 pub use crate::callers::Feed;
-use crate::callers::{Load, Pace};
+use crate::callers::{Load, Pace, Pauses};
 
 /// The error of a call or of a program.
 pub type Error = Box<dyn std::error::Error + Send + Sync>;
@@ -67,6 +68,10 @@ pub trait Member: Clone + Send + Sync + 'static {
     fn read(&self) -> impl Future<Output = Result<u64, Error>> + Send;
     /// Returns the bytes that this member has counted so far.
     fn count(&self) -> impl Future<Output = u64>;
+    /// Returns the number of snapshots that this member has written, if it counts them.
+    fn snapshots(&self) -> u64 {
+        0
+    }
     fn is_leader(&self) -> bool;
     fn term(&self) -> u64;
     /// Asks for node 1 to become the leader.
@@ -104,6 +109,7 @@ impl Program {
     /// are their followers in the same process.
     pub fn serve<M: Member>(&self, members: &[M]) -> Result<(), Error> {
         let called = &members[..self.groups as usize];
+        let mut pauses = Pauses::default();
         for line in &self.commands {
             match line.split(' ').collect::<Vec<_>>()[..] {
                 ["status"] => {
@@ -128,8 +134,9 @@ impl Program {
                         warm: Duration::from_millis(warm_ms.parse()?),
                         measure: Duration::from_millis(measure_ms.parse()?),
                     };
-                    load.run(&self.runtime, called);
+                    pauses = load.run(&self.runtime, called);
                 }
+                ["pauses"] => println!("{} {}", pauses.slowest_nanos, pauses.snapshots),
                 _ => return Err(format!("unknown command {line:?}").into()),
             }
         }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use kontiki::GroupId;
 use kontiki::host::GroupStatus;
-use kontiki::membership::{Change, ChangeMembershipError};
+use kontiki::membership::{Change, ChangeMembershipError, ChangeSet, NewMember};
 use kontiki_platform::JoinSet;
 use kontiki_testkit::disk::{Fault, Operation};
 use kontiki_testkit::world::Machine;
@@ -20,6 +20,8 @@ use crate::commands::engine::plan::{Need, SECOND};
 use crate::commands::engine::service::{Command, KIND, attempt, on};
 
 const FILE: &str = "/raft/backup";
+/// An id that no machine has.
+const ABSENT: u64 = 102;
 /// The time for a move between sound machines.
 const MOVE_MAX: Duration = Duration::from_secs(4);
 /// More small calls than one connection between hosts has room for.
@@ -99,6 +101,20 @@ pub(super) async fn reclaim(episode: &Episode) {
     episode.suffer().await;
     episode.complete_root().await;
     retry(async || attempt!(machine, |server| server.open(group).await.map(drop))).await;
+}
+
+/// Removes a host that was announced and never came. Its silence must not use up a short call timeout.
+pub(super) async fn dismiss(episode: &Episode) {
+    let id = node_id(ABSENT);
+    episode.change(Change::AddLearner(NewMember { id, address: "absent:7000".into() })).await;
+    retry(async || {
+        let changes = vec![Change::Remove(id)];
+        let set = ChangeSet { changes, force: true, ..ChangeSet::default() };
+        let removed = attempt!(episode.machine, |server| server.root.change_membership(set).await);
+        let is_gone = episode.committed_hosts().await.was_removed(id);
+        is_gone.then_some(()).ok_or(format!("the removal of an absent host gets {removed:?}"))
+    })
+    .await;
 }
 
 /// Begins moves that must not end: one is cancelled, and one leads to a host that has removed the group.

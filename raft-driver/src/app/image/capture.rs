@@ -1,0 +1,140 @@
+//! Encodes a state as a snapshot, and checks that a restart would get this state from it.
+
+use std::io::{Read, Write};
+use std::panic::{self, AssertUnwindSafe};
+use std::sync::{Arc, OnceLock};
+
+use bytes::Bytes;
+
+use super::{FORMAT_4_TAG, Header, MAGIC, Unreadable, stream};
+use crate::app::any::{AnyApp, AppType};
+use crate::app::digest::{Digest, Identity, Survey};
+use crate::app::fidelity::{changed, refusal};
+use crate::app::format::Format;
+use crate::app::group::Group;
+use crate::app::runner::Host;
+use crate::applier::describe;
+use crate::codec::{CodecError, Encoding};
+use crate::sessions::Sessions;
+
+/// The parts of a snapshot besides the state.
+pub(in crate::app) struct Capture {
+    pub(in crate::app) sessions: Sessions,
+    pub(in crate::app) group: Group,
+    /// The digest of the state with which this node was started.
+    pub(in crate::app) first: Digest,
+}
+
+/// A snapshot in memory.
+pub(in crate::app) struct Encoded {
+    bytes: Bytes,
+    /// The position of the state in those bytes.
+    state_start: usize,
+    written: Written,
+    check: OnceLock<Result<(), CodecError>>,
+}
+
+impl Capture {
+    /// Returns the parts for a state without a group.
+    pub(in crate::app) fn bare() -> Self {
+        let group = Group::new(Format::NEWEST, 1, 0);
+        Self { sessions: Sessions::default(), group, first: Digest::default() }
+    }
+
+    pub(in crate::app) fn encode(self, state: &dyn AnyApp) -> Result<Encoded, CodecError> {
+        let (mut bytes, written) = self.head(state)?;
+        let state_start = bytes.len();
+        state.append_to(written.encoding, &mut bytes)?;
+        Ok(Encoded { bytes: bytes.into(), state_start, written, check: OnceLock::new() })
+    }
+
+    /// Returns the snapshot of a copy. Other threads encode and check it while it is read.
+    pub(in crate::app) fn stream(
+        self,
+        copy: Box<dyn AnyApp>,
+        host: &Arc<dyn Host>,
+    ) -> Box<dyn Read + Send> {
+        let threads = Arc::clone(host);
+        stream::produced(Arc::clone(host), move |into| {
+            let (head, written) = self.head(&*copy)?;
+            let encoding = written.encoding;
+            let encoded = stream::produced(threads, move |into| {
+                into.write_all(&head).map_err(CodecError::encoding)?;
+                copy.write_to(encoding, into)
+            });
+            written.decode(&mut stream::copying(encoded, into)).map(drop)
+        })
+    }
+
+    /// Returns the bytes before the state.
+    fn head(self, state: &dyn AnyApp) -> Result<(Vec<u8>, Written), CodecError> {
+        let Self { sessions, group, first } = self;
+        let format = group.format;
+        let tag = if group.has_format_4 { FORMAT_4_TAG } else { format as u8 };
+        let mut survey = Survey::new(format.fields());
+        let summary = state.add_to(&mut survey)?;
+        let app = state.app_type();
+        let encoding = format.encoding(app.encoding, &summary);
+        let head = if format == Format::One {
+            Encoding::Bincode.encode(&sessions)?
+        } else {
+            let is_changed = |id: &u64| first.sum(*id) != survey.digest.sum(*id);
+            let changed = survey.digest.used().filter(is_changed);
+            let fields = changed.map(|id| (id, survey.path(id).to_owned())).collect();
+            let digest = Some(survey.digest.clone());
+            let header = Header { version: app.version, encoding, sessions, group, fields, digest };
+            let header = Encoding::MessagePack.encode(&header)?;
+            let len = (header.len() as u64).to_le_bytes();
+            [&MAGIC[..], &[tag], &len, &header].concat()
+        };
+        Ok((head, Written { app, encoding, survey, identity: summary.identity }))
+    }
+}
+
+/// The state that a snapshot must give back.
+struct Written {
+    app: &'static AppType,
+    encoding: Encoding,
+    survey: Survey,
+    identity: Identity,
+}
+
+impl Written {
+    fn decode(&self, snapshot: &mut dyn Read) -> Result<Box<dyn AnyApp>, CodecError> {
+        let reason = match self.app.try_read(snapshot) {
+            Ok(image) if image.identity == self.identity => return Ok(image.state),
+            Ok(image) => changed(&self.survey, &image.survey),
+            Err(Unreadable::Snapshot(error)) => error.0,
+            Err(Unreadable::State { problem, .. }) => problem,
+        };
+        let reason = format!("the state could not be restored from its snapshot: {reason}");
+        Err(refusal(self.encoding, self.app.encoding, &reason))
+    }
+}
+
+impl Encoded {
+    /// Returns the state that a restart would get. Fails unless it equals the one that was encoded.
+    pub(in crate::app) fn decode(&self) -> Result<Box<dyn AnyApp>, CodecError> {
+        let decode = AssertUnwindSafe(|| self.written.decode(&mut &self.bytes[..]));
+        panic::catch_unwind(decode)
+            .unwrap_or_else(|panic| Err(CodecError::decoding(describe(&*panic))))
+    }
+
+    /// Decodes the state once, however many threads ask.
+    pub(in crate::app) fn check(&self) -> Result<(), CodecError> {
+        self.check.get_or_init(|| self.decode().map(drop)).clone()
+    }
+
+    /// Returns the whole snapshot, whether or not it was checked.
+    pub(in crate::app) fn bytes(&self) -> Bytes {
+        self.bytes.clone()
+    }
+
+    pub(in crate::app) fn state(&self) -> (&'static AppType, Encoding, Bytes) {
+        (self.written.app, self.written.encoding, self.bytes.slice(self.state_start..))
+    }
+
+    pub(in crate::app) fn len_bytes(&self) -> usize {
+        self.bytes.len() - self.state_start
+    }
+}

@@ -1,0 +1,48 @@
+//! Measures the time for which captures of the state hold commands back.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
+use std::time::Duration;
+
+use super::runner::Host;
+
+/// The pause above which the user hears of the remedies.
+const LONG: Duration = Duration::from_millis(100);
+
+/// The pauses of one replica.
+#[derive(Default)]
+pub(super) struct Pauses {
+    /// The engine, which has the clock. Without one, no time passes.
+    pub(super) host: Option<Arc<dyn Host>>,
+    total_ns: AtomicU64,
+    has_warned: AtomicBool,
+}
+
+impl Pauses {
+    pub(super) fn now(&self) -> Duration {
+        self.host.as_ref().map(|host| host.now()).unwrap_or_default()
+    }
+
+    pub(super) fn total(&self) -> Duration {
+        Duration::from_nanos(self.total_ns.load(Relaxed))
+    }
+
+    pub(super) fn add(&self, pause: Duration) {
+        self.total_ns.fetch_add(pause.as_nanos() as u64, Relaxed);
+    }
+
+    /// Does work on the state that serves. Also returns its duration.
+    pub(super) fn measure<T>(&self, work: impl FnOnce() -> T) -> (T, Duration) {
+        let start = self.now();
+        let result = work();
+        let pause = self.now().saturating_sub(start);
+        self.add(pause);
+        if pause > LONG && !self.has_warned.swap(true, Relaxed) {
+            tracing::warn!(
+                ?pause,
+                "commands wait while the state is captured; set App::STANDBY, or keep the data in tables"
+            );
+        }
+        (result, pause)
+    }
+}

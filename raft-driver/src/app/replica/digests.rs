@@ -1,0 +1,161 @@
+//! Takes the digest of the state at a check, and does the work on whole states that commands need not wait for.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use kontiki_core::Index;
+
+use super::Replica;
+use crate::app::any::AnyApp;
+use crate::app::comparison::{Own, Remedy};
+use crate::app::digest::{Rules, Survey};
+use crate::app::runner::View;
+use crate::app::savepoint::Savepoint;
+use crate::app::standby::{Finding, Standby};
+
+/// The most checks that wait for their digest: those of the last reports in the log at the start,
+/// and the newest one.
+pub(in crate::app) const DIGESTS_MAX: usize = 8;
+
+impl<A: AnyApp + ?Sized> Replica<A> {
+    /// Returns whether the engine should call [`View::work_in_background`].
+    pub fn has_background_work(&self) -> bool {
+        let savepoint = &self.app.savepoint;
+        !self.copies.is_empty()
+            || savepoint.offered().is_some()
+            || savepoint.standby().is_some_and(|standby| standby.has_work())
+    }
+
+    /// Returns the time for which captures of the state have held commands back.
+    pub fn capture_wait(&self) -> Duration {
+        self.app.pauses.total()
+    }
+
+    /// Computes the digest of the state, or leaves that to a thread that has a copy.
+    pub(super) fn take_digest(&mut self, check: Index, rules: Rules) -> Own {
+        let reported = || self.last_reported.values();
+        if reported().any(|last| *last > check) && !reported().any(|last| *last == check) {
+            return Own::Skipped;
+        }
+        self.app.savepoint.hand_over(Duration::ZERO);
+        let dropped = if let Some(standby) = self.app.savepoint.standby() {
+            standby.digest_later(check, rules)
+        } else if let Some(copy) = self.host().and_then(|_| self.app.state.copy_cheaply()) {
+            let is_full = self.copies.len() == DIGESTS_MAX;
+            let dropped = self.copies.pop_back_if(|_| is_full);
+            self.copies.push_back((check, rules, copy));
+            dropped.map(|(check, ..)| check)
+        } else {
+            let (survey, time) = self.app.pauses.measure(|| survey(self.app.state.erased(), rules));
+            return self.note_digest(survey, time);
+        };
+        if let Some(dropped) = dropped {
+            self.comparison.on_digest(dropped, Own::Skipped);
+        }
+        Own::Pending
+    }
+
+    fn note_digest(&mut self, survey: Survey, time: Duration) -> Own {
+        self.digest_time = time;
+        self.app.state_bytes = survey.bytes;
+        Own::Taken(survey)
+    }
+
+    fn on_digest(&mut self, check: Index, digest: Option<(Survey, Duration)>) {
+        let own = digest.map_or(Own::Skipped, |(survey, time)| self.note_digest(survey, time));
+        self.comparison.on_digest(check, own);
+        self.is_news = true;
+    }
+}
+
+impl Replica<dyn AnyApp> {
+    /// Returns the function that keeps the lag of the standby within its limits, if there is one. Call it
+    /// after each batch, without the lock. Without an engine, the standby follows at once.
+    pub(in crate::app) fn pacing(&self) -> Option<impl FnOnce(&View<dyn AnyApp>) + use<>> {
+        let standby = Arc::clone(self.app.savepoint.standby()?);
+        let host = self.host();
+        let state_bytes = self.app.state_bytes;
+        Some(move |view: &View<dyn AnyApp>| {
+            let Some(host) = host else { return standby.work(view) };
+            let start = host.now();
+            if standby.hold_back(view, state_bytes) {
+                let pause = host.now().saturating_sub(start);
+                view.look(|replica| replica.app.pauses.add(pause));
+            }
+        })
+    }
+
+    /// Returns the serving copy, unless another standby has taken the place of this one.
+    pub(in crate::app) fn state_beside(
+        &mut self,
+        standby: &Arc<Standby>,
+    ) -> Option<&mut dyn AnyApp> {
+        let is_own = self.app.savepoint.standby().is_some_and(|own| Arc::ptr_eq(own, standby));
+        is_own.then_some(&mut self.app.state)
+    }
+
+    pub(in crate::app) fn on_findings(&mut self, standby: &Arc<Standby>, findings: Vec<Finding>) {
+        for finding in findings {
+            if self.state_beside(standby).is_none() {
+                return;
+            }
+            match finding {
+                Finding::Digest(check, digest) => self.on_digest(check, digest),
+                Finding::Difference(finding) => self.on_difference(finding),
+            }
+        }
+    }
+
+    fn on_difference(&mut self, finding: String) {
+        self.comparison.diverge(finding, Remedy::Repair);
+        self.is_news = true;
+        // The replica still executes commands, and `force_state` may keep its state.
+        if let Ok(savepoint) = Savepoint::new(&self.app.state, self.app.state_bytes, None) {
+            self.app.savepoint = savepoint;
+        }
+    }
+}
+
+impl<A: AnyApp + ?Sized> View<A> {
+    /// Computes the digest of the first copy that waits for one. The replica is not locked meanwhile.
+    pub fn digest_copy(&self) {
+        let taken = self.change(|it| it.copies.pop_front().zip(it.host()));
+        let Some(((check, rules, copy), host)) = taken else { return };
+        let start = host.now();
+        let survey = survey(&*copy, rules);
+        drop(copy);
+        let time = host.now().saturating_sub(start);
+        self.change(|replica| replica.on_digest(check, Some((survey, time))));
+    }
+}
+
+impl View<dyn AnyApp> {
+    /// Computes a digest, checks the next savepoint, and lets the standby catch up. The replica is
+    /// locked only for moments.
+    pub fn work_in_background(&self) {
+        let (has_copy, offered, standby) = self.look(|replica| {
+            let savepoint = &replica.app.savepoint;
+            (!replica.copies.is_empty(), savepoint.offered(), savepoint.standby().cloned())
+        });
+        if has_copy {
+            self.digest_copy();
+        }
+        if let Some(offered) = offered {
+            drop(offered.check()); // The savepoint handles the result.
+            self.change(|replica| {
+                let savepoint = &mut replica.app.savepoint;
+                if savepoint.offered().is_some_and(|own| Arc::ptr_eq(&own, &offered)) {
+                    savepoint.take_offered();
+                }
+            });
+        }
+        if let Some(standby) = standby {
+            standby.work(self);
+        }
+    }
+}
+
+/// Surveys a state. One that cannot be serialized is not compared; its snapshots report the error.
+pub(in crate::app) fn survey(state: &dyn AnyApp, rules: Rules) -> Survey {
+    state.survey(rules).unwrap_or_default()
+}

@@ -1,0 +1,222 @@
+//! A second copy of the state, which repeats the commands later, and stands still for each capture.
+//!
+//! ```text
+//!   the copy that serves ──▶ batch │ digest │ batch │ snapshot │ batch ──▶ the standby
+//!            ▲                                                                  │
+//!            └──────────── after a capture, the two exchange their roles ───────┘
+//! ```
+//! The queue has no thread. The engine works it off in the background, and so does any thread that needs a
+//! result earlier. The copies must not differ unnoticed:
+//!
+//! | compared | when |
+//! |---|---|
+//! | their responses | at each command |
+//! | each copy in turn, with the other replicas | at each check |
+//! | the copy that has served, with that digest | if no command has followed the check |
+//! | the copy that has served, with a snapshot that was decoded and has caught up | before the snapshot is read |
+//!
+//! Locks are taken in this order: the turn, the replica, the copies, the queue.
+
+mod copies;
+mod queue;
+
+use std::io::Read;
+use std::sync::{Arc, Condvar, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::time::Duration;
+
+use bytes::Bytes;
+use kontiki_core::Index;
+
+use super::any::{AnyApp, AppType};
+use super::digest::{Rules, Survey};
+use super::image::{Capture, later};
+use super::runner::{Host, View};
+use super::steps::Steps;
+use crate::codec::CodecError;
+use copies::Copies;
+use queue::Queue;
+
+pub(super) struct Standby {
+    /// Held while a thread works off the queue, up to the end of the exchange.
+    turn: Mutex<()>,
+    copies: Mutex<Copies>,
+    queue: Mutex<Queue>,
+    has_progressed: Condvar,
+}
+
+/// Steps that the serving copy has made.
+pub(super) struct Batch {
+    pub(super) steps: Steps,
+    /// The hash of each response.
+    pub(super) responses: Vec<u64>,
+    /// The time that they have taken.
+    pub(super) time: Duration,
+}
+
+enum Job {
+    Follow(Batch),
+    Digest(Index, Rules),
+    Snapshot(Box<Capture>, Slot),
+}
+
+/// The bytes of a snapshot, once they may be saved.
+type Slot = Arc<OnceLock<Result<Bytes, CodecError>>>;
+
+/// A result for the replica.
+pub(super) enum Finding {
+    /// The digest at a check, with the time that it has taken.
+    Digest(Index, Option<(Survey, Duration)>),
+    /// The copies differ in this way.
+    Difference(String),
+}
+
+/// The thread that has the turn. Commands stop waiting for it when it is dropped.
+struct Worker<'a>(&'a Standby);
+
+impl Standby {
+    /// Creates the standby of an encoded state. The first job decodes it.
+    pub(super) fn new(app: &'static AppType, state: Vec<u8>) -> Arc<Self> {
+        Arc::new(Self {
+            turn: Mutex::default(),
+            copies: Mutex::new(Copies::new(app, state)),
+            queue: Mutex::default(),
+            has_progressed: Condvar::new(),
+        })
+    }
+
+    pub(super) fn follow_later(&self, batch: Batch) {
+        self.queue().push(Job::Follow(batch));
+    }
+
+    /// Asks for the digest after the last batch. Returns an earlier check that gets none instead.
+    pub(super) fn digest_later(&self, check: Index, rules: Rules) -> Option<Index> {
+        let mut queue = self.queue();
+        let dropped = queue.make_room_for_digest();
+        queue.push(Job::Digest(check, rules));
+        dropped
+    }
+
+    /// Returns a snapshot of the state after the last batch.
+    pub(super) fn snapshot(
+        self: &Arc<Self>,
+        capture: Capture,
+        view: View<dyn AnyApp>,
+    ) -> Box<dyn Read + Send> {
+        let slot = Slot::default();
+        self.queue().push(Job::Snapshot(Box::new(capture), Arc::clone(&slot)));
+        let standby = Arc::clone(self);
+        later(move || {
+            if slot.get().is_none() {
+                standby.work(&view);
+            }
+            let replaced = || Err(CodecError("the state was replaced during its capture".into()));
+            slot.get().cloned().unwrap_or_else(replaced)
+        })
+    }
+
+    /// Returns a copy of the state after the last batch. The caller has locked the replica.
+    pub(super) fn copy(&self) -> Result<Box<dyn AnyApp>, CodecError> {
+        while self.do_next_job(None) {}
+        lock(&self.copies).duplicate().map_err(|CodecError(reason)| {
+            CodecError(format!(
+                "cannot undo a command that has panicked: {reason}; start without `App::STANDBY`"
+            ))
+        })
+    }
+
+    /// Returns whether a thread should [`work`](Self::work).
+    pub(super) fn has_work(&self) -> bool {
+        self.queue().is_worth_work()
+    }
+
+    /// Returns whether steps of this size stay within the lag that a state of that size may have.
+    pub(super) fn has_room(&self, bytes: usize, state_bytes: u64) -> bool {
+        self.queue().has_room(bytes, state_bytes)
+    }
+
+    /// Delays the next commands as far as the lag requires. Returns whether it has.
+    pub(super) fn hold_back(self: &Arc<Self>, view: &View<dyn AnyApp>, state_bytes: u64) -> bool {
+        let mut queue = self.queue();
+        let time_max = queue.time_for_next_batch();
+        let must_wait = |queue: &mut Queue| queue.holds_back(time_max, state_bytes);
+        let has_waited = must_wait(&mut queue);
+        let waited = self.has_progressed.wait_while(queue, must_wait);
+        let is_neglected = !waited.unwrap_or_else(PoisonError::into_inner).has_room(0, state_bytes);
+        if is_neglected {
+            self.work(view);
+        }
+        has_waited || is_neglected
+    }
+
+    /// Does all jobs. If one was a capture, then exchanges the copies, and compares them.
+    pub(super) fn work(self: &Arc<Self>, view: &View<dyn AnyApp>) {
+        let _turn = lock(&self.turn);
+        self.queue().has_worker = true;
+        let _worker = Worker(self);
+        let host = view.look(|replica| replica.host());
+        loop {
+            while self.do_next_job(host.as_deref()) {
+                self.report(view);
+            }
+            if !lock(&self.copies).has_captured() || self.exchange(view) {
+                break;
+            }
+        }
+        self.report(view);
+    }
+
+    /// Returns false if there is no job.
+    fn do_next_job(&self, host: Option<&dyn Host>) -> bool {
+        let mut copies = lock(&self.copies);
+        let Some(job) = self.queue().pop() else { return false };
+        self.has_progressed.notify_all();
+        let findings = copies.perform(job, host);
+        self.queue().findings.extend(findings);
+        true
+    }
+
+    /// Lets the standby serve, and compares the copy that has served. Returns false if another capture
+    /// has to come first.
+    fn exchange(self: &Arc<Self>, view: &View<dyn AnyApp>) -> bool {
+        let exchanged = view.change(|replica| {
+            let Some(serving) = replica.state_beside(self) else { return Ok(None) };
+            if self.queue().has_captures() {
+                return Err(());
+            }
+            while self.do_next_job(None) {}
+            let mut copies = lock(&self.copies);
+            copies.exchange(serving);
+            Ok(Some(copies))
+        });
+        if let Ok(Some(mut copies)) = exchanged {
+            self.queue().is_capturing = true;
+            self.has_progressed.notify_all();
+            let difference = copies.compare();
+            self.queue().findings.extend(difference);
+            return true;
+        }
+        exchanged.is_ok()
+    }
+
+    fn report(self: &Arc<Self>, view: &View<dyn AnyApp>) {
+        let findings = std::mem::take(&mut self.queue().findings);
+        if !findings.is_empty() {
+            view.change(|replica| replica.on_findings(self, findings));
+        }
+    }
+
+    fn queue(&self) -> MutexGuard<'_, Queue> {
+        lock(&self.queue)
+    }
+}
+
+impl Drop for Worker<'_> {
+    fn drop(&mut self) {
+        self.0.queue().has_worker = false;
+        self.0.has_progressed.notify_all();
+    }
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}

@@ -1,0 +1,156 @@
+//! The standby, snapshots that follow the size of the state, and the cache of tables.
+
+use std::collections::BTreeSet;
+use std::sync::RwLock;
+use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
+use std::time::Duration;
+
+use kontiki::{App, Builder, Context, Index, Node, Table, Tables};
+use kontiki_testkit::nodes::Nodes;
+use serde::{Deserialize, Serialize, Serializer};
+use tokio::time::sleep;
+
+use crate::kit::journals::{Journal, note};
+use crate::kit::site::Site;
+use crate::kit::{LIMIT, eventually, simulate};
+
+/// No [`Sum`] is serialized while this is locked.
+static SERIALIZING: RwLock<()> = RwLock::new(());
+static IS_WAITING: AtomicBool = AtomicBool::new(false);
+
+#[derive(Default, Serialize, Deserialize)]
+struct Sum(#[serde(serialize_with = "wait_and_serialize")] u64);
+
+fn wait_and_serialize<S: Serializer>(sum: &u64, serializer: S) -> Result<S::Ok, S::Error> {
+    IS_WAITING.fetch_or(SERIALIZING.try_read().is_err(), SeqCst);
+    drop(SERIALIZING.read());
+    sum.serialize(serializer)
+}
+
+impl App for Sum {
+    const STANDBY: bool = true;
+
+    type Command = u64;
+    type Response = u64;
+
+    fn apply(&mut self, _: &Context, amount: u64) -> u64 {
+        self.0 += amount;
+        self.0
+    }
+}
+
+#[tokio::test]
+#[expect(clippy::await_holding_lock, reason = "only other threads wait for it")]
+async fn commands_continue_while_the_standby_is_captured() {
+    let mut nodes =
+        Nodes::builder(1).configure(|config| config.call_timeout = LIMIT).start(Sum::default);
+    let node = nodes[1].clone();
+    eventually("the first snapshot", || node.status().snapshot > Index::ZERO).await;
+    assert_eq!(node.execute(1).await, Ok(1));
+
+    let gate = SERIALIZING.write();
+    let taker = node.clone();
+    let snapshot = tokio::spawn(async move { taker.snapshot().await });
+    eventually("a capture has begun", || IS_WAITING.load(SeqCst)).await;
+    for sum in 2..100 {
+        assert_eq!(node.execute(1).await, Ok(sum));
+    }
+    assert!(!snapshot.is_finished());
+    drop(gate);
+    while !snapshot.is_finished() {
+        node.execute(0).await.expect("executed");
+    }
+    snapshot.await.expect("no panic").expect("written");
+    assert_eq!(node.read(|sum| sum.0).await, Ok(99));
+    nodes.restart(1).await.expect("restarts");
+    assert_eq!(nodes[1].read(|sum| sum.0).await, Ok(99));
+}
+
+#[derive(Default, Serialize, Deserialize)]
+struct Slow(#[serde(serialize_with = "sleep_and_serialize")] ());
+
+fn sleep_and_serialize<S: Serializer>(_: &(), serializer: S) -> Result<S::Ok, S::Error> {
+    std::thread::sleep(Duration::from_millis(20));
+    serializer.serialize_unit()
+}
+
+impl App for Slow {
+    type Command = ();
+    type Response = ();
+
+    fn apply(&mut self, _: &Context, (): ()) {}
+}
+
+#[tokio::test]
+async fn the_status_has_the_time_that_captures_have_taken() {
+    let nodes = Nodes::builder(1).start(Slow::default);
+    let wait_ms = || nodes[1].status().app.expect("an app").capture_wait_ms;
+    eventually("the first snapshot", || nodes[1].status().snapshot > Index::ZERO).await;
+    let before = wait_ms();
+    nodes[1].execute(()).await.expect("executed");
+    eventually("a comparison is counted", || wait_ms() >= before + 20).await;
+}
+
+#[test]
+fn snapshots_follow_the_size_of_the_state_unless_a_threshold_is_set() {
+    // The default is then a snapshot after 20 entries.
+    kontiki_driver::threshold::set_shrunk(true);
+    let snapshots_with = |settings: fn(Builder) -> Builder| {
+        let mut indexes = BTreeSet::new();
+        simulate(async {
+            let builder = settings(Site::new(1).founder(1));
+            let node = builder.start(Journal::default()).await.expect("starts");
+            node.execute(note("x".repeat(100_000))).await.expect("executed");
+            drop(node.snapshot().await); // One may be in progress already.
+            node.execute(note("")).await.expect("executed");
+            drop(node.snapshot().await);
+            for _ in 0..200 {
+                node.execute(note("")).await.expect("executed");
+                indexes.insert(node.status().snapshot);
+            }
+        });
+        indexes.len() - 1
+    };
+    assert_eq!(snapshots_with(|builder| builder), 0);
+    assert!(snapshots_with(|builder| builder.snapshot_entries(20)) >= 5);
+    assert!(snapshots_with(|builder| builder.snapshot_bytes(64 << 20)) >= 5);
+    kontiki_driver::threshold::set_shrunk(false);
+}
+
+const TEXTS: Table<u8, String> = Table::new("texts");
+
+#[derive(Default, Serialize, Deserialize)]
+struct Texts(Tables);
+
+impl App for Texts {
+    type Command = u8;
+    type Response = ();
+
+    fn apply(&mut self, _: &Context, key: u8) {
+        self.0.insert(TEXTS, key, &"x".repeat(10_000));
+    }
+
+    fn disk_tables(&mut self) -> Option<&mut Tables> {
+        Some(&mut self.0)
+    }
+}
+
+#[test]
+fn rows_that_fit_into_the_cache_are_not_read_again() {
+    for (cache_bytes, fits) in [(64 << 10, false), (8 << 20, true)] {
+        simulate(async {
+            let site = Site::new(1);
+            let start = || site.founder(1).table_cache_bytes(cache_bytes).start(Texts::default());
+            let node = start().await.expect("starts");
+            assert!(node.execute_many(0..50).await.iter().all(Result::is_ok));
+            node.shutdown().await;
+
+            let node: Node<Texts> = start().await.expect("restarts");
+            let count = |texts: &Texts| (0..50).filter_map(|key| texts.0.get(TEXTS, key)).count();
+            assert_eq!(node.read(count).await, Ok(50));
+            sleep(Duration::from_millis(10)).await;
+            site.machine(1).expect("simulated").disk().fail_reads(0, u64::MAX);
+            assert_eq!(node.read(count).await.is_ok(), fits, "{cache_bytes}");
+        });
+    }
+}
