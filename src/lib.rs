@@ -155,9 +155,9 @@
 //!
 //! # Large states
 //!
-//! Commands wait while the state of an `App` is encoded for a snapshot, unless the `App` provides a
-//! [cheap copy](App::cheap_copy) for another thread to encode. If the state does not fit into
-//! memory, keep its rows in [`Tables`], which are stored on disk.
+//! Commands wait while the state of an `App` is encoded for a snapshot, unless the `App` has a
+//! [standby](App::STANDBY) or a [cheap copy](App::cheap_copy) for another thread to encode. If the state
+//! does not fit into memory, keep its rows in [`Tables`], which are stored on disk.
 //!
 //! To keep the state in a database of your own, such as SQLite, implement
 //! [`machine::StateMachine`]. The module [`sessions`] adds exactly-once commands to a state machine.

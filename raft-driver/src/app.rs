@@ -121,7 +121,8 @@ pub trait App: Serialize + DeserializeOwned + Send + Sync + 'static {
     ///
     /// The standby is decoded from the first copy, so a field that serde skips has its default in it.
     /// The two take turns at serving. If they differ, the node stops serving, and saves neither.
-    /// Commands still wait while one that has panicked is undone.
+    /// Commands still wait while one that has panicked is undone. That needs a state that comes back from its
+    /// encoding; otherwise the node stops.
     ///
     /// This has no effect with a [cheap copy](Self::cheap_copy) or with [tables](Self::disk_tables).
     /// Any release may change it.

@@ -5,10 +5,12 @@ use std::sync::RwLock;
 use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 use std::time::Duration;
 
+use futures_util::future::join_all;
+use kontiki::machine::SnapshotError;
 use kontiki::{App, Builder, Context, Index, Node, Table, Tables};
 use kontiki_testkit::nodes::Nodes;
 use serde::{Deserialize, Serialize, Serializer};
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
 use crate::kit::journals::{Journal, note};
 use crate::kit::site::Site;
@@ -67,6 +69,39 @@ async fn commands_continue_while_the_standby_is_captured() {
 }
 
 #[derive(Default, Serialize, Deserialize)]
+struct Busy(u64);
+
+impl App for Busy {
+    const STANDBY: bool = true;
+
+    type Command = ();
+    type Response = ();
+
+    fn apply(&mut self, _: &Context, (): ()) {
+        std::thread::sleep(Duration::from_millis(1));
+        self.0 += 1;
+    }
+}
+
+#[tokio::test]
+async fn a_snapshot_of_the_standby_ends_although_apply_is_never_idle() {
+    let nodes = Nodes::builder(1).start(Busy::default);
+    let node = &nodes[1];
+    let load = (0..32).map(async |_| while node.execute(()).await.is_ok() {});
+    let snapshots = async {
+        for _ in 0..3 {
+            sleep(Duration::from_millis(200)).await;
+            let taken = timeout(LIMIT, node.snapshot()).await.expect("the copies are exchanged");
+            assert!(matches!(taken, Ok(_) | Err(SnapshotError::NothingNew { .. })), "{taken:?}");
+        }
+    };
+    tokio::select! {
+        _ = join_all(load) => panic!("a command has failed"),
+        () = snapshots => {}
+    }
+}
+
+#[derive(Default, Serialize, Deserialize)]
 struct Slow(#[serde(serialize_with = "sleep_and_serialize")] ());
 
 fn sleep_and_serialize<S: Serializer>(_: &(), serializer: S) -> Result<S::Ok, S::Error> {
@@ -100,7 +135,7 @@ fn snapshots_follow_the_size_of_the_state_unless_a_threshold_is_set() {
         simulate(async {
             let builder = settings(Site::new(1).founder(1));
             let node = builder.start(Journal::default()).await.expect("starts");
-            node.execute(note("x".repeat(100_000))).await.expect("executed");
+            node.execute(note("x".repeat(4_000_000))).await.expect("executed");
             drop(node.snapshot().await); // One may be in progress already.
             node.execute(note("")).await.expect("executed");
             drop(node.snapshot().await);

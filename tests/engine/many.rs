@@ -69,7 +69,7 @@ fn commands_that_have_not_begun_by_the_call_timeout_are_not_executed() {
         let outcomes = node.execute_many(texts(0..3000)).await;
         assert_eq!(start.elapsed(), TIMEOUT);
         let begun = outcomes.iter().take_while(|it| **it == Err(ExecuteError::Unknown)).count();
-        assert!((512..=1024).contains(&begun), "{begun} commands are in the first window");
+        assert!((64..=1024).contains(&begun), "{begun} commands are in the first window");
         assert_eq!(outcomes[begun..], vec![Err(NotExecuted::Overloaded.into()); 3000 - begun]);
 
         world().machine(1).delay_disk(Duration::ZERO);

@@ -62,6 +62,12 @@ struct Successor {
     is_overdue: bool,
 }
 
+impl Successor {
+    fn new(state: Arc<Encoded>, steps: &Steps) -> Box<Self> {
+        Box::new(Self { state, steps: steps.len(), is_overdue: false })
+    }
+}
+
 impl Savepoint {
     /// Saves a state whose encoding has about this size, and is known to give it back.
     pub(super) fn new(
@@ -146,9 +152,7 @@ impl Savepoint {
     /// Takes a capture of the current state as the next savepoint, if that spares a pause.
     pub(super) fn offer(&self, state: &Arc<Encoded>) {
         if self.steps.len() > 0 && self.is_checked_later(state.len_bytes()) {
-            let steps = self.steps.len();
-            let new = || Box::new(Successor { state: Arc::clone(state), steps, is_overdue: false });
-            self.successor().get_or_insert_with(new);
+            self.successor().get_or_insert_with(|| Successor::new(Arc::clone(state), &self.steps));
         }
     }
 
@@ -225,23 +229,20 @@ impl Savepoint {
         Ok(())
     }
 
-    /// Captures the state unless a snapshot has, and gives the check time. Waits for it when that is up.
+    /// Captures the state unless a snapshot has, and gives the check the time of further steps. Waits for it
+    /// when that time is up.
     fn renew_later(&mut self, state: &dyn AnyApp) -> Result<(), CodecError> {
-        let mut successor = self.successor();
-        let Successor { is_overdue, .. } = &mut **match &mut *successor {
+        let offered = self.successor().take();
+        let mut successor = match offered {
             Some(successor) => successor,
-            None => {
-                let state = Arc::new(Capture::bare().encode(state)?);
-                let steps = self.steps.len();
-                successor.insert(Box::new(Successor { state, steps, is_overdue: false }))
-            }
+            None => Successor::new(Arc::new(Capture::bare().encode(state)?), &self.steps),
         };
-        let was_overdue = mem::replace(is_overdue, true);
-        drop(successor);
+        let was_overdue = mem::replace(&mut successor.is_overdue, true);
+        // The state may have grown by far more than its steps.
+        self.bytes_max = self.len_bytes() + steps_bytes_max(successor.state.len_bytes());
+        *self.successor() = Some(successor);
         if was_overdue {
             self.take_offered();
-        } else {
-            self.bytes_max *= 2;
         }
         Ok(())
     }

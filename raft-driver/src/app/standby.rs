@@ -30,6 +30,7 @@ use kontiki_core::Index;
 use super::any::{AnyApp, AppType};
 use super::digest::{Rules, Survey};
 use super::image::{Capture, later};
+use super::replica::Replica;
 use super::runner::{Host, View};
 use super::steps::Steps;
 use crate::codec::CodecError;
@@ -129,9 +130,10 @@ impl Standby {
         self.queue().is_worth_work()
     }
 
-    /// Returns whether steps of this size stay within the lag that a state of that size may have.
+    /// Returns whether steps of this size, on a state of that size, would not be [held back](Self::hold_back).
     pub(super) fn has_room(&self, bytes: usize, state_bytes: u64) -> bool {
-        self.queue().has_room(bytes, state_bytes)
+        let queue = self.queue();
+        queue.has_room(bytes, state_bytes) && !queue.lags()
     }
 
     /// Delays the next commands as far as the lag requires. Returns whether it has.
@@ -148,54 +150,72 @@ impl Standby {
         has_waited || is_neglected
     }
 
-    /// Does all jobs. If one was a capture, then exchanges the copies, and compares them.
+    /// Does the jobs that wait now. If one was a capture, catches up, exchanges the copies, and compares them.
     pub(super) fn work(self: &Arc<Self>, view: &View<dyn AnyApp>) {
         let _turn = lock(&self.turn);
         self.queue().has_worker = true;
         let _worker = Worker(self);
         let host = view.look(|replica| replica.host());
+        let mut count = self.queue().len();
         loop {
-            while self.do_next_job(host.as_deref()) {
-                self.report(view);
-            }
-            if !lock(&self.copies).has_captured() || self.exchange(view) {
-                break;
+            self.do_next_job(host.as_deref());
+            self.report(view);
+            count = count.saturating_sub(1);
+            let is_done = || !lock(&self.copies).has_captured();
+            if count == 0 && (is_done() || self.try_exchange(view)) {
+                return self.report(view);
             }
         }
-        self.report(view);
     }
 
     /// Returns false if there is no job.
     fn do_next_job(&self, host: Option<&dyn Host>) -> bool {
         let mut copies = lock(&self.copies);
-        let Some(job) = self.queue().pop() else { return false };
+        let mut queue = self.queue();
+        let Some(job) = queue.pop() else { return false };
+        queue.stands_still |= copies.is_encoded();
+        drop(queue);
         self.has_progressed.notify_all();
         let findings = copies.perform(job, host);
         self.queue().findings.extend(findings);
         true
     }
 
-    /// Lets the standby serve, and compares the copy that has served. Returns false if another capture
-    /// has to come first.
-    fn exchange(self: &Arc<Self>, view: &View<dyn AnyApp>) -> bool {
-        let exchanged = view.change(|replica| {
-            let Some(serving) = replica.state_beside(self) else { return Ok(None) };
-            if self.queue().has_captures() {
-                return Err(());
-            }
-            while self.do_next_job(None) {}
-            let mut copies = lock(&self.copies);
-            copies.exchange(serving);
-            Ok(Some(copies))
-        });
-        if let Ok(Some(mut copies)) = exchanged {
-            self.queue().is_capturing = true;
-            self.has_progressed.notify_all();
-            let difference = copies.compare();
-            self.queue().findings.extend(difference);
-            return true;
+    /// Lets the standby serve, and compares the copy that has served. Returns false if it is too far behind.
+    fn try_exchange(self: &Arc<Self>, view: &View<dyn AnyApp>) -> bool {
+        if !self.queue().is_close() {
+            return false;
         }
-        exchanged.is_ok()
+        let exchange = |replica: &mut _| {
+            let has_captures = self.queue().has_captures();
+            (!has_captures).then(|| self.exchange(replica))
+        };
+        let Some(exchanged) = view.change(exchange) else { return false };
+        let difference = exchanged.and_then(|mut copies| {
+            self.queue().stands_still = true;
+            self.has_progressed.notify_all();
+            copies.compare()
+        });
+        if let Some(difference) = difference {
+            view.change(|replica| {
+                // Callers have seen the first copy, so that is the one which `force_state` should keep.
+                drop(self.exchange(replica));
+                replica.on_findings(self, vec![Finding::Difference(difference)]);
+            });
+        }
+        true
+    }
+
+    /// Makes the last steps, and exchanges the copies. Returns `None` if the replica has another standby.
+    fn exchange(
+        self: &Arc<Self>,
+        replica: &mut Replica<dyn AnyApp>,
+    ) -> Option<MutexGuard<'_, Copies>> {
+        let serving = replica.state_beside(self)?;
+        while self.do_next_job(None) {}
+        let mut copies = lock(&self.copies);
+        copies.exchange(serving);
+        Some(copies)
     }
 
     fn report(self: &Arc<Self>, view: &View<dyn AnyApp>) {

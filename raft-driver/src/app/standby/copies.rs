@@ -48,6 +48,10 @@ impl Copies {
         self.has_captured
     }
 
+    pub(super) fn is_encoded(&self) -> bool {
+        matches!(self.own, Own::Encoded(_))
+    }
+
     pub(super) fn perform(&mut self, job: Job, host: Option<&dyn Host>) -> Vec<Finding> {
         let mut findings = Vec::new();
         let done = match job {
@@ -88,25 +92,28 @@ impl Copies {
         }
     }
 
-    /// Compares the copy that has served with the captures of the other one, and releases the snapshots.
-    pub(super) fn compare(&mut self) -> Option<Finding> {
+    /// Compares the copy that has served with the captures of the other one. Releases the snapshots, or returns
+    /// the difference.
+    pub(super) fn compare(&mut self) -> Option<String> {
         self.has_captured = false;
-        let compared = self.attempt(|copies| {
-            if let Some((rules, digest)) = copies.digest.take() {
-                check_equal(&survey(copies.state()?, rules), &digest)?;
+        let digest = self.digest.take();
+        let unsaved = std::mem::take(&mut self.unsaved);
+        let compared = guarded(|| {
+            let served = self.state()?;
+            if let Some((rules, digest)) = digest {
+                check_equal(&survey(served, rules), &digest)?;
             }
-            if !copies.unsaved.is_empty() {
-                let served = survey(copies.state()?, Rules::Fields);
-                let mut decoded = copies.unsaved.iter().map(|unsaved| &*unsaved.decoded);
-                decoded
-                    .try_for_each(|state| check_equal(&served, &survey(state, Rules::Fields)))?;
-            }
-            for Unsaved { bytes, slot, .. } in copies.unsaved.drain(..) {
-                slot.get_or_init(|| Ok(bytes));
-            }
-            Ok(())
+            unsaved.iter().try_for_each(|unsaved| {
+                check_equal(
+                    &survey(served, Rules::Fields),
+                    &survey(&*unsaved.decoded, Rules::Fields),
+                )
+            })
         });
-        compared.err().map(Finding::Difference)
+        for Unsaved { bytes, slot, .. } in unsaved {
+            slot.get_or_init(|| compared.clone().map(|()| bytes).map_err(CodecError));
+        }
+        compared.err()
     }
 
     fn follow(&mut self, batch: &Batch) -> Result<(), String> {
@@ -136,9 +143,7 @@ impl Copies {
         &mut self,
         work: impl FnOnce(&mut Self) -> Result<(), String>,
     ) -> Result<(), String> {
-        let done = panic::catch_unwind(AssertUnwindSafe(|| work(self)));
-        let failed = |panic: Box<_>| Err(format!("the standby has failed: {}", describe(&*panic)));
-        done.unwrap_or_else(failed).inspect_err(|reason| {
+        guarded(|| work(self)).inspect_err(|reason| {
             self.unsaved.drain(..).for_each(|unsaved| refuse(&unsaved.slot, reason));
             self.own = Own::Differing(reason.clone());
         })
@@ -155,6 +160,11 @@ impl Copies {
             Own::Encoded(_) => unreachable!("it was decoded"),
         }
     }
+}
+
+fn guarded(work: impl FnOnce() -> Result<(), String>) -> Result<(), String> {
+    let failed = |panic: Box<_>| Err(format!("the standby has failed: {}", describe(&*panic)));
+    panic::catch_unwind(AssertUnwindSafe(work)).unwrap_or_else(failed)
 }
 
 /// Makes the steps of a batch, and fails unless each has the same response as before.

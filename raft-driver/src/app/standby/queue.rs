@@ -31,8 +31,8 @@ pub(super) struct Queue {
     /// The results that the replica does not have yet.
     pub(super) findings: Vec<Finding>,
     pub(super) has_worker: bool,
-    /// True while the standby stands still.
-    pub(super) is_capturing: bool,
+    /// True during a pass over the whole state.
+    pub(super) stands_still: bool,
 }
 
 impl Queue {
@@ -47,14 +47,14 @@ impl Queue {
     }
 
     pub(super) fn pop(&mut self) -> Option<Job> {
-        self.is_capturing = false;
+        self.stands_still = false;
         let job = self.jobs.pop_front()?;
         if let Job::Follow(batch) = &job {
             self.lag_bytes -= batch.steps.size_bytes();
             self.lag_time -= batch.time;
         } else {
             self.captures -= 1;
-            self.is_capturing = true;
+            self.stands_still = true;
         }
         Some(job)
     }
@@ -69,6 +69,21 @@ impl Queue {
         self.jobs.remove(position);
         self.captures -= 1;
         Some(check)
+    }
+
+    pub(super) fn len(&self) -> usize {
+        self.jobs.len()
+    }
+
+    pub(super) fn lags(&self) -> bool {
+        self.lag_time > LAG_TIME_MAX
+    }
+
+    /// Returns whether the standby is as close as it gets while commands continue: only the last batch has
+    /// made it lag.
+    pub(super) fn is_close(&self) -> bool {
+        let last = self.last_time().unwrap_or_default();
+        !self.has_captures() && self.lag_time - last <= LAG_TIME_MAX
     }
 
     pub(super) fn has_captures(&self) -> bool {
@@ -86,14 +101,19 @@ impl Queue {
 
     /// Returns the lag at which the batch after the last one may begin.
     pub(super) fn time_for_next_batch(&self) -> Duration {
-        let Some(Job::Follow(last)) = self.jobs.back() else { return Duration::MAX };
-        self.lag_time.saturating_sub(2 * last.time).max(LAG_TIME_MAX)
+        let Some(last) = self.last_time() else { return Duration::MAX };
+        self.lag_time.saturating_sub(2 * last).max(LAG_TIME_MAX)
     }
 
     /// Returns whether the next batch must wait for the worker.
     pub(super) fn holds_back(&self, time_max: Duration, state_bytes: u64) -> bool {
-        let is_catching_up = !self.is_capturing && self.lag_time > time_max;
+        let is_catching_up = !self.stands_still && self.lag_time > time_max;
         self.has_worker && (is_catching_up || !self.has_room(0, state_bytes))
+    }
+
+    fn last_time(&self) -> Option<Duration> {
+        let Job::Follow(last) = self.jobs.back()? else { return None };
+        Some(last.time)
     }
 }
 

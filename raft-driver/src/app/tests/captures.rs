@@ -162,9 +162,9 @@ fn a_capture_that_fails_its_check_is_no_savepoint() {
 #[test]
 fn without_snapshots_commands_wait_for_the_check_only_when_it_is_overdue() {
     let (mut log, mut node) = large();
-    assert_eq!(work_of(|| count(&mut node, &mut log, 4, 1_000_000)), (2, 0));
+    assert_eq!(work_of(|| count(&mut node, &mut log, 5, 1_000_000)), (2, 0));
     assert_eq!(work_of(|| count(&mut node, &mut log, 1, 1_000_000)), (1, 1));
-    assert_eq!(repeated_by_panic(&mut node, &mut log), 2);
+    assert_eq!(repeated_by_panic(&mut node, &mut log), 3);
 }
 
 /// Counts the events whose message names the standby.

@@ -133,6 +133,7 @@ fn a_silent_difference_is_not_saved_although_commands_continue() {
     node.execute(&mut log, Change::AddQuietly(1));
     assert_says(&restored(&mut snapshot).expect_err("they differ"), &["`sum` of its state"]);
     assert_says(&node.standing(), &["diverged", "standby"]);
+    assert_eq!(node.state(|state| state.sum), 12, "the copy that has served is kept");
 }
 
 #[test]

@@ -105,6 +105,7 @@ pub(super) const KINDS: &[Kind] = kinds! {
     advice::broken_leader [Usual, Hosts],
     beginnings::restore [],
     beginnings::lose_minority [Peers, Founding, Movable],
+    beginnings::lose_recovered [Peers, Founding, Recovered],
     beginnings::miss_restore [Peers, Founding, Restored],
     beginnings::lose_majority [Peers, Founding, Last],
     beginnings::lose_founders [Usual, FiveFounders, Founding, Last],

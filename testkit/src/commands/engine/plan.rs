@@ -114,6 +114,7 @@ pub(super) enum Need {
     ShortCalls,
     LongCalls,
     Restored,
+    Recovered,
     /// The engine has the thresholds that ship.
     FullSize,
     /// The run ends with this episode, without a recovery.
@@ -202,6 +203,7 @@ impl Plan {
             Need::Last => true,
             Need::Unpaced => self.snapshot_rate.is_none(),
             Need::Restored => self.beginning == Beginning::Restored,
+            Need::Recovered => self.beginning == Beginning::Recovered,
             Need::ShortCalls => self.call_time() == 3 * self.election_timeout,
             Need::LongCalls => self.call_time() >= 30 * SECOND,
         }

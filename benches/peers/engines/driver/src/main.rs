@@ -19,7 +19,7 @@ use std::time::{Duration, Instant};
 use clap::{Parser, ValueEnum};
 
 use crate::cluster::{Cluster, Sample, Timing};
-use crate::plan::{Language, Setup, System, Workload};
+use crate::plan::{Language, System, Workload};
 use crate::results::{Results, number};
 
 type Error = Box<dyn std::error::Error>;

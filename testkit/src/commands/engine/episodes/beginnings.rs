@@ -96,6 +96,11 @@ pub(super) async fn lose_minority(episode: &Episode) {
     }
 }
 
+/// The same after a recovery, whose survivor may be among the victims.
+pub(super) async fn lose_recovered(episode: &Episode) {
+    lose_minority(episode).await;
+}
+
 /// Lets a founder of a restored cluster return first, with an empty disk and without the backup.
 pub(super) async fn miss_restore(episode: &Episode) {
     let machines = episode.world.machines();

@@ -69,9 +69,21 @@ pub(super) async fn salvage(episode: &Episode) {
 
 /// Damages the snapshot of a group's only replica, which then does not even know its members.
 pub(super) async fn strand(episode: &Episode) {
-    create_sole_replica(episode, 10_000).await;
+    let group = create_sole_replica(episode, 10_000).await;
     episode.machine.stop().await;
     disks::damage_files(episode, "snap", usize::MAX);
+    episode.complete_root().await;
+    retry(async || {
+        let replicas = episode.replicas_of(group).await;
+        if replicas.iter().any(|(_, replica)| replica.failure.is_some()) {
+            return Ok(());
+        }
+        let served = episode.execute(&episode.machine, group, Command::Echo(0)).await;
+        served
+            .map(drop)
+            .map_err(|error| format!("no replica says why group {group} fails: {error}"))
+    })
+    .await;
 }
 
 /// Damages the snapshot of a running leader, which must take another one for a new replica.
