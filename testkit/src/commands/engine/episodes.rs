@@ -113,6 +113,7 @@ pub(super) const KINDS: &[Kind] = kinds! {
     runs::cut_batches [Peers, Unpaced],
     runs::crowd [],
     calls::keep_order [Peers],
+    calls::interrupt_streams [Usual],
     calls::repeat_keys [Usual],
     calls::overload [Usual, LongCalls],
     calls::abandon [Usual, OldRelease],

@@ -4,12 +4,15 @@ use std::fmt;
 
 use clap::ValueEnum;
 
-/// A group serves about this many callers without a queue. More of them count as overload.
+/// A group serves about this many callers without a queue.
 pub const PEAK_CALLERS: u64 = 1024;
+/// The commands that a stream has in flight by itself. More callers count as overload.
+const STREAM_CALLERS: u64 = 8192;
 
 /// The sets of workloads, by their names.
-const SETS: [(&str, &str); 8] = [
+const SETS: [(&str, &str); 9] = [
     ("disk", "disk/16/1 disk/16/64 disk/16/1024 disk/1024/1024 disk/read/64"),
+    ("stream", "disk/16/8192 disk/1024/8192"),
     ("slow", "slow/16/8192"),
     ("rate", "rate/16/1000 rate/16/10000 rate/16/30000 rate/16/100000"),
     ("follower", "disk/16/1024 follower/16/1024 remote/16/1024 outside/16/1024"),
@@ -272,7 +275,7 @@ impl Workload {
     }
 
     pub fn is_overload(self) -> bool {
-        self.setup == Setup::Disk && self.call == Call::Write(16) && self.callers > PEAK_CALLERS
+        self.setup == Setup::Disk && self.call == Call::Write(16) && self.callers > STREAM_CALLERS
     }
 
     /// Returns the variant of the node program, or `None` if `system` does not run this workload.

@@ -47,6 +47,33 @@ pub(super) async fn keep_order(episode: &Episode) {
     } else {
         tokio::join!(biased; transferring, episode.suffer());
     }
+    check_all(episode, group, sending).await;
+}
+
+/// Interrupts slow streams. No command after one that has failed may be executed.
+pub(super) async fn interrupt_streams(episode: &Episode) {
+    let group = episode.pick(episode.groups());
+    let mut sending = JoinSet::new();
+    for sequence in 0..12 {
+        let cluster = episode.cluster.clone();
+        sending.spawn(async move {
+            cluster.pause(500).await;
+            let method = Method::Stream(SECOND / cluster.pick([2, 4, 10]));
+            let steps = (0..60).map(|position| step(sequence, position, 0)).collect();
+            let outcomes =
+                cluster.execute_all(cluster.any_way(), group, method.clone(), steps).await;
+            (sequence, method, outcomes)
+        });
+    }
+    interrupt(episode).await;
+    check_all(episode, group, sending).await;
+}
+
+async fn check_all(
+    episode: &Episode,
+    group: GroupId,
+    mut sending: JoinSet<(u64, Method, Vec<Outcome>)>,
+) {
     while let Some(sent) = sending.join_next().await {
         let (sequence, method, outcomes) = sent.expect("a panic ends the run");
         check_order(&method, &outcomes, &executed(episode, group, sequence).await);

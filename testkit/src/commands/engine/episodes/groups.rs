@@ -75,13 +75,14 @@ pub(super) async fn strand(episode: &Episode) {
     episode.complete_root().await;
     retry(async || {
         let replicas = episode.replicas_of(group).await;
-        if replicas.iter().any(|(_, replica)| replica.failure.is_some()) {
+        let mut failures = replicas.iter().filter_map(|(_, replica)| replica.failure.as_ref());
+        if failures.any(|failure| failure.contains("damage")) {
             return Ok(());
         }
         let served = episode.execute(&episode.machine, group, Command::Echo(0)).await;
         served
             .map(drop)
-            .map_err(|error| format!("no replica says why group {group} fails: {error}"))
+            .map_err(|error| format!("no replica names the damage: {error}: {replicas:?}"))
     })
     .await;
 }
