@@ -67,9 +67,17 @@ pub(super) async fn salvage(episode: &Episode) {
     }
 }
 
-/// Damages the snapshot of a group's only replica, which then does not even know its members.
+/// Damages the snapshot of a group's only replica. Unless it is the founder, it then knows no members.
 pub(super) async fn strand(episode: &Episode) {
-    let group = create_sole_replica(episode, 10_000).await;
+    let Episode { machine, others, .. } = episode;
+    let founder = episode.pick([machine, &others[0]]);
+    let group = episode.create_on(founder, vec![host_of(founder)]).await;
+    if founder.id() != machine.id() {
+        episode.move_between(founder, group, host_of(founder), host_of(machine)).await;
+        episode.recover().await;
+    }
+    episode.execute(machine, group, Command::ballast(10_000)).await.expect("there is no fault");
+    episode.snapshot(machine, group).await;
     episode.machine.stop().await;
     disks::damage_files(episode, "snap", usize::MAX);
     episode.complete_root().await;
