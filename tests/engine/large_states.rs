@@ -42,7 +42,6 @@ impl App for Sum {
 }
 
 #[tokio::test]
-#[expect(clippy::await_holding_lock, reason = "only other threads wait for it")]
 async fn commands_continue_while_the_standby_is_captured() {
     let mut nodes =
         Nodes::builder(1).configure(|config| config.call_timeout = LIMIT).start(Sum::default);

@@ -118,7 +118,7 @@ fn large() -> (Log, Node<Large>) {
 }
 
 fn count(node: &mut Node<Large>, log: &mut Log, commands: u32, bytes: usize) {
-    (0..commands).for_each(|_| drop(node.execute(log, Change::Count("x".repeat(bytes)))));
+    (0..commands).for_each(|_| _ = node.execute(log, Change::Count("x".repeat(bytes))));
 }
 
 /// Lets a command panic, and returns the number of commands that undoing it has repeated.

@@ -181,7 +181,7 @@ fn under_load_two_checks_cover_both_copies() {
 fn a_neglected_standby_lags_by_four_megabytes_at_most() {
     let (mut log, mut node) = start(Sum::default());
     let mut discard =
-        || work_of(|| drop(node.execute(&mut log, Change::Discard("x".repeat(1_000_000)))));
+        || work_of(|| _ = node.execute(&mut log, Change::Discard("x".repeat(1_000_000))));
     let decodings = [(); 5].map(|()| discard().1);
     assert_eq!(decodings, [0, 0, 0, 0, 1], "the first job decodes the standby");
 }
