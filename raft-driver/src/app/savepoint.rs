@@ -49,7 +49,7 @@ pub(super) struct Savepoint {
 enum Saved {
     Encoded(&'static AppType, Encoding, Bytes),
     Copy(Box<dyn AnyApp>),
-    /// It gets the steps after each batch, with the hashes of their responses.
+    /// The standby, and the hashes of the responses to the steps that it has not received yet.
     Standby(Arc<Standby>, Vec<u64>),
 }
 

@@ -26,7 +26,7 @@ pub(super) struct Copies {
 enum Own {
     Encoded(Vec<u8>),
     Decoded(Box<dyn AnyApp>),
-    /// It has differed from the serving copy in this way.
+    /// The description of a difference from the serving copy.
     Differing(String),
 }
 
