@@ -17,6 +17,8 @@ use crate::programs::{command, with_slow_syncs};
 
 /// The longest wait for anything but the load itself.
 const PATIENCE: Duration = Duration::from_secs(30);
+/// The longest wait for two snapshots of accounts.
+const SNAPSHOTS_TIME_MAX: Duration = Duration::from_secs(900);
 
 /// A JVM has finished compiling if it compiles for at most this share of a run.
 const COMPILING_SHARE_MAX: f64 = 0.03;
@@ -87,7 +89,7 @@ impl Cluster {
         };
         let dir = TempDir::with_prefix_in("kontiki-engines-", base)?;
         let buffers = TempDir::with_prefix_in("kontiki-engines-", "/dev/shm")?;
-        let addresses = [(); 3].map(|()| next_address());
+        let addresses: Vec<_> = (0..workload.setup.members()).map(|_| next_address()).collect();
         let start = |id: u64| {
             let data = dir.path().join(id.to_string());
             fs::create_dir(&data)?;
@@ -98,7 +100,7 @@ impl Cluster {
             command.args([variant, &id.to_string(), &workload.groups().to_string()]);
             Node::start(command.arg(data).args(&addresses))
         };
-        let processes = if workload.setup == Setup::Memory { 1 } else { 3 };
+        let processes = if workload.setup == Setup::Memory { 1 } else { workload.setup.members() };
         let nodes = (1..=processes).map(start).collect::<Result<_, _>>()?;
         Ok(Self { system, workload, nodes, dir, _buffers: buffers })
     }
@@ -116,7 +118,7 @@ impl Cluster {
             if status(&self.nodes[0])?.led == self.workload.groups() {
                 return Ok(true);
             }
-            // A single process holds all three members.
+            // A single process holds all members.
             for node in self.nodes.iter().skip(usize::from(self.nodes.len() > 1)) {
                 node.send("yield")?;
                 node.answer::<1>(PATIENCE)?;
@@ -205,15 +207,17 @@ impl Cluster {
         let is_on_follower = matches!(setup, Setup::Follower | Setup::Remote | Setup::Outside);
         let node = &self.nodes[usize::from(is_on_follower)];
         let kind = if setup.has_rate() { "arrive" } else { "load" };
+        let (snapshots, patience) =
+            if setup.has_accounts() { (" 2", SNAPSHOTS_TIME_MAX) } else { ("", PATIENCE) };
         node.send(&format!(
-            "{kind} {bytes} {callers} {} {}",
+            "{kind} {bytes} {callers} {} {}{snapshots}",
             warm.as_millis(),
             measure.as_millis()
         ))?;
         node.answer::<1>(warm + PATIENCE)?;
         let cpu_before = self.cpu_time()?;
         let perf = perf.map(|arguments| self.start_perf(arguments, measure)).transpose()?;
-        let [calls, failures, nanos] = node.answer(measure + PATIENCE)?.map(|it| it as f64);
+        let [calls, failures, nanos] = node.answer(measure + patience)?.map(|it| it as f64);
         let cpu = self.cpu_time()? - cpu_before;
         let [p50, p99, succeeded, failed] = node.answer(PATIENCE)?;
         if perf.map(Process::wait).transpose()?.is_some_and(|status| !status.success()) {
@@ -243,7 +247,7 @@ impl Cluster {
         let outcome = wait_for("all nodes to count the acknowledged bytes", || {
             let count = |node| status(node).map(|it| it.counted_bytes);
             counts = self.nodes.iter().map(count).collect::<Result<_, _>>()?;
-            Ok(agree(&counts, &expected))
+            Ok(agree(&counts, self.workload.setup.members(), &expected))
         });
         Ok(outcome.map_err(|error| format!("{error}: expected {expected:?}, found {counts:?}"))?)
     }
@@ -253,11 +257,11 @@ impl Cluster {
     }
 }
 
-/// Returns whether three members have counted the same, expected bytes. A single process reports
-/// the sum of its three members.
-fn agree(counts: &[u64], expected: &RangeInclusive<u64>) -> bool {
+/// Returns whether all members have counted the same, expected bytes. A single process reports the
+/// sum of its members.
+fn agree(counts: &[u64], members: u64, expected: &RangeInclusive<u64>) -> bool {
     match *counts {
-        [sum] => sum % 3 == 0 && expected.contains(&(sum / 3)),
+        [sum] => sum % members == 0 && expected.contains(&(sum / members)),
         _ => counts.iter().all(|count| *count == counts[0] && expected.contains(count)),
     }
 }
@@ -292,12 +296,12 @@ mod tests {
 
     #[test]
     fn all_nodes_must_count_the_acknowledged_bytes() {
-        assert!(agree(&[32, 32, 32], &(32..=32)));
-        assert!(agree(&[96], &(32..=32)));
-        assert!(agree(&[48, 48, 48], &(32..=48)), "a failed command was applied");
-        assert!(!agree(&[32, 48, 48], &(32..=48)), "the nodes differ");
-        assert!(!agree(&[16, 16, 16], &(32..=32)), "a command is lost");
-        assert!(!agree(&[48, 48, 48], &(32..=32)), "a command was applied twice");
-        assert!(!agree(&[97], &(32..=32)));
+        assert!(agree(&[32, 32, 32], 3, &(32..=32)));
+        assert!(agree(&[96], 3, &(32..=32)));
+        assert!(agree(&[48, 48, 48], 3, &(32..=48)), "a failed command was applied");
+        assert!(!agree(&[32, 48, 48], 3, &(32..=48)), "the nodes differ");
+        assert!(!agree(&[16, 16, 16], 3, &(32..=32)), "a command is lost");
+        assert!(!agree(&[48, 48, 48], 3, &(32..=32)), "a command was applied twice");
+        assert!(!agree(&[97], 3, &(32..=32)));
     }
 }

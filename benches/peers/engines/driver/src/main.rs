@@ -53,7 +53,7 @@ struct Options {
     #[arg(long, value_delimiter = ',', value_parser = Workload::parse_set)]
     #[arg(default_value = "disk,slow,rate,follower,memory,groups")]
     workloads: Vec<std::vec::Vec<Workload>>, // The full path makes clap parse a `Vec` as one value.
-    /// The commit of the systems earlier and earlier-many, from 0e990a9 on
+    /// The commit of the systems whose names begin with earlier, from 0e990a9 on
     #[arg(long, value_name = "COMMIT", default_value = "55c627f")]
     earlier: String,
     /// The number of runs of each system and workload

@@ -41,13 +41,15 @@ pub fn help() -> String {
   rows/ROWS/CALLERS      like disk, with commands that replace random rows of 256 bytes
   accounts/KEYS/CALLERS  like disk, with commands that replace random accounts in a hash map
   arrivals/KEYS/RATE     like accounts, with so many calls per second that begin independently
+  single/KEYS/CALLERS    like accounts, with one node
 
   BYTES is the size of a command, or `read` for linearizable reads. CALLERS is the number of calls
   in flight. A system skips the workloads that it cannot run.
 
 Sets of workloads:
 {sets}
-Each system runs each workload once per round, for --warmup plus --duration, after its election."
+Each system runs each workload once per round, for --warmup plus --duration, after its election.
+With accounts, it continues until the leader has written two snapshots."
     )
 }
 
@@ -60,19 +62,23 @@ pub enum System {
     Many,
     /// The same with execute_stream in one task: writes of disk and slow
     Stream,
-    /// The same with App::STANDBY: accounts and arrivals
+    /// The same with App::STANDBY: accounts, arrivals and single
     Standby,
     /// The same with its rows in tables: rows
     Tables,
+    /// Like tables, with a cache of 1 GiB
+    Cached,
     /// Like execute, at the commit of --earlier
     Earlier,
     /// Like many, at that commit
     EarlierMany,
+    /// Like tables, at that commit
+    EarlierTables,
     /// Kontiki with a plain state machine: disk and memory
     Propose,
     /// The Go library: all but remote, outside and memory
     Dragonboat,
-    /// The Go library hashicorp/raft: disk, rate, accounts and arrivals
+    /// The Go library hashicorp/raft: disk, rate, accounts, arrivals and single
     Hashicorp,
     /// The Java library SOFAJRaft: writes of disk
     Jraft,
@@ -93,6 +99,8 @@ impl System {
             Self::Stream => "execute_stream",
             Self::Standby => "STANDBY",
             Self::Tables => "Tables",
+            Self::Cached => "table_cache_bytes",
+            Self::EarlierTables => "earlier Tables",
             Self::Earlier => "earlier execute",
             Self::EarlierMany => "earlier execute_many",
             Self::Propose => "propose",
@@ -113,8 +121,9 @@ impl System {
             | Self::Stream
             | Self::Standby
             | Self::Tables
+            | Self::Cached
             | Self::Propose => "node-kontiki",
-            Self::Earlier | Self::EarlierMany => "node-earlier",
+            Self::Earlier | Self::EarlierMany | Self::EarlierTables => "node-earlier",
             Self::Dragonboat => "dragonboat",
             Self::Hashicorp => "hashicorp",
             Self::Jraft => "engines/JRaftNode.class",
@@ -128,7 +137,7 @@ impl System {
         match self {
             Self::Dragonboat | Self::Hashicorp => Language::Go,
             Self::Jraft | Self::Aeron => Language::Java,
-            Self::Earlier | Self::EarlierMany => Language::EarlierRust,
+            Self::Earlier | Self::EarlierMany | Self::EarlierTables => Language::EarlierRust,
             _ => Language::Rust,
         }
     }
@@ -172,19 +181,28 @@ pub enum Setup {
     Accounts(u64),
     /// The same, with calls that begin independently.
     Arrivals(u64),
+    /// Like `Accounts`, with one node.
+    Single(u64),
 }
 
 impl Setup {
     /// Returns the number of rows or accounts, unless the state is a counter.
     pub fn state_size(self) -> Option<u64> {
         match self {
-            Self::Rows(size) | Self::Accounts(size) | Self::Arrivals(size) => Some(size),
+            Self::Rows(size) | Self::Accounts(size) | Self::Arrivals(size) | Self::Single(size) => {
+                Some(size)
+            }
             _ => None,
         }
     }
 
     pub fn has_accounts(self) -> bool {
-        matches!(self, Self::Accounts(_) | Self::Arrivals(_))
+        matches!(self, Self::Accounts(_) | Self::Arrivals(_) | Self::Single(_))
+    }
+
+    /// Returns the number of members of each group.
+    pub fn members(self) -> u64 {
+        if matches!(self, Self::Single(_)) { 1 } else { 3 }
     }
 
     pub fn has_rate(self) -> bool {
@@ -239,6 +257,9 @@ impl Workload {
             ["arrivals", keys, rate] => {
                 (Setup::Arrivals(number("KEYS", keys, 1 << 30)?), Call::Write(100), rate)
             }
+            ["single", keys, callers] => {
+                (Setup::Single(number("KEYS", keys, 1 << 30)?), Call::Write(100), callers)
+            }
             ["groups", groups, callers] => {
                 (Setup::Groups(number("GROUPS", groups, 1000)?), Call::Write(16), callers)
             }
@@ -285,6 +306,7 @@ impl Workload {
         match (setup, system) {
             (_, System::Earlier) => self.variant(System::Execute),
             (_, System::EarlierMany) => self.variant(System::Many),
+            (_, System::EarlierTables) => self.variant(System::Tables),
             (_, System::Standby) if setup.has_accounts() => Some("standby"),
             (_, System::Execute | System::Dragonboat | System::Hashicorp)
                 if setup.has_accounts() =>
@@ -309,6 +331,7 @@ impl Workload {
             (Setup::Rows(_), System::Dragonboat) => Some("tan"),
             (Setup::Rows(_), System::Execute) => Some("map"),
             (Setup::Rows(_), System::Tables) => Some("tables"),
+            (Setup::Rows(_), System::Cached) => Some("cached"),
             (Setup::Groups(_), System::Execute) => Some("host"),
             (Setup::Memory, System::Propose | System::Openraft) => Some("memory"),
             _ => None,
@@ -333,6 +356,7 @@ impl fmt::Display for Workload {
             Setup::Rows(rows) => write!(f, "rows/{rows}/{}", self.callers),
             Setup::Accounts(keys) => write!(f, "accounts/{keys}/{}", self.callers),
             Setup::Arrivals(keys) => write!(f, "arrivals/{keys}/{}", self.callers),
+            Setup::Single(keys) => write!(f, "single/{keys}/{}", self.callers),
             Setup::Groups(groups) => write!(f, "groups/{groups}/{}", self.callers),
         }
     }

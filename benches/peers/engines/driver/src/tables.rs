@@ -3,8 +3,8 @@
 use std::fmt;
 
 use crate::plan::System::{
-    Aeron, Dragonboat, Earlier, EarlierMany, Execute, Hashicorp, Jraft, Limit, Many, Openraft,
-    Propose, Standby, Stream, Tables,
+    Aeron, Cached, Dragonboat, Earlier, EarlierMany, EarlierTables, Execute, Hashicorp, Jraft,
+    Limit, Many, Openraft, Propose, Standby, Stream, Tables,
 };
 use crate::plan::{Call, PEAK_CALLERS, Setup, System, Workload};
 use crate::results::{Figure, P50, P99, Results, THROUGHPUT, grouped, number};
@@ -77,7 +77,7 @@ fn rows(results: &Results) -> Table {
     grid(
         results,
         "random writes per second",
-        &[Tables, Execute, Earlier, Dragonboat],
+        &[Tables, Cached, EarlierTables, Execute, Earlier, Dragonboat],
         has_rows,
         THROUGHPUT,
     )
@@ -172,7 +172,9 @@ fn label(workload: Workload) -> String {
     let work = match (workload.setup, workload.call) {
         (Setup::Groups(groups), _) => count(groups, "group"),
         (Setup::Rows(rows), _) => count(rows, "row"),
-        (Setup::Accounts(keys) | Setup::Arrivals(keys), _) => count(keys, "key"),
+        (Setup::Accounts(keys) | Setup::Arrivals(keys) | Setup::Single(keys), _) => {
+            count(keys, "key")
+        }
         (_, Call::Write(bytes)) => count(bytes, "byte"),
         (_, Call::Read) => "reads".into(),
     };
@@ -181,6 +183,7 @@ fn label(workload: Workload) -> String {
         Setup::Disk | Setup::Groups(_) | Setup::Rows(_) | Setup::Accounts(_) => {
             format!("{work}, {callers}")
         }
+        Setup::Single(_) => format!("{work}, {callers}, one node"),
         Setup::Slow => format!("{work}, {callers}, syncs of 10 ms"),
         Setup::Rate | Setup::Arrivals(_) => {
             format!("{work}, {} per second", grouped(workload.callers))
@@ -196,6 +199,7 @@ fn title(system: System) -> String {
     match system {
         Earlier => "earlier `execute`".into(),
         EarlierMany => "earlier `execute_many`".into(),
+        EarlierTables => "earlier `Tables`".into(),
         _ if system.is_kontiki() => format!("`{}`", system.name()),
         _ => system.name().into(),
     }

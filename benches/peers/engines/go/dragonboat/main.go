@@ -55,7 +55,10 @@ func main() {
 		Expert:         expert,
 	}))
 
-	addresses := map[uint64]string{1: program.Address(1), 2: program.Address(2), 3: program.Address(3)}
+	addresses := map[uint64]string{}
+	for id := uint64(1); id <= program.Nodes(); id++ {
+		addresses[id] = program.Address(id)
+	}
 	var members []load.Member
 	for shard := uint64(1); shard <= program.Groups; shard++ {
 		m := &member{host: host, shard: shard, id: program.ID}

@@ -43,7 +43,7 @@ func main() {
 		}))
 
 	var servers []raft.Server
-	for id := uint64(1); id <= 3; id++ {
+	for id := uint64(1); id <= program.Nodes(); id++ {
 		address := raft.ServerAddress(program.Address(id))
 		servers = append(servers, raft.Server{ID: serverID(id), Address: address})
 	}

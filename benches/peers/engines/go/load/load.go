@@ -17,7 +17,7 @@ import (
 	"time"
 )
 
-// Program is a node program, with its arguments: VARIANT ID GROUPS DIR ADDRESS ADDRESS ADDRESS.
+// Program is a node program, with its arguments: VARIANT ID GROUPS DIR ADDRESS...
 type Program struct {
 	Variant    string
 	ID, Groups uint64
@@ -30,8 +30,8 @@ type Program struct {
 // so that no node outlives the driver.
 func Start() Program {
 	a := os.Args[1:]
-	if len(a) != 7 {
-		log.Fatal("expected VARIANT ID GROUPS DIR ADDRESS ADDRESS ADDRESS")
+	if len(a) < 5 {
+		log.Fatal("expected VARIANT ID GROUPS DIR ADDRESS...")
 	}
 	commands := make(chan string, 1) // The driver waits for each answer.
 	go func() {
@@ -42,6 +42,9 @@ func Start() Program {
 	}()
 	return Program{a[0], number(a[1]), number(a[2]), a[3], a[4:], commands}
 }
+
+// Nodes returns the number of nodes.
+func (p Program) Nodes() uint64 { return uint64(len(p.addresses)) }
 
 // Address returns the address of a node, which all its groups share.
 func (p Program) Address(id uint64) string { return p.addresses[id-1] }
@@ -111,7 +114,11 @@ func (p Program) Serve(members []Member) {
 				}
 			}
 			warm := time.Duration(number(words[3])) * time.Millisecond
-			t.measure(warm, time.Duration(number(words[4]))*time.Millisecond)
+			var snapshotsMin uint64
+			if len(words) > 5 {
+				snapshotsMin = number(words[5])
+			}
+			t.measure(warm, time.Duration(number(words[4]))*time.Millisecond, snapshotsMin)
 		case "pauses":
 			fmt.Println(t.percentileNanos(100), t.snapshots)
 		default:
@@ -163,13 +170,16 @@ func (t *tally) percentileNanos(percent uint64) int {
 }
 
 // measure prints the three answers, and stops the callers.
-func (t *tally) measure(warm, measure time.Duration) {
+func (t *tally) measure(warm, measure time.Duration, snapshotsMin uint64) {
 	time.Sleep(warm)
 	start := time.Now()
 	earlierSnapshots := Snapshots.Load()
 	t.isMeasuring.Store(true)
 	fmt.Println(0)
 	time.Sleep(measure)
+	for Snapshots.Load()-earlierSnapshots < snapshotsMin {
+		time.Sleep(pauseMin)
+	}
 	t.isMeasuring.Store(false)
 	nanos := time.Since(start).Nanoseconds()
 	t.snapshots = Snapshots.Load() - earlierSnapshots

@@ -1,8 +1,8 @@
 //! A node of Kontiki, with the default settings. Variants: `execute`, `many` and `stream` run an `App`, `host`
 //! runs one in each group of a `Host`, `propose` runs a `StateMachine`, and `memory` is three such nodes
-//! without disk and network. `tables:ROWS` and `map:ROWS` keep so many rows, and `accounts:KEYS` and
-//! `standby:KEYS` so many accounts. `remote` calls through
-//! `Host::remote`, and `outside` through a `Caller`.
+//! without disk and network. `tables:ROWS`, `cached:ROWS` and `map:ROWS` keep so many rows, and
+//! `accounts:KEYS` and `standby:KEYS` so many accounts. `remote` calls through `Host::remote`, and
+//! `outside` through a `Caller`.
 //!
 //! The driver also builds this program with an earlier release, so later API needs the feature `today`.
 
@@ -35,6 +35,8 @@ const START_MAX: Duration = Duration::from_secs(30);
 const LIST_MAX: usize = 256;
 /// The size of lists that stands for one stream.
 const ENDLESS: usize = usize::MAX;
+#[cfg(feature = "today")]
+const LARGE_CACHE_BYTES: usize = 1 << 30;
 
 fn main() -> Result<(), Error> {
     let program = Program::start()?;
@@ -44,14 +46,17 @@ fn main() -> Result<(), Error> {
     let builder = Node::builder(program.id).members(members).data_dir(&program.dir);
     if let Some((place, size)) = program.variant.split_once(':') {
         let size = size.parse()?;
+        let rows = |builder, tables| {
+            let node = runtime.block_on(rows::Rows::start(builder, tables, size))?;
+            program.serve(&[Executing::<1, _>(node)])
+        };
         return match place {
             "accounts" => program.serve(&[runtime.block_on(Bank::<false>::start(builder, size))?]),
             "standby" => program.serve(&[runtime.block_on(Bank::<true>::start(builder, size))?]),
-            _ => {
-                let tables = (place == "tables").then(Tables::default);
-                let node = runtime.block_on(rows::Rows::start(builder, tables, size))?;
-                program.serve(&[Executing::<1, _>(node)])
-            }
+            #[cfg(feature = "today")]
+            "cached" => rows(builder.table_cache_bytes(LARGE_CACHE_BYTES), Some(Tables::default())),
+            "tables" => rows(builder, Some(Tables::default())),
+            _ => rows(builder, None),
         };
     }
     match program.variant.as_str() {

@@ -25,6 +25,8 @@ pub struct Load {
     pub pace: Pace,
     pub warm: Duration,
     pub measure: Duration,
+    /// The measurement continues until the first member has written so many snapshots.
+    pub snapshots_min: u64,
 }
 
 /// The slowest successful call of a measurement, and the snapshots that were written during it.
@@ -50,12 +52,16 @@ impl Load {
         sleep(self.warm);
         let start = Instant::now();
         let earlier_snapshots = members[0].snapshots();
+        let snapshots = || members[0].snapshots() - earlier_snapshots;
         tally.is_measuring.store(true, Relaxed);
         println!("0");
         sleep(self.measure);
+        while snapshots() < self.snapshots_min {
+            sleep(PAUSE_MIN);
+        }
         tally.is_measuring.store(false, Relaxed);
         let nanos = start.elapsed().as_nanos();
-        let snapshots = members[0].snapshots() - earlier_snapshots;
+        let snapshots = snapshots();
         println!("{} {} {nanos}", tally.calls(), tally.failed.load(Relaxed));
 
         tally.is_over.store(true, Relaxed);

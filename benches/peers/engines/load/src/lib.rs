@@ -13,6 +13,8 @@
 //! pauses                                   SLOWEST_NANOS SNAPSHOTS of the last load; not in Java
 //! compiled                                 MILLIS for which the JVM has compiled; only in Java
 //! ```
+//! With accounts, `load` and `arrive` end with a further number. The measurement then continues until
+//! the node has written so many snapshots.
 
 mod callers;
 mod tally;
@@ -31,14 +33,14 @@ use crate::callers::{Load, Pace, Pauses};
 /// The error of a call or of a program.
 pub type Error = Box<dyn std::error::Error + Send + Sync>;
 
-/// A node program, with its arguments: `VARIANT ID GROUPS DIR ADDRESS ADDRESS ADDRESS`.
+/// A node program, with its arguments: `VARIANT ID GROUPS DIR ADDRESS...`.
 pub struct Program {
     pub variant: String,
     /// The number of this node, from 1 to 3.
     pub id: u64,
     pub groups: u64,
     pub dir: PathBuf,
-    pub addresses: [String; 3],
+    pub addresses: Vec<String>,
     pub runtime: Runtime,
     commands: Receiver<String>,
 }
@@ -85,8 +87,8 @@ impl Program {
     /// that no node outlives the driver.
     pub fn start() -> Result<Self, Error> {
         let args: Vec<String> = std::env::args().skip(1).collect();
-        let [variant, id, groups, dir, first, second, third] = &args[..] else {
-            return Err("expected VARIANT ID GROUPS DIR ADDRESS ADDRESS ADDRESS".into());
+        let [variant, id, groups, dir, addresses @ ..] = &args[..] else {
+            return Err("expected VARIANT ID GROUPS DIR ADDRESS...".into());
         };
         let (sender, commands) = channel();
         std::thread::spawn(move || {
@@ -99,7 +101,7 @@ impl Program {
             id: id.parse()?,
             groups: groups.parse()?,
             dir: dir.into(),
-            addresses: [first, second, third].map(String::clone),
+            addresses: addresses.to_vec(),
             runtime: Runtime::new()?,
             commands,
         })
@@ -124,7 +126,7 @@ impl Program {
                     }
                     println!("0");
                 }
-                [kind @ ("load" | "arrive"), bytes, number, warm_ms, measure_ms] => {
+                [kind @ ("load" | "arrive"), bytes, number, warm_ms, measure_ms, ref rest @ ..] => {
                     let load = Load {
                         bytes: bytes.parse()?,
                         pace: match kind {
@@ -133,6 +135,7 @@ impl Program {
                         },
                         warm: Duration::from_millis(warm_ms.parse()?),
                         measure: Duration::from_millis(measure_ms.parse()?),
+                        snapshots_min: rest.first().map_or(Ok(0), |count| count.parse())?,
                     };
                     pauses = load.run(&self.runtime, called);
                 }
