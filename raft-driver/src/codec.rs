@@ -4,6 +4,7 @@
 //! [`Encoding`].
 
 mod pack;
+pub(crate) mod read_ahead;
 mod unpack;
 
 use std::fmt::Display;

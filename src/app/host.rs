@@ -5,11 +5,12 @@
 //! starve them. No task holds anything while it sleeps, so one that is not polled delays nobody.
 
 use std::io;
-use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
+use std::sync::{Condvar, LazyLock, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use kontiki_driver::View;
 use kontiki_driver::protocol::{AnyApp, Host, Replica};
+use kontiki_platform::{Platform, Pool, Threads, Work};
 use tokio::sync::Notify;
 
 use crate::clock::Clock;
@@ -130,6 +131,19 @@ impl Host for TokioHost {
 
     fn spawn(&self, job: Box<dyn FnOnce() + Send>) -> io::Result<()> {
         kontiki_platform::spawn_pipe_thread("kontiki-encode", job).map(drop)
+    }
+
+    /// Allocators such as that of glibc keep a heap for each thread, and rarely give small blocks back. So
+    /// the process has one thread for these jobs, or each heap would keep the memory of a state.
+    fn decode(&self, job: Box<dyn FnOnce() + Send>) {
+        static DECODER: LazyLock<io::Result<(Pool, Threads)>> =
+            LazyLock::new(|| Pool::start(Work::Background, 1));
+        let is_real =
+            matches!(self.clock, Clock::Boot { .. }) && Platform::current().simulated().is_none();
+        match is_real.then(|| &*DECODER) {
+            Some(Ok((decoder, _))) => decoder.run(job),
+            Some(Err(_)) | None => job(),
+        }
     }
 
     fn now(&self) -> Duration {

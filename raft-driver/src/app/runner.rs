@@ -60,6 +60,11 @@ pub trait Host: Send + Sync {
     /// The thread cannot be created.
     fn spawn(&self, job: Box<dyn FnOnce() + Send>) -> io::Result<()>;
 
+    /// Runs a job that decodes a large state as a check, now or on another thread. The job does not panic.
+    fn decode(&self, job: Box<dyn FnOnce() + Send>) {
+        job();
+    }
+
     /// Returns the time on a monotonic clock.
     fn now(&self) -> Duration;
 }

@@ -203,9 +203,15 @@ impl Savepoint {
 
     #[cold]
     fn renew_now(&mut self, state: &dyn AnyApp, state_bytes: u64, pauses: &Pauses) {
+        let is_large = pauses.host.is_some() && self.is_checked_later(state_bytes as usize);
+        // A state that has grown allows more steps, and a snapshot then probably comes first.
+        if is_large && self.len_bytes() < state_bytes as usize {
+            self.bytes_max = steps_bytes_max(state_bytes as usize);
+            return;
+        }
         let (renewed, _) = pauses.measure(|| {
-            if pauses.host.is_some() && self.is_checked_later(state_bytes as usize) {
-                self.renew_later(state)
+            if is_large {
+                self.renew_later(state, Capture::bare(pauses.host.clone()))
             } else {
                 self.renew_at_once(state, state_bytes)
             }
@@ -231,11 +237,11 @@ impl Savepoint {
 
     /// Captures the state unless a snapshot has, and gives the check the time of further steps. Waits for it
     /// when that time is up.
-    fn renew_later(&mut self, state: &dyn AnyApp) -> Result<(), CodecError> {
+    fn renew_later(&mut self, state: &dyn AnyApp, capture: Capture) -> Result<(), CodecError> {
         let offered = self.successor().take();
         let mut successor = match offered {
             Some(successor) => successor,
-            None => Successor::new(Arc::new(Capture::bare().encode(state)?), &self.steps),
+            None => Successor::new(Arc::new(capture.encode(state)?), &self.steps),
         };
         let was_overdue = mem::replace(&mut successor.is_overdue, true);
         // The state may have grown by far more than its steps.

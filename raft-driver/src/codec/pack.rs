@@ -19,7 +19,7 @@ use std::mem;
 use rmp::encode::{self, ByteBuf};
 use serde::ser::{self, Serialize};
 
-use super::{CodecError, Encoding};
+use super::{CodecError, Encoding, read_ahead};
 
 /// The type of the extension. Applications may use only types from 0 on.
 pub(super) const SOME_NIL: i8 = -b'K'.cast_signed();
@@ -286,6 +286,14 @@ impl<'a, 'b> ser::Serializer for Value<'a, 'b> {
 
     fn serialize_map(self, len: Option<usize>) -> Result<Parts<'a, 'b>, CodecError> {
         self.begin(Collection::Map, len)
+    }
+
+    #[inline]
+    fn collect_map<K: Serialize, V: Serialize, I: IntoIterator<Item = (K, V)>>(
+        self,
+        entries: I,
+    ) -> Done {
+        read_ahead::collect_map(self, entries)
     }
 
     fn serialize_struct(self, _: &'static str, len: usize) -> Result<Parts<'a, 'b>, CodecError> {

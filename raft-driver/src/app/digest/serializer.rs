@@ -9,7 +9,7 @@ use super::Rules;
 use super::parts::{Entries, Fields, Sequence};
 use super::place::{Aspect, Place, hash_name, mix};
 use super::walk::{Kind, Shape, Walk, Whole};
-use crate::codec::CodecError;
+use crate::codec::{CodecError, read_ahead};
 
 pub(super) type Visited = Result<Whole, CodecError>;
 
@@ -258,6 +258,14 @@ impl<'a, 'w> ser::Serializer for Visitor<'a, 'w> {
 
     fn serialize_map(self, len: Option<usize>) -> Result<Entries<'a, 'w>, CodecError> {
         Ok(Entries::new(self, len))
+    }
+
+    #[inline]
+    fn collect_map<K: Serialize, V: Serialize, I: IntoIterator<Item = (K, V)>>(
+        self,
+        entries: I,
+    ) -> Visited {
+        read_ahead::collect_map(self, entries)
     }
 
     #[inline]

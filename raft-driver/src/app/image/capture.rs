@@ -2,7 +2,7 @@
 
 use std::io::{Read, Write};
 use std::panic::{self, AssertUnwindSafe};
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, OnceLock, mpsc};
 
 use bytes::Bytes;
 
@@ -16,6 +16,10 @@ use crate::app::runner::Host;
 use crate::applier::describe;
 use crate::codec::{CodecError, Encoding};
 use crate::sessions::Sessions;
+use crate::threshold::Threshold;
+
+/// The size of a snapshot from which the engine [decodes](Host::decode) it.
+const LARGE_BYTES: Threshold = Threshold { usual: 16 << 20, shrunk: 1 << 10 };
 
 /// The parts of a snapshot besides the state.
 pub(in crate::app) struct Capture {
@@ -23,6 +27,7 @@ pub(in crate::app) struct Capture {
     pub(in crate::app) group: Group,
     /// The digest of the state with which this node was started.
     pub(in crate::app) first: Digest,
+    pub(in crate::app) host: Option<Arc<dyn Host>>,
 }
 
 /// A snapshot in memory.
@@ -30,22 +35,25 @@ pub(in crate::app) struct Encoded {
     bytes: Bytes,
     /// The position of the state in those bytes.
     state_start: usize,
-    written: Written,
+    written: Arc<Written>,
+    host: Option<Arc<dyn Host>>,
     check: OnceLock<Result<(), CodecError>>,
 }
 
 impl Capture {
     /// Returns the parts for a state without a group.
-    pub(in crate::app) fn bare() -> Self {
+    pub(in crate::app) fn bare(host: Option<Arc<dyn Host>>) -> Self {
         let group = Group::new(Format::NEWEST, 1, 0);
-        Self { sessions: Sessions::default(), group, first: Digest::default() }
+        Self { sessions: Sessions::default(), group, first: Digest::default(), host }
     }
 
     pub(in crate::app) fn encode(self, state: &dyn AnyApp) -> Result<Encoded, CodecError> {
+        let host = self.host.clone();
         let (mut bytes, written) = self.head(state)?;
         let state_start = bytes.len();
         state.append_to(written.encoding, &mut bytes)?;
-        Ok(Encoded { bytes: bytes.into(), state_start, written, check: OnceLock::new() })
+        let written = Arc::new(written);
+        Ok(Encoded { bytes: bytes.into(), state_start, written, host, check: OnceLock::new() })
     }
 
     /// Returns the snapshot of a copy. Other threads encode and check it while it is read.
@@ -68,7 +76,7 @@ impl Capture {
 
     /// Returns the bytes before the state.
     fn head(self, state: &dyn AnyApp) -> Result<(Vec<u8>, Written), CodecError> {
-        let Self { sessions, group, first } = self;
+        let Self { sessions, group, first, .. } = self;
         let format = group.format;
         let tag = if group.has_format_4 { FORMAT_4_TAG } else { format as u8 };
         let mut survey = Survey::new(format.fields());
@@ -115,9 +123,19 @@ impl Written {
 impl Encoded {
     /// Returns the state that a restart would get. Fails unless it equals the one that was encoded.
     pub(in crate::app) fn decode(&self) -> Result<Box<dyn AnyApp>, CodecError> {
-        let decode = AssertUnwindSafe(|| self.written.decode(&mut &self.bytes[..]));
-        panic::catch_unwind(decode)
-            .unwrap_or_else(|panic| Err(CodecError::decoding(describe(&*panic))))
+        let written = Arc::clone(&self.written);
+        let bytes = self.bytes();
+        let decode = move || {
+            panic::catch_unwind(AssertUnwindSafe(|| written.decode(&mut &bytes[..])))
+                .unwrap_or_else(|panic| Err(CodecError::decoding(describe(&*panic))))
+        };
+        let Some(host) = self.host.as_ref().filter(|_| self.bytes.len() >= LARGE_BYTES.get())
+        else {
+            return decode();
+        };
+        let (sender, decoded) = mpsc::channel();
+        host.decode(Box::new(move || drop(sender.send(decode()))));
+        decoded.recv().map_err(CodecError::decoding)?
     }
 
     /// Decodes the state once, however many threads ask.

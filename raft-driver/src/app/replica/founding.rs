@@ -29,7 +29,7 @@ pub(super) struct First {
 impl First {
     /// Surveys a first state. Fails unless a snapshot would give it back.
     pub(super) fn of(state: &dyn AnyApp) -> Result<Self, CodecError> {
-        Capture::bare().encode(state)?.check()?;
+        Capture::bare(None).encode(state)?.check()?;
         let Survey { digest: fields, bytes, .. } = state.survey(Rules::Fields)?;
         let total = state.survey(Rules::Format2)?.total;
         Ok(Self { fields, bytes, total, whole: whole(state)? })

@@ -59,8 +59,12 @@ impl<A: AnyApp + ?Sized> Replica<A> {
         let mut group = self.group.clone();
         group.format = format;
         group.has_format_4 &= format == Format::Three;
-        let capture =
-            Capture { sessions: self.sessions.clone(), group, first: self.first.fields.clone() };
+        let capture = Capture {
+            sessions: self.sessions.clone(),
+            group,
+            first: self.first.fields.clone(),
+            host: threads.cloned(),
+        };
         let Executor { savepoint, pauses, state, .. } = &self.app;
         if let Some(standby) = savepoint.standby() {
             let view = self.view.as_ref().and_then(WeakView::upgrade);

@@ -82,7 +82,7 @@ impl Copies {
 
     /// Returns a copy that has passed through its encoding unchanged.
     pub(super) fn duplicate(&mut self) -> Result<Box<dyn AnyApp>, CodecError> {
-        Capture::bare().encode(self.state().map_err(CodecError)?)?.decode()
+        Capture::bare(None).encode(self.state().map_err(CodecError)?)?.decode()
     }
 
     /// Exchanges the standby with the serving copy, which has made the same steps.

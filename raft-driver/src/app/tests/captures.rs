@@ -84,6 +84,7 @@ struct Large {
 #[derive(Serialize, Deserialize)]
 enum Change {
     Count(String),
+    Grow(usize),
     BecomeLossy,
     Panic,
 }
@@ -97,6 +98,7 @@ impl App for Large {
         APPLIED.set(APPLIED.get() + 1);
         match change {
             Change::Count(_) => {}
+            Change::Grow(bytes) => self.ballast += &"x".repeat(bytes),
             Change::BecomeLossy => self.counted.is_lossy = true,
             Change::Panic => panic!("as requested"),
         }
@@ -165,6 +167,16 @@ fn without_snapshots_commands_wait_for_the_check_only_when_it_is_overdue() {
     assert_eq!(work_of(|| count(&mut node, &mut log, 5, 1_000_000)), (2, 0));
     assert_eq!(work_of(|| count(&mut node, &mut log, 1, 1_000_000)), (1, 1));
     assert_eq!(repeated_by_panic(&mut node, &mut log), 3);
+}
+
+#[test]
+fn a_state_that_has_grown_allows_more_commands_before_a_capture() {
+    let (mut log, mut node) = large();
+    node.execute(&mut log, Change::Grow(4_000_000));
+    log.check();
+    node.follow(&log);
+    assert_eq!(work_of(|| count(&mut node, &mut log, 8, 1_000_000)), (0, 0));
+    assert_eq!(work_of(|| count(&mut node, &mut log, 1, 1_000_000)), (2, 0));
 }
 
 /// Counts the events whose message names the standby.

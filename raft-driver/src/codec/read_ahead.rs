@@ -1,0 +1,170 @@
+//! Speeds up a pass over a large map, whose texts lie scattered in memory.
+//!
+//! Such a pass waits for one cache miss after the other. So a few entries are first visited by a
+//! serializer that only touches their texts, and the processor overlaps those misses.
+
+use std::fmt::{self, Display};
+use std::hint::black_box;
+use std::mem::needs_drop;
+
+use serde::ser::{self, Impossible, Serialize, SerializeMap, Serializer};
+
+use crate::threshold::Threshold;
+
+/// The number of entries from which a map no longer fits into the caches.
+const LARGE: Threshold = Threshold { usual: 16 << 10, shrunk: 4 };
+const ENTRIES_AHEAD: usize = 16;
+const CACHE_LINE_BYTES: usize = 64;
+/// The processor finds the further lines of a long text by itself.
+const LINES_MAX: usize = 4;
+
+/// Does the work of [`Serializer::collect_map`].
+pub(crate) fn collect_map<S: Serializer, K: Serialize, V: Serialize>(
+    serializer: S,
+    entries: impl IntoIterator<Item = (K, V)>,
+) -> Result<S::Ok, S::Error> {
+    let mut entries = entries.into_iter();
+    let (len_min, len_max) = entries.size_hint();
+    let mut map = serializer.serialize_map(len_max.filter(|len| *len == len_min))?;
+    let mut write = |(key, value): (K, V)| map.serialize_entry(&key, &value);
+    // Entries that own something, such as the guard of a lock, must not exist together.
+    if len_min < LARGE.get() || needs_drop::<(K, V)>() {
+        entries.try_for_each(write)?;
+        return map.end();
+    }
+    let mut ahead = Vec::new();
+    loop {
+        ahead.extend(entries.by_ref().take(ENTRIES_AHEAD));
+        let is_last = ahead.len() < ENTRIES_AHEAD;
+        ahead.iter().for_each(touch);
+        ahead.drain(..).try_for_each(&mut write)?;
+        if is_last {
+            return map.end();
+        }
+    }
+}
+
+#[inline]
+fn touch<T: Serialize + ?Sized>(value: &T) {
+    let _ = value.serialize(Touch); // An error only skips the rest of this value.
+}
+
+/// Reads the texts of a value, but no collections.
+struct Touch;
+
+type Touched = Result<(), fmt::Error>;
+
+macro_rules! methods {
+    ($result:ty = $value:expr; $($method:ident($($parameter:ty),*)),*) => {$(
+        #[inline]
+        fn $method(self $(, _: $parameter)*) -> Result<$result, fmt::Error> {
+            $value
+        }
+    )*};
+}
+
+macro_rules! wrappers {
+    ($($method:ident($($parameter:ty),*)),*) => {$(
+        #[inline]
+        fn $method<T: Serialize + ?Sized>(self, $(_: $parameter,)* value: &T) -> Touched {
+            value.serialize(self)
+        }
+    )*};
+}
+
+impl Serializer for Touch {
+    type Ok = ();
+    type Error = fmt::Error;
+    type SerializeSeq = Impossible<(), fmt::Error>;
+    type SerializeMap = Impossible<(), fmt::Error>;
+    type SerializeTuple = Self;
+    type SerializeTupleStruct = Self;
+    type SerializeTupleVariant = Self;
+    type SerializeStruct = Self;
+    type SerializeStructVariant = Self;
+
+    methods!(() = Ok(());
+        serialize_u8(u8), serialize_u16(u16), serialize_u32(u32), serialize_u64(u64),
+        serialize_i8(i8), serialize_i16(i16), serialize_i32(i32), serialize_i64(i64),
+        serialize_u128(u128), serialize_i128(i128), serialize_f32(f32), serialize_f64(f64),
+        serialize_bool(bool), serialize_char(char), serialize_none(), serialize_unit(),
+        serialize_unit_struct(&'static str), serialize_unit_variant(&'static str, u32, &'static str)
+    );
+    methods!(Self = Ok(Self);
+        serialize_tuple(usize),
+        serialize_tuple_struct(&'static str, usize),
+        serialize_tuple_variant(&'static str, u32, &'static str, usize),
+        serialize_struct(&'static str, usize),
+        serialize_struct_variant(&'static str, u32, &'static str, usize)
+    );
+    methods!(Impossible<(), fmt::Error> = Err(fmt::Error);
+        serialize_seq(Option<usize>), serialize_map(Option<usize>)
+    );
+    wrappers!(
+        serialize_some(),
+        serialize_newtype_struct(&'static str),
+        serialize_newtype_variant(&'static str, u32, &'static str)
+    );
+
+    #[inline]
+    fn serialize_str(self, text: &str) -> Touched {
+        self.serialize_bytes(text.as_bytes())
+    }
+
+    #[inline]
+    fn serialize_bytes(self, bytes: &[u8]) -> Touched {
+        let lines = bytes.iter().step_by(CACHE_LINE_BYTES).take(LINES_MAX);
+        black_box(lines.fold(bytes.last().map_or(0, |last| *last), |all, byte| all ^ byte));
+        Ok(())
+    }
+
+    fn collect_str<T: Display + ?Sized>(self, _: &T) -> Touched {
+        Ok(())
+    }
+}
+
+macro_rules! fields {
+    ($($name:ident::$method:ident($($parameter:ty)?)),*) => {$(
+        impl ser::$name for Touch {
+            type Ok = ();
+            type Error = fmt::Error;
+
+            #[inline]
+            fn $method<T: Serialize + ?Sized>(&mut self, $(_: $parameter,)? value: &T) -> Touched {
+                touch(value);
+                Ok(())
+            }
+
+            #[inline]
+            fn end(self) -> Touched {
+                Ok(())
+            }
+        }
+    )*};
+}
+
+fields!(
+    SerializeTuple::serialize_element(),
+    SerializeTupleStruct::serialize_field(),
+    SerializeTupleVariant::serialize_field(),
+    SerializeStruct::serialize_field(&'static str),
+    SerializeStructVariant::serialize_field(&'static str)
+);
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeMap;
+
+    use super::*;
+    use crate::codec::Encoding;
+
+    #[test]
+    fn a_large_map_keeps_all_entries() {
+        for len in [0, 1, ENTRIES_AHEAD - 1, ENTRIES_AHEAD].map(|more| LARGE.usual + more) {
+            let entry = |number: usize| (number, (number.to_string(), vec![number]));
+            let map = BTreeMap::from_iter((0..len).map(entry));
+            let bytes = Encoding::MessagePack.encode(&map).expect("encodes");
+            assert!(Encoding::MessagePack.decode(&bytes) == Ok(map), "{len}");
+        }
+    }
+}
