@@ -1,6 +1,7 @@
 //! The state that the calls of a node share with its maintenance task, and the rule for when a node serves.
 
 use std::mem;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
@@ -43,6 +44,8 @@ pub(crate) struct Service {
     pub(super) view: View<dyn AnyApp>,
     pub(super) host: Arc<TokioHost>,
     pub(super) facts: watch::Sender<Facts>,
+    /// A copy of one fact, which every call reads. It needs no lock.
+    has_diverged: AtomicBool,
     pub(super) decode_tests: DecodeTests,
     /// A permit for each query that may still run.
     #[cfg_attr(not(all(feature = "wal", feature = "grpc-plaintext")), allow(dead_code))]
@@ -139,6 +142,7 @@ impl Unstarted {
             view,
             host,
             facts: watch::Sender::default(),
+            has_diverged: AtomicBool::new(false),
             decode_tests: DecodeTests::default(),
             queries: Arc::new(Semaphore::new(QUERIES_MAX.get())),
             deployment,
@@ -189,6 +193,8 @@ impl Service {
         self.look(|replica| {
             self.facts.send_modify(|facts| {
                 facts.overview = replica.overview();
+                let has_diverged = matches!(facts.overview.standing, Standing::Diverged(_));
+                self.has_diverged.store(has_diverged, Ordering::Release);
                 facts.has_format_4 = replica.has_format_4();
                 facts.members_know_format_4 = replica.members_know_format_4();
                 facts.has_background_work = replica.has_background_work();
@@ -278,7 +284,7 @@ impl Service {
     }
 
     pub(super) fn has_diverged(&self) -> bool {
-        matches!(self.facts.borrow().overview.standing, Standing::Diverged(_))
+        self.has_diverged.load(Ordering::Acquire)
     }
 
     /// Proposes a control entry, and returns whether it has taken effect.

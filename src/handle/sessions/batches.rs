@@ -383,6 +383,13 @@ impl Drop for Watch {
 
 impl Drop for Departure {
     fn drop(&mut self) {
+        if let Some(callers) = self.callers.upgrade() {
+            let ends = mem::replace(&mut self.ends, Ok(Vec::new())).unwrap_or_else(|failure| {
+                vec![Err(self.batches.attempts.route.error_of(failure)); self.len]
+            });
+            drop(callers.all.set(ends)); // Nothing else sets it.
+        }
+        // Only now, or the next batch could leave without the callers that are not awake yet.
         if self.is_gathered {
             let mut gathering = lock(&self.batches.gathering);
             gathering.batching.on_answered(self.len);
@@ -391,10 +398,5 @@ impl Drop for Departure {
             }
             self.batches.wake_if_released(gathering);
         }
-        let Some(callers) = self.callers.upgrade() else { return };
-        let ends = mem::replace(&mut self.ends, Ok(Vec::new())).unwrap_or_else(|failure| {
-            vec![Err(self.batches.attempts.route.error_of(failure)); self.len]
-        });
-        drop(callers.all.set(ends)); // Nothing else sets it.
     }
 }
