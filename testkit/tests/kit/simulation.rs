@@ -4,6 +4,7 @@ mod bank;
 mod bugs;
 mod machines;
 mod scripts;
+mod standby;
 
 /// Returns the message with which `run` panics.
 fn panic_of<T>(run: impl FnOnce() -> T) -> String {

@@ -117,6 +117,10 @@ impl App for Bank {
 }
 
 impl Bank {
+    pub fn with(bug: Bug) -> Self {
+        Self { bug, ..Self::default() }
+    }
+
     fn withdraw(&mut self, name: &str, amount: u64) {
         if let Some(balance) = self.balances.get_mut(name) {
             *balance = balance.saturating_sub(amount);
@@ -125,7 +129,7 @@ impl Bank {
 }
 
 pub fn bank_with(bug: Bug) -> Simulation<Bank> {
-    Simulation::new(move || Bank { bug, ..Bank::default() })
+    Simulation::new(move || Bank::with(bug))
 }
 
 pub fn bank() -> Simulation<Bank> {
