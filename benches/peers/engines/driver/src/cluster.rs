@@ -34,7 +34,7 @@ pub struct Sample {
     pub failures_per_second: f64,
     pub p50_micros: f64,
     pub p99_micros: f64,
-    /// The slowest successful call, and the snapshots of the leader. Measured only with accounts.
+    /// The slowest call, and the snapshots of the leader. Measured only with accounts.
     pub slowest_micros: f64,
     pub snapshots: f64,
     /// The CPU time of all processes for each call.

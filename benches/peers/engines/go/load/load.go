@@ -120,7 +120,7 @@ func (p Program) Serve(members []Member) {
 			}
 			t.measure(warm, time.Duration(number(words[4]))*time.Millisecond, snapshotsMin)
 		case "pauses":
-			fmt.Println(t.percentileNanos(100), t.snapshots)
+			fmt.Println(max(int64(t.percentileNanos(100)), t.slowestFailure.Load()), t.snapshots)
 		default:
 			log.Fatalf("unknown command %q", words)
 		}
@@ -140,6 +140,7 @@ type tally struct {
 	// The failed calls of the measurement, and all calls.
 	failed, allSucceeded, allFailed atomic.Uint64
 	firstFailure                    sync.Once
+	slowestFailure                  atomic.Int64
 	// Calls by their nanoseconds, in 64 steps for each power of two.
 	buckets [4096]atomic.Uint64
 	// The snapshots of the measurement.
@@ -240,6 +241,8 @@ func (t *tally) call(member Member, command []byte, start time.Time) bool {
 			t.failed.Add(1)
 		}
 		t.allFailed.Add(1)
+		// Failures at the same moment are about as slow, so it does not matter which one is stored.
+		t.slowestFailure.Store(max(t.slowestFailure.Load(), int64(time.Since(start))))
 	} else if isMeasured {
 		t.record(time.Since(start))
 	}

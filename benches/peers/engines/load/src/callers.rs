@@ -29,7 +29,7 @@ pub struct Load {
     pub snapshots_min: u64,
 }
 
-/// The slowest successful call of a measurement, and the snapshots that were written during it.
+/// The slowest call of a measurement, whether or not it has failed, and the snapshots that were written during it.
 #[derive(Default)]
 pub struct Pauses {
     pub slowest_nanos: u64,
@@ -77,6 +77,7 @@ impl Load {
             tally.all_succeeded.into_inner(),
             tally.all_failed.into_inner()
         );
+        let slowest_nanos = slowest_nanos.max(tally.slowest_failure_nanos.into_inner());
         Pauses { slowest_nanos, snapshots }
     }
 
@@ -186,7 +187,10 @@ impl<M: Member> Caller<M> {
         match &result {
             Ok(()) if tally.is_measuring.load(Relaxed) => tally.record(start.elapsed(), count),
             Ok(()) => {}
-            Err(error) => tally.record_failure(error, count),
+            Err(error) => {
+                tally.record_failure(error, count);
+                tally.slowest_failure_nanos.fetch_max(start.elapsed().as_nanos() as u64, Relaxed);
+            }
         }
         result.is_ok()
     }

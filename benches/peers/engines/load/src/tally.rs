@@ -16,6 +16,7 @@ pub struct Tally {
     /// All calls, measured or not.
     pub all_succeeded: AtomicU64,
     pub all_failed: AtomicU64,
+    pub slowest_failure_nanos: AtomicU64,
     first_failure: Once,
     /// Calls by their nanoseconds, in 64 steps for each power of two.
     buckets: Vec<AtomicU64>,
@@ -29,6 +30,7 @@ impl Tally {
             failed: 0.into(),
             all_succeeded: 0.into(),
             all_failed: 0.into(),
+            slowest_failure_nanos: 0.into(),
             first_failure: Once::new(),
             buckets: (0..4096).map(|_| AtomicU64::new(0)).collect(),
         }
