@@ -1,6 +1,7 @@
 //! The client: chooses endpoints, enforces deadlines and decides whether a call is retried. The
 //! crate documentation has the rules.
 
+use std::collections::BTreeMap;
 use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -13,7 +14,9 @@ use crate::concurrency::metrics::Meters;
 use crate::dial::Dialer;
 use crate::endpoint::{Connection, Endpoint};
 use crate::error::{ClientError, ErrorStatus, LEADER_REPLACED, Outcome, root_cause};
+use crate::liveness::TlsMismatch;
 use crate::login::{Channel, Login, is_token_refused};
+use crate::name::Name;
 use crate::options::{Options, Timeouts};
 use crate::url::ClientUrl;
 
@@ -38,11 +41,13 @@ pub enum Retry {
 /// Clones are cheap; they share the connections, the login and the current endpoint.
 #[derive(Clone, Debug)]
 pub struct Client {
-    endpoints: Arc<[Arc<Endpoint>]>,
+    names: Arc<[Arc<Name>]>,
+    /// The position among the endpoints of all names.
     current: Arc<AtomicUsize>,
     login: Option<Arc<Login>>,
     timeouts: Timeouts,
     retries_disabled: bool,
+    tls_advice: Option<fn(TlsMismatch) -> &'static str>,
     pub(crate) meters: Arc<Meters>,
 }
 
@@ -56,10 +61,18 @@ enum Attempt<T> {
     Failed(Outcome, Status),
 }
 
+/// An endpoint, with its name and its position among those of all names.
+struct Choice<'a> {
+    position: usize,
+    name: &'a Arc<Name>,
+    endpoint: Arc<Endpoint>,
+}
+
 /// The failures of a call so far.
+#[derive(Default)]
 struct Failures {
-    /// For each endpoint, the reason of its last failure.
-    reasons: Vec<Option<String>>,
+    /// The endpoints that have failed, by their positions, each with its last reason.
+    reasons: BTreeMap<usize, (Arc<Endpoint>, String)>,
     refused_here: Option<Status>,
     /// At least one endpoint may succeed in another round.
     can_retry: bool,
@@ -71,13 +84,14 @@ impl Client {
     pub fn new(endpoints: Vec<ClientUrl>, options: impl Into<Options>) -> Self {
         let options = options.into();
         let dialer = Arc::new(Dialer::new(&options));
-        let endpoint = |url| Arc::new(Endpoint::new(url, Arc::clone(&dialer)));
+        let name = |url| Arc::new(Name::new(url, Arc::clone(&dialer)));
         Self {
-            endpoints: endpoints.into_iter().map(endpoint).collect(),
+            names: endpoints.into_iter().map(name).collect(),
             current: Arc::default(),
             login: options.user.map(|user| Arc::new(Login::new(user))),
             timeouts: options.timeouts,
             retries_disabled: false,
+            tls_advice: None,
             meters: Arc::default(),
         }
     }
@@ -95,15 +109,18 @@ impl Client {
         Self { retries_disabled: true, ..self.clone() }
     }
 
-    /// Returns one client per endpoint, in the order of the list. They share the connections.
+    /// Returns a client whose errors include this advice. It is not a stable API.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_tls_advice(&self, advice: fn(TlsMismatch) -> &'static str) -> Self {
+        Self { tls_advice: Some(advice), ..self.clone() }
+    }
+
+    /// Returns one client for each URL, in the order of the list. They share the connections.
     pub fn per_endpoint(&self) -> impl Iterator<Item = (ClientUrl, Self)> {
-        self.endpoints.iter().map(|endpoint| {
-            let client = Self {
-                endpoints: [endpoint.clone()].into(),
-                current: Arc::default(),
-                ..self.clone()
-            };
-            (endpoint.url.clone(), client)
+        self.names.iter().map(|name| {
+            let names = [Arc::clone(name)].into();
+            (name.url.clone(), Self { names, current: Arc::default(), ..self.clone() })
         })
     }
 
@@ -145,7 +162,7 @@ impl Client {
         let send = |channel| send(channel, request.clone());
         let retry = if self.retries_disabled { Retry::Never } else { retry };
         let deadline = Instant::now() + self.timeouts.command;
-        let mut failures = Failures::new(self.endpoints.len());
+        let mut failures = Failures::default();
         let mut pause = PAUSE_MIN;
         loop {
             if let Some(outcome) = self.try_endpoints(retry, deadline, &send, &mut failures).await {
@@ -171,24 +188,25 @@ impl Client {
     where
         F: Future<Output = Result<Response<T>, Status>>,
     {
-        let order = self.order();
         (failures.can_retry, failures.refused_here) = (false, None);
-        for (step, &at) in order.iter().enumerate() {
+        let mut tried = Vec::new();
+        while let Some((choice, count)) = self.next_choice(&tried, deadline).await {
+            let Choice { position: at, endpoint, .. } = &choice;
+            tried.push(Arc::clone(endpoint));
             let now = Instant::now();
             if now >= deadline {
                 break;
             }
             // An endpoint that does not answer must leave time for the remaining ones.
-            let share = (deadline - now) / u32::try_from(order.len() - step).unwrap_or(u32::MAX);
+            let share = (deadline - now) / u32::try_from(count).unwrap_or(u32::MAX);
             let until = match retry {
                 Retry::Safe => now + share,
                 Retry::Never => deadline,
             };
-            let endpoint = &self.endpoints[at];
             if failures.can_retry && endpoint.is_avoided() {
                 break; // The others may answer in the next round.
             }
-            let reason = match self.attempt(endpoint, until, send).await {
+            let reason = match self.attempt(&choice, until, send).await {
                 Attempt::Answered(answer) => return Some(Ok(answer)),
                 Attempt::NotSent(reason) => reason,
                 Attempt::NotSentYet(reason) => {
@@ -206,7 +224,7 @@ impl Client {
                     if retry == Retry::Never {
                         // After an election, this node works, and the next may be the failed leader.
                         if status.0.message() != LEADER_REPLACED {
-                            self.switch_from(at);
+                            self.switch_from(*at);
                         }
                         return Some(Err(ClientError::Unknown { endpoint, status }));
                     }
@@ -214,8 +232,8 @@ impl Client {
                     status.to_string()
                 }
             };
-            self.switch_from(at);
-            failures.reasons[at] = Some(reason);
+            self.switch_from(*at);
+            failures.reasons.insert(*at, (Arc::clone(endpoint), reason));
         }
         None
     }
@@ -223,25 +241,25 @@ impl Client {
     /// Sends a call to one endpoint, after a login if necessary.
     async fn attempt<T, F>(
         &self,
-        endpoint: &Arc<Endpoint>,
+        choice: &Choice<'_>,
         until: Instant,
         send: &impl Fn(Channel) -> F,
     ) -> Attempt<T>
     where
         F: Future<Output = Result<Response<T>, Status>>,
     {
-        let connection = match endpoint.connect(self.timeouts.dial, until).await {
+        let connection = match choice.endpoint.connect(self.timeouts.dial, until).await {
             Ok(connection) => connection,
             Err(reason) => return Attempt::NotSent(reason),
         };
         let mut channel = Channel::from(connection.channel.clone());
         let Some(login) = &self.login else {
-            return self.finish(endpoint, &connection, until, send(channel)).await;
+            return self.finish(choice, &connection, until, send(channel)).await;
         };
         let mut is_second = false;
         loop {
             let authorizing = async { login.authorize(&mut channel).await.map(Response::new) };
-            let number = match self.finish(endpoint, &connection, until, authorizing).await {
+            let number = match self.finish(choice, &connection, until, authorizing).await {
                 Attempt::Answered(number) => number,
                 Attempt::Failed(Outcome::Refused, status) => {
                     return Attempt::Failed(Outcome::Refused, status);
@@ -252,7 +270,7 @@ impl Client {
                 Attempt::NotSent(reason) => return Attempt::NotSent(reason),
                 Attempt::NotSentYet(reason) => return Attempt::NotSentYet(reason),
             };
-            match self.finish(endpoint, &connection, until, send(channel.clone())).await {
+            match self.finish(choice, &connection, until, send(channel.clone())).await {
                 Attempt::Failed(_, status) if is_token_refused(status.message()) && !is_second => {
                     login.forget(number).await;
                     is_second = true;
@@ -262,19 +280,48 @@ impl Client {
         }
     }
 
-    /// Returns the endpoints in the order in which a call tries them: the current one first, and those
-    /// that have fallen silent last.
-    fn order(&self) -> Vec<usize> {
-        let (first, count) = (self.current.load(Ordering::Relaxed), self.endpoints.len());
-        let mut order: Vec<_> = (0..count).map(|step| (first + step) % count).collect();
-        order.sort_by_key(|&at| self.endpoints[at].is_avoided());
-        order
+    /// Returns the endpoint that a round tries next, and the number of those that it has not tried. Looks
+    /// its name up before a new connection.
+    async fn next_choice(
+        &self,
+        tried: &[Arc<Endpoint>],
+        deadline: Instant,
+    ) -> Option<(Choice<'_>, usize)> {
+        let (choice, count) = self.first_untried(tried)?;
+        if choice.endpoint.is_connected() || !choice.name.needs_look_up() {
+            return Some((choice, count));
+        }
+        // Ignore the outcome: a slow look-up continues, and the known addresses serve meanwhile.
+        let until = deadline.min(Instant::now() + self.timeouts.dial / 4);
+        drop(timeout_at(until, tokio::spawn(Arc::clone(choice.name).look_up())).await);
+        self.first_untried(tried)
+    }
+
+    /// The current endpoint comes first, and those that have fallen silent last.
+    fn first_untried(&self, tried: &[Arc<Endpoint>]) -> Option<(Choice<'_>, usize)> {
+        let mut choices = self.choices();
+        // A name may have lost addresses.
+        let current = self.current.load(Ordering::Relaxed).checked_rem(choices.len())?;
+        choices.retain(|choice| !tried.iter().any(|other| Arc::ptr_eq(other, &choice.endpoint)));
+        let count = choices.len();
+        let rank = |choice: &Choice<'_>| (choice.endpoint.is_avoided(), choice.position < current);
+        Some((choices.into_iter().min_by_key(rank)?, count))
+    }
+
+    fn choices(&self) -> Vec<Choice<'_>> {
+        let mut choices = Vec::new();
+        for name in self.names.iter() {
+            for endpoint in name.endpoints().iter().cloned() {
+                choices.push(Choice { position: choices.len(), name, endpoint });
+            }
+        }
+        choices
     }
 
     /// Waits for the answer to a call until the deadline. Discards a broken connection.
     async fn finish<T>(
         &self,
-        endpoint: &Arc<Endpoint>,
+        Choice { name, endpoint, .. }: &Choice<'_>,
         connection: &Connection,
         until: Instant,
         call: impl Future<Output = Result<Response<T>, Status>>,
@@ -287,6 +334,8 @@ impl Client {
                 Err(_) if check_at < until => {
                     if self.has_alternative(endpoint) {
                         endpoint.check(connection);
+                    } else if name.needs_look_up() {
+                        tokio::spawn(Arc::clone(name).look_up()); // It may have more addresses by now.
                     }
                     silence_max *= 2;
                     check_at += silence_max;
@@ -318,27 +367,30 @@ impl Client {
     /// Returns whether another endpoint may answer if this one does not. Without one, it is better to
     /// wait.
     fn has_alternative(&self, endpoint: &Arc<Endpoint>) -> bool {
-        self.endpoints.iter().any(|other| !Arc::ptr_eq(other, endpoint) && !other.is_avoided())
+        let mut others = self.choices().into_iter().map(|choice| choice.endpoint);
+        others.any(|other| !Arc::ptr_eq(&other, endpoint) && !other.is_avoided())
     }
 
     /// Makes the next endpoint the current one, unless another call has already switched.
     fn switch_from(&self, at: usize) {
-        let next = (at + 1) % self.endpoints.len();
-        let _ = self.current.compare_exchange(at, next, Ordering::Relaxed, Ordering::Relaxed);
+        let count = self.choices().len();
+        let next = |current| (current % count == at).then_some((at + 1) % count);
+        let _ = self.current.fetch_update(Ordering::Relaxed, Ordering::Relaxed, next);
     }
 
     fn failure(&self, failures: Failures) -> ClientError {
         if let (Some(status), false) = (failures.refused_here, failures.can_retry) {
             return ClientError::Refused(ErrorStatus(status));
         }
-        let reasons = self.endpoints.iter().zip(failures.reasons);
-        let reasons = reasons.filter_map(|(endpoint, why)| Some((endpoint.url.clone(), why?)));
-        ClientError::Unreachable(reasons.collect())
-    }
-}
-
-impl Failures {
-    fn new(count: usize) -> Self {
-        Self { reasons: vec![None; count], refused_here: None, can_retry: false }
+        let describe = |(endpoint, mut reason): (Arc<Endpoint>, String)| {
+            if let Some(address) = endpoint.addresses.first() {
+                reason = format!("{}: {reason}", address.ip());
+            }
+            if let Some((advice, mismatch)) = self.tls_advice.zip(endpoint.tls_mismatch()) {
+                reason = format!("{reason}; {}", advice(mismatch));
+            }
+            (endpoint.url.clone(), reason)
+        };
+        ClientError::Unreachable(failures.reasons.into_values().map(describe).collect())
     }
 }

@@ -1,6 +1,7 @@
 //! Opens connections to endpoints: over TCP or a Unix socket, with or without TLS.
 
 use std::io;
+use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -15,7 +16,7 @@ use tonic::transport::{Channel, Endpoint, Uri};
 use tower::service_fn;
 
 use crate::error::root_cause;
-use crate::liveness::Liveness;
+use crate::liveness::{Liveness, TlsMismatch};
 use crate::options::Options;
 use crate::url::{ClientUrl, HttpUrl, ServerUrl};
 
@@ -52,6 +53,7 @@ impl Dialer {
     pub(crate) async fn connect(
         self: &Arc<Self>,
         endpoint: &ClientUrl,
+        addresses: &[SocketAddr],
         timeout: Duration,
         liveness: &Arc<Liveness>,
     ) -> Result<Channel, String> {
@@ -71,11 +73,18 @@ impl Dialer {
             .http2_keep_alive_interval(PING_INTERVAL)
             .keep_alive_timeout(PING_TIMEOUT);
         let (dialer, liveness) = (Arc::clone(self), Arc::clone(liveness));
+        let addresses = addresses.to_vec();
         let connector = service_fn(move |_: Uri| {
+            let addresses = addresses.clone();
             let (dialer, liveness, url) = (dialer.clone(), liveness.clone(), url.clone());
             async move {
                 let begun_at = Instant::now();
-                let stream = dialer.open(&url).await?;
+                let stream = dialer.open(&url, addresses).await.inspect_err(|error| {
+                    // All errors of TLS have this kind.
+                    if error.kind() == io::ErrorKind::InvalidData {
+                        liveness.tls_mismatch.get_or_init(|| TlsMismatch::Handshake);
+                    }
+                })?;
                 io::Result::Ok(TokioIo::new(liveness.observe(stream, begun_at)))
             }
         });
@@ -87,10 +96,14 @@ impl Dialer {
         if self.tls.is_some() { endpoint.url_with_tls() } else { endpoint.url().clone() }
     }
 
-    /// Opens a connection.
-    pub(crate) async fn open(&self, url: &ServerUrl) -> io::Result<Box<dyn Stream>> {
+    /// Opens a connection to one of these addresses, or else to any address of the host.
+    pub(crate) async fn open(
+        &self,
+        url: &ServerUrl,
+        addresses: Vec<SocketAddr>,
+    ) -> io::Result<Box<dyn Stream>> {
         let (stream, name): (Box<dyn Stream>, _) = match url {
-            ServerUrl::Http(url) => (Box::new(open_tcp(&url.authority()).await?), url.host()),
+            ServerUrl::Http(url) => (Box::new(open_tcp(url, addresses).await?), url.host()),
             ServerUrl::Unix(url) => {
                 let name = url.path().file_name().and_then(|name| name.to_str());
                 let name = name.unwrap_or_default();
@@ -118,9 +131,17 @@ impl Dialer {
 }
 
 /// Connects to the addresses of a host. If it has several, a slow one does not delay the others.
-async fn open_tcp(authority: &str) -> io::Result<tokio::net::TcpStream> {
-    let uri = Uri::builder().scheme("http").authority(authority).path_and_query("/").build();
-    let mut connector = HttpConnector::new();
+async fn open_tcp(
+    url: &HttpUrl,
+    mut addresses: Vec<SocketAddr>,
+) -> io::Result<tokio::net::TcpStream> {
+    if addresses.is_empty() {
+        addresses.extend(tokio::net::lookup_host((url.host(), url.port())).await?);
+    }
+    let uri = Uri::builder().scheme("http").authority(url.authority()).path_and_query("/").build();
+    let resolver =
+        service_fn(move |_| std::future::ready(io::Result::Ok(addresses.clone().into_iter())));
+    let mut connector = HttpConnector::new_with_resolver(resolver);
     connector.set_nodelay(true);
     let stream = connector.call(uri.map_err(io::Error::other)?).await;
     let stream = stream.map_err(|error| io::Error::other(root_cause(&error)))?;

@@ -1,6 +1,7 @@
 //! An endpoint and its shared connection. The connection is opened on first use and replaced after
 //! it has failed a call.
 
+use std::net::SocketAddr;
 use std::sync::{Arc, Mutex as SyncMutex, PoisonError};
 use std::time::Duration;
 
@@ -9,7 +10,7 @@ use tokio::time::{Instant, timeout_at};
 use tonic::transport::Channel;
 
 use crate::dial::Dialer;
-use crate::liveness::Liveness;
+use crate::liveness::{Liveness, TlsMismatch};
 use crate::url::ClientUrl;
 
 /// The time for which an endpoint that has fallen silent is tried after all others.
@@ -18,7 +19,11 @@ const AVOIDED_FOR: Duration = Duration::from_secs(10);
 #[derive(Debug)]
 pub(crate) struct Endpoint {
     pub(crate) url: ClientUrl,
+    /// Some addresses of its host, or none for all.
+    pub(crate) addresses: Vec<SocketAddr>,
     dialer: Arc<Dialer>,
+    /// The observations of the last connection, or of the attempt at one.
+    last: SyncMutex<Arc<Liveness>>,
     /// The current connection, if any.
     slot: Mutex<Option<Connection>>,
     silent_at: SyncMutex<Option<Instant>>,
@@ -31,8 +36,15 @@ pub(crate) struct Connection {
 }
 
 impl Endpoint {
-    pub(crate) fn new(url: ClientUrl, dialer: Arc<Dialer>) -> Self {
-        Self { url, dialer, slot: Mutex::default(), silent_at: SyncMutex::default() }
+    pub(crate) fn new(url: ClientUrl, addresses: Vec<SocketAddr>, dialer: Arc<Dialer>) -> Self {
+        Self {
+            url,
+            addresses,
+            dialer,
+            last: SyncMutex::default(),
+            slot: Mutex::default(),
+            silent_at: SyncMutex::default(),
+        }
     }
 
     /// Returns the current connection, or opens one within `dial` and before `until`. Concurrent
@@ -49,13 +61,22 @@ impl Endpoint {
                 return Ok(connection.clone());
             }
             let liveness = Arc::default();
-            let channel = self.dialer.connect(&self.url, dial, &liveness).await?;
+            *self.last.lock().unwrap_or_else(PoisonError::into_inner) = Arc::clone(&liveness);
+            let channel = self.dialer.connect(&self.url, &self.addresses, dial, &liveness).await?;
             Ok(slot.insert(Connection { channel, liveness }).clone())
         });
         connected.await.unwrap_or_else(|_| {
             self.avoid();
             Err(format!("no connection within {dial:?}"))
         })
+    }
+
+    pub(crate) fn is_connected(&self) -> bool {
+        self.slot.try_lock().is_ok_and(|slot| slot.is_some())
+    }
+
+    pub(crate) fn tls_mismatch(&self) -> Option<TlsMismatch> {
+        self.last.lock().unwrap_or_else(PoisonError::into_inner).tls_mismatch.get().copied()
     }
 
     /// Discards the connection unless it was already replaced. Calls in flight keep using it.

@@ -103,7 +103,8 @@
 //!
 //! # Failover and retries
 //!
-//! A call ends at its deadline ([`Timeouts::command`]), however many endpoints it tries.
+//! A call ends at its deadline ([`Timeouts::command`]), however many endpoints it tries. Each address of
+//! a name counts as an endpoint, up to 16.
 //!
 //! | event | reads ([`Retry::Safe`]) | writes ([`Retry::Never`]) |
 //! |---|---|---|
@@ -133,6 +134,7 @@ mod endpoint;
 mod error;
 mod liveness;
 mod login;
+mod name;
 mod options;
 pub mod proto;
 mod requests;
@@ -145,6 +147,8 @@ pub use client::{Client, Retry};
 pub use dial::Stream;
 pub use error::{ClientError, ErrorStatus};
 pub use kontiki_tls as tls;
+#[doc(hidden)]
+pub use liveness::TlsMismatch;
 pub use login::Channel;
 pub use options::{Options, Timeouts, User};
 pub use requests::prefix_end;

@@ -14,7 +14,7 @@
 use std::io::{self, IoSlice};
 use std::pin::{Pin, pin};
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering::Relaxed};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -42,6 +42,18 @@ const STEPS: u32 = 5;
 /// which is an answer too.
 const HEALTH: &str = "/grpc.health.v1.Health/Check";
 
+/// The first bytes of an alert of TLS. No server begins HTTP/2 with them.
+const TLS_ALERT: [u8; 2] = [21, 3];
+
+/// A difference between the settings of TLS on both sides. It is not a stable API.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum TlsMismatch {
+    /// The server uses TLS, and the client does not.
+    Missing,
+    /// The client does not accept the server's part of the handshake.
+    Handshake,
+}
+
 /// The signs of life of one connection.
 #[derive(Debug, Default)]
 pub(crate) struct Liveness {
@@ -52,6 +64,7 @@ pub(crate) struct Liveness {
     /// The recent round trip time in microseconds; 0 until the server has sent something.
     round_trip_us: AtomicU64,
     is_checking: AtomicBool,
+    pub(crate) tls_mismatch: OnceLock<TlsMismatch>,
     /// Closes the connection when it is dropped.
     open: Mutex<Option<oneshot::Sender<()>>>,
 }
@@ -162,6 +175,9 @@ impl<S: Stream> AsyncRead for Observed<S> {
     ) -> Poll<io::Result<()>> {
         let read = Pin::new(&mut self.stream).poll_read(context, buffer);
         if read.is_ready() {
+            if self.begun_at.is_some() && buffer.filled().starts_with(&TLS_ALERT) {
+                self.liveness.tls_mismatch.get_or_init(|| TlsMismatch::Missing);
+            }
             self.on_read();
         } else if self.closed.is_terminated() || Pin::new(&mut self.closed).poll(context).is_ready()
         {

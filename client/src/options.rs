@@ -66,7 +66,7 @@ impl Options {
     /// Fails with a description if the endpoint does not accept the connection.
     pub async fn connect(&self, endpoint: &ClientUrl) -> Result<Channel, String> {
         let dialer = Arc::new(Dialer::new(self));
-        dialer.connect(endpoint, self.timeouts.dial, &Arc::default()).await
+        dialer.connect(endpoint, &[], self.timeouts.dial, &Arc::default()).await
     }
 
     /// Opens a connection to one endpoint, for programs with their own HTTP library.
@@ -75,7 +75,7 @@ impl Options {
     /// Fails if the endpoint does not accept the connection.
     pub async fn open(&self, endpoint: &ClientUrl) -> io::Result<Box<dyn Stream>> {
         let dialer = Dialer::new(self);
-        dialer.open(&dialer.url(endpoint)).await
+        dialer.open(&dialer.url(endpoint), Vec::new()).await
     }
 }
 

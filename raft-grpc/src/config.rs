@@ -1,6 +1,8 @@
 //! The node's identity and the settings of its transport.
 
 #[cfg(feature = "tls")]
+pub(crate) mod oddity;
+#[cfg(feature = "tls")]
 mod secret;
 #[cfg(feature = "tls")]
 pub(crate) mod tls;

@@ -11,6 +11,8 @@ use kontiki_core::{Lane, NodeId, Revision};
 use kontiki_platform::Listener;
 
 pub use self::former::JoinRequest;
+#[cfg(feature = "tls")]
+pub use crate::config::oddity::{oddity, secret_oddity};
 pub use crate::handshake::discovery::{Found, find_groups, mark, survey};
 pub use crate::net::address::{is_address, is_wildcard};
 use crate::net::plaintext::Plaintext;

@@ -21,6 +21,7 @@ use rcgen::{
 };
 use ring::hkdf::{HKDF_SHA256, Salt};
 
+use super::oddity::{oddity, secret_lines, secret_oddity};
 use super::tls::{AllowedNames, CALLER_URI, MEMBER_URI, OPERATOR_URI, PeerTls};
 
 const CHARS_MIN: usize = 32;
@@ -28,6 +29,8 @@ const CHARS_MIN: usize = 32;
 const DIFFERENT_MIN: usize = 8;
 /// The most secrets that are accepted at a time.
 const LINES_MAX: usize = 4;
+/// The lengths at which `openssl` and `base64` wrap their output.
+const WRAPPED_CHARS: [usize; 2] = [64, 76];
 
 const SALT: &[u8] = b"kontiki shared secret 1";
 /// The bytes before the seed of an Ed25519 key in PKCS #8 (RFC 8410 §7).
@@ -58,10 +61,23 @@ pub struct Secret(Vec<Line>);
 pub enum SecretError {
     /// The secret could be guessed.
     #[error(
-        "the secret is too short or too simple; it needs at least {CHARS_MIN} random characters, so \
-         make one with: openssl rand -hex 32"
+        "the secret is too short or too simple; each of its lines needs at least {CHARS_MIN} random \
+         characters, so make one with: openssl rand -hex 32"
     )]
     Weak,
+    /// A line after the first is too weak, probably because a tool has wrapped one secret.
+    #[error(
+        "the secret has a further line that is too short, and each line counts as a secret of its own; if a \
+         tool such as openssl rand -base64 has wrapped it, join the lines"
+    )]
+    Wrapped,
+    /// The text is no secret, but a placeholder or a path.
+    #[error("the secret {oddity}; pass the secret itself, or make one with: openssl rand -hex 32")]
+    #[non_exhaustive]
+    Mistaken {
+        /// The description of the text.
+        oddity: &'static str,
+    },
     /// A line is a comment or a phrase. It would be accepted as a secret, and could be guessed.
     #[error(
         "a line of the secret has a space or begins with #; remove all comments, and make the secret \
@@ -119,9 +135,22 @@ impl Secret {
     /// # Errors
     /// See [`SecretError`].
     pub fn new(text: impl AsRef<str>) -> Result<Self, SecretError> {
-        let text = text.as_ref().trim_start_matches('\u{feff}');
-        let lines = text.lines().map(str::trim).filter(|line| !line.is_empty());
-        let lines = lines.map(Line::parse).collect::<Result<Vec<_>, _>>()?;
+        let is_full = |line: &str| {
+            WRAPPED_CHARS.contains(&line.len())
+                && !line.chars().all(|sign| sign.is_ascii_hexdigit())
+        };
+        let may_be_wrapped = secret_lines(text.as_ref()).next().is_some_and(is_full);
+        let parse = |line| match (Line::parse(line), oddity(line)) {
+            (Err(_), Some(oddity)) => Err(SecretError::Mistaken { oddity }),
+            (Err(SecretError::Weak), None) if may_be_wrapped => Err(SecretError::Wrapped),
+            (parsed, _) => parsed,
+        };
+        let lines = secret_lines(text.as_ref()).map(parse).collect::<Result<Vec<_>, _>>()?;
+        if let Some(oddity) = secret_oddity(text.as_ref()) {
+            tracing::warn!(
+                "the secret {oddity}; it is used as it is, so rotate it if that is a mistake"
+            );
+        }
         match lines.len() {
             0 => Err(SecretError::Weak),
             1..=LINES_MAX => Ok(Self(lines)),

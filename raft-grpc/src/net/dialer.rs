@@ -137,7 +137,7 @@ impl Dialer {
     ) -> Result<Channel, StdError> {
         let address = &if self.upgrades(address) { encrypted(address) } else { address.clone() };
         let max_wait = self.config.connect_timeout * patience.min(CONNECT_PATIENCE_MAX);
-        let socket = watchdog.watch(self.runtime.connect(address, max_wait).await?);
+        let socket = watchdog.watch(self.runtime.connect(address, expected, max_wait).await?);
         // An address with https was accepted only because this node has certificates.
         let stream = match self.tls.as_ref().filter(|_| !is_plain(address)) {
             Some(tls) => {

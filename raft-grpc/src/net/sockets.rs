@@ -1,18 +1,21 @@
 //! The sockets and tasks of the transport, on a real or a simulated machine.
 
 use std::io;
+use std::net::SocketAddr;
+use std::task::{Context, Poll};
 use std::time::Duration;
 
 use http::Uri;
 use hyper_util::client::legacy::connect::HttpConnector;
+use hyper_util::client::legacy::connect::dns::{GaiResolver, Name};
 use kontiki_platform::{Listener, Platform, Socket};
 use tokio::runtime::Handle;
 use tokio::task::JoinHandle;
 use tokio::time::timeout;
-use tonic::codegen::{Service, StdError};
+use tonic::codegen::{BoxFuture, Service, StdError};
 
 use super::accept::{Connections, listen};
-use super::address;
+use super::{Expected, address};
 
 /// Listens on `host:port` of the current platform; see [`listen`].
 pub async fn listen_on_platform(address: &str) -> io::Result<Box<dyn Listener>> {
@@ -49,6 +52,7 @@ impl Runtime {
     pub(crate) async fn connect(
         &self,
         address: &Uri,
+        expected: Expected,
         patience: Duration,
     ) -> Result<Box<dyn Socket>, StdError> {
         if let Some(process) = self.platform.simulated() {
@@ -56,7 +60,9 @@ impl Runtime {
             let host = process.resolve(address::host(address)).await?;
             return Ok(timeout(patience, process.connect(&host, port)).await??);
         }
-        let mut connector = HttpConnector::new();
+        let mut connector = HttpConnector::new_with_resolver(Resolver {
+            turn: if matches!(expected, Expected::Node(_)) { 0 } else { self.platform.random() },
+        });
         connector.set_nodelay(true);
         connector.set_connect_timeout(Some(patience));
         connector.enforce_http(false);
@@ -64,8 +70,52 @@ impl Runtime {
     }
 }
 
+/// Lets the addresses of a name take turns at being tried first. A name that stands for any member may have
+/// one address for each, and the first member may accept connections without answering.
+#[derive(Clone)]
+struct Resolver {
+    turn: u64,
+}
+
+impl Service<Name> for Resolver {
+    type Response = std::vec::IntoIter<SocketAddr>;
+    type Error = io::Error;
+    type Future = BoxFuture<Self::Response, Self::Error>;
+
+    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Poll::Ready(Ok(()))
+    }
+
+    fn call(&mut self, name: Name) -> Self::Future {
+        let turn = self.turn;
+        let found = GaiResolver::new().call(name);
+        Box::pin(async move { Ok(rotated(found.await?.collect(), turn).into_iter()) })
+    }
+}
+
+/// Keeps the preferred family of addresses in front.
+fn rotated(mut addresses: Vec<SocketAddr>, turn: u64) -> Vec<SocketAddr> {
+    let mut families = addresses.chunk_by_mut(|first, second| first.is_ipv4() == second.is_ipv4());
+    if let Some(preferred) = families.next() {
+        preferred.rotate_left((turn % preferred.len() as u64) as usize);
+    }
+    addresses
+}
+
 impl<F: Future<Output = ()> + Send + 'static> hyper::rt::Executor<F> for Runtime {
     fn execute(&self, future: F) {
         self.spawn(future);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_address_of_the_preferred_family_comes_first_in_turn() {
+        let all = ["10.0.0.1:1", "10.0.0.2:2", "[::1]:3"].map(|text| text.parse().expect("valid"));
+        let ports = |turn| Vec::from_iter(rotated(all.to_vec(), turn).iter().map(SocketAddr::port));
+        assert_eq!([0, 1, 2].map(ports), [[1, 2, 3], [2, 1, 3], [1, 2, 3]]);
     }
 }
