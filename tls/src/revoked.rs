@@ -71,7 +71,7 @@ impl Revocations {
         self.lists.iter().filter_map(|list| list.expiry.clone())
     }
 
-    /// Fails if a certificate of the chain has been revoked, or a trusted one above them.
+    /// Fails if a certificate of the chain has been revoked, or a trusted intermediate one above them.
     pub(crate) fn check<'a>(
         &'a self,
         chain: impl IntoIterator<Item = &'a CertificateDer<'a>>,
@@ -91,7 +91,15 @@ impl Revocations {
         }
         let is_revoked =
             |certificate| self.lists.iter().any(|list| list.revokes(certificate, &chain));
-        if chain.iter().any(is_revoked) { Err(CertificateError::Revoked.into()) } else { Ok(()) }
+        // Only its removal ends the trust in a root. Its serial number may equal one that it has issued.
+        let is_root = |certificate| may_have_issued(certificate, certificate);
+        let mut revoked =
+            chain.iter().enumerate().filter(|(_, certificate)| is_revoked(certificate));
+        if revoked.any(|(position, certificate)| position == 0 || !is_root(certificate)) {
+            Err(CertificateError::Revoked.into())
+        } else {
+            Ok(())
+        }
     }
 }
 

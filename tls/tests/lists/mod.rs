@@ -107,3 +107,10 @@ async fn no_list_of_a_file_is_skipped() {
     let error = files.refused(&marked).await.expect_err("the parser does not see the first list");
     assert!(error.contains("a revocation list cannot be read"), "{error}");
 }
+
+#[tokio::test]
+async fn a_revoked_certificate_may_have_the_serial_number_of_its_root() {
+    let files = Files::new();
+    files.openssl().run("x509 -in root.crt -signkey root.key -set_serial 2 -out root.crt");
+    assert_eq!(files.refused(&files.list("root", "/CN=root", 2, "sha256")).await, Ok(vec!["node"]));
+}

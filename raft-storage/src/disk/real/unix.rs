@@ -38,7 +38,8 @@ pub(super) fn read_at(file: &File, buffer: &mut [u8], offset: u64) -> io::Result
     file.read_at(buffer, offset)
 }
 
-/// Reads with `O_DIRECT`. Where the file system lacks that, the range leaves the cache before it is read.
+/// Reads with `O_DIRECT`. Where the file system lacks that, or ignores it as ext4 with `data=journal`
+/// does, the range leaves the cache before it is read.
 #[cfg(target_os = "linux")]
 pub(super) fn read_from_device(file: &File, buffer: &mut [u8], offset: u64) -> io::Result<usize> {
     use std::os::fd::AsRawFd;
@@ -56,10 +57,11 @@ pub(super) fn read_from_device(file: &File, buffer: &mut [u8], offset: u64) -> i
         .read(true)
         .custom_flags(rustix::fs::OFlags::DIRECT.bits() as i32)
         .open(format!("/proc/self/fd/{}", file.as_raw_fd()));
+    let before = bytes_from_devices();
     let count = match direct.map(|direct| direct.read_at(aligned, start)) {
-        Ok(Ok(count)) => count,
+        Ok(Ok(count)) if before.is_some() && bytes_from_devices() > before => count,
         Ok(Err(error)) if error.kind() != io::ErrorKind::InvalidInput => return Err(error),
-        Ok(Err(_)) | Err(_) => {
+        Ok(_) | Err(_) => {
             let len = std::num::NonZeroU64::new(len as u64);
             // Ignore the error: the cache then answers.
             let _ = rustix::fs::fadvise(file, start, len, rustix::fs::Advice::DontNeed);
@@ -69,6 +71,13 @@ pub(super) fn read_from_device(file: &File, buffer: &mut [u8], offset: u64) -> i
     let count = count.saturating_sub(skipped).min(buffer.len());
     buffer[..count].copy_from_slice(&aligned[skipped..][..count]);
     Ok(count)
+}
+
+/// Returns the bytes that this thread has read from devices, if the kernel counts them.
+#[cfg(target_os = "linux")]
+fn bytes_from_devices() -> Option<u64> {
+    let counts = fs::read_to_string("/proc/thread-self/io").ok()?;
+    counts.lines().find_map(|line| line.strip_prefix("read_bytes: "))?.parse().ok()
 }
 
 pub(super) fn write_at(file: &File, buffer: &[u8], offset: u64) -> io::Result<usize> {
