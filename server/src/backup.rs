@@ -18,16 +18,18 @@ use sha2::{Digest, Sha256};
 
 use crate::store::{SnapshotStatus, StoreError, snapshot_status};
 
+mod continuation;
 mod restore;
 mod target;
 
+pub(crate) use continuation::Continuation;
 pub use restore::{Restoration, RestoreError, Restored, restore};
 pub(crate) use target::is_incomplete;
 
 /// etcd's clients accept a backup if its length is a multiple of this, plus the hash.
 const BLOCK_BYTES: u64 = 512;
 const TRAILER_BYTES: u64 = 16;
-const HASH_BYTES: u64 = 32;
+pub(crate) const HASH_BYTES: u64 = 32;
 const BUFFER_BYTES: usize = 256 << 10;
 
 /// An error while reading a backup.

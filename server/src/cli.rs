@@ -67,6 +67,9 @@ enum Command {
     /// Run the program of `elect` or `lock`, and stop it in time
     #[command(hide = true)]
     Watchdog(elect::WatchdogArgs),
+    /// Report the signals that reach the program of `elect` or `lock`
+    #[command(hide = true)]
+    Witness,
     /// Print the status of each endpoint; exits with 1 if the cluster is not healthy
     Status(status::StatusArgs),
     /// List and change the members, and transfer leadership
@@ -128,6 +131,7 @@ pub fn main() -> ExitCode {
         Command::Elect(args) => elect::elect(args, inherited_umask),
         Command::Lock(args) => elect::lock(args, inherited_umask),
         Command::Watchdog(args) => elect::watchdog(args, inherited_umask),
+        Command::Witness => elect::witness(),
         Command::Status(args) => status::run(args),
         Command::Member(command) => member::run(command),
         Command::Placement(command) => placement::run(command),
@@ -149,14 +153,14 @@ pub fn main() -> ExitCode {
     code
 }
 
-/// Acts as the `kontiki` binary if the first argument is `serve`, `elect` or `watchdog`, and
-/// returns the exit code.
+/// Acts as the `kontiki` binary if the first argument is `serve`, `elect` or one of its helpers,
+/// and returns the exit code.
 ///
 /// A program that uses [`cluster`] or runs candidates calls this first, because the nodes and the
 /// candidates are copies of its own process.
 pub fn run_as_node() -> Option<ExitCode> {
     let command = std::env::args_os().nth(1)?;
-    matches!(command.to_str()?, "serve" | "elect" | "watchdog").then(main)
+    matches!(command.to_str()?, "serve" | "elect" | "watchdog" | "witness").then(main)
 }
 
 /// Parses a positive number of seconds, fractions included.

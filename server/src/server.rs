@@ -112,6 +112,7 @@ async fn run_once(
     // Check the log before opening the store: it identifies the owner of the directory, and its
     // lock excludes other processes.
     data_dir::check_log(&config)?;
+    let restore = data_dir::restore(&config)?;
     let logins = Logins::new(&config).map_err(ServeError::AuthToken)?;
     let origin = Origin::find(&config).await?;
     let trace = TraceFile::open(config.trace.as_deref())?;
@@ -120,7 +121,7 @@ async fn run_once(
     let started = Replica::start(config, &origin, trace.as_ref(), damage, SERVICES, stop.as_mut());
     let started = manager.busy("opening the log and the store", started).await?;
     let Some(replica) = started else { return Ok(Ended::Requested) };
-    let upkeep = replica.spawn_upkeep();
+    let upkeep = replica.spawn_upkeep(restore);
     let (api, mut api_tasks) = Api::start(replica, logins, access);
     if let Some(security) = security {
         api.metrics.security.get_or_init(|| security.clone());

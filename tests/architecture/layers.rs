@@ -1,4 +1,4 @@
-//! The order of the layers in the engine, the host, the transport, the log and the server.
+//! The order of the layers in the engine, the host, the transport, the log, the server and the store.
 
 use std::fs;
 
@@ -8,7 +8,7 @@ use crate::{root, sources};
 struct Layers {
     /// The source directory of the crate.
     source: &'static str,
-    /// The module of the folder. Empty for the root of the crate.
+    /// The path of the folder. Empty for the root of the crate.
     folder: &'static str,
     /// The layers from the top. A layer may use those after it.
     order: &'static [&'static str],
@@ -136,11 +136,52 @@ const SERVER: Layers = Layers {
     exported: &["ServeError"],
 };
 
+const STORE: Layers = in_store(
+    "store",
+    &["handles", "background", "requests", "snapshot", "state", "disk", "model", "error"],
+);
+
+/// The order within the layers of the store.
+const STORE_LAYERS: [Layers; 5] = [
+    in_store("store/handles", &["glance", "holders", "transfers", "writer", "reader", "hash"]),
+    in_store("store/background", &["flusher", "summary", "meter", "sweep", "flush"]),
+    in_store(
+        "store/requests",
+        &["apply", "authorize", "validate", "view", "txn", "leasing", "write", "range"],
+    ),
+    in_store(
+        "store/disk",
+        &[
+            "tables",
+            "catalog",
+            "merger",
+            "table",
+            "schedule",
+            "merge",
+            "folder",
+            "manifest",
+            "seal",
+            "directory",
+            "queue",
+            "levels",
+            "runs",
+            "settings",
+        ],
+    ),
+    in_store("store/model", &["mark", "lease", "alarm", "auth", "span", "format", "options"]),
+];
+
+const fn in_store(folder: &'static str, order: &'static [&'static str]) -> Layers {
+    Layers { source: "server/src", folder, order, exported: &[] }
+}
+
 #[test]
 fn layers_use_only_those_below() {
-    for layers in [ENGINE, START, HOST, TRANSPORT, LOG, SERVER] {
+    for layers in
+        [ENGINE, START, HOST, TRANSPORT, LOG, SERVER, STORE].into_iter().chain(STORE_LAYERS)
+    {
         check(layers.source, layers.folder, |module, text| match module {
-            ["lib" | "former_names"] => Vec::new(),
+            ["lib" | "former_names"] | ["store", "tests", ..] => Vec::new(),
             _ => layers.upward_paths(module, text),
         });
     }
@@ -201,7 +242,7 @@ fn upward_paths_are_found_in_every_spelling() {
 impl Layers {
     /// Returns the items above its layer that the text of a module names.
     fn upward_paths(&self, module: &[&str], text: &str) -> Vec<String> {
-        let folder = if self.folder.is_empty() { &[][..] } else { &[self.folder] };
+        let folder = &Vec::from_iter(self.folder.split_terminator('/'))[..];
         let name = module[folder.len()];
         let layer = self.order.iter().position(|layer| *layer == name);
         let allowed = &self.order[layer.unwrap_or_else(|| panic!("{name} is no layer"))..];

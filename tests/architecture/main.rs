@@ -35,9 +35,9 @@ const DEPENDENCIES: &[(&str, &[&str])] = &[
         &["kontiki", "kontiki-core", "kontiki-driver", "kontiki-platform", "kontiki-storage"],
     ),
     ("kontiki-play", &["kontiki-core", "kontiki-driver", "kontiki-testkit"]),
-    ("kontiki-harness", &[]),
+    ("kontiki-harness", &["kontiki-client"]),
     ("kontiki-benchkit", &["kontiki-core"]),
-    ("kontiki-bench", &["kontiki-client", "kontiki-server"]),
+    ("kontiki-bench", &["kontiki-client", "kontiki-harness", "kontiki-server"]),
     ("kontiki-client", &["kontiki-tls"]),
     ("kontiki-server", &["kontiki", "kontiki-client", "kontiki-tls"]),
     (
@@ -56,7 +56,7 @@ const TEST_DEPENDENCIES: &[(&str, &[&str])] = &[
     ("kontiki-storage", &["kontiki-testkit"]),
     ("kontiki-grpc", &["kontiki-testkit"]),
     ("kontiki-client", &["kontiki-client", "kontiki-server", "kontiki-torture"]),
-    ("kontiki-server", &["kontiki-testkit"]),
+    ("kontiki-server", &["kontiki-testkit", "kontiki-torture"]),
     (
         "kontiki-examples",
         &["kontiki", "kontiki-client", "kontiki-core", "kontiki-driver", "kontiki-testkit"],

@@ -19,8 +19,8 @@ use super::load::{self, Load, Mix};
 use super::positive;
 use super::report::Report;
 use super::system::{Kind, NODES, Setup, System, Transport, Workplace};
+use kontiki_harness::ports::free_base;
 use kontiki_server::cli::{Failure, block_on, seconds, stop_requested};
-use kontiki_server::ports::free_base;
 
 /// Pause before the memory of an idle system is read.
 const REST: Duration = Duration::from_secs(3);

@@ -15,8 +15,8 @@ use tonic::transport::Channel;
 
 use super::resources;
 use super::system::{Kind, NODES, Setup, System, Transport, Workplace, or_temporary};
+use kontiki_harness::ports::free_base;
 use kontiki_server::cli::{Failure, Table, block_on, stop_requested};
-use kontiki_server::ports::free_base;
 
 /// Time limit for a connection.
 const DIAL_MAX: Duration = Duration::from_secs(5);

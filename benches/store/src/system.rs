@@ -7,14 +7,14 @@ use clap::ValueEnum;
 use kontiki_client::proto::etcdserverpb::cluster_client::ClusterClient;
 use kontiki_client::proto::etcdserverpb::{MemberAddRequest, MemberRemoveRequest};
 use kontiki_client::{Client, ClientUrl, Options, Retry, Timeouts};
-use rustix::process::Signal;
+use kontiki_harness::store::agreed_leader;
+use kontiki_harness::{Program, Serve};
 use serde::Serialize;
 use tempfile::TempDir;
 
 use super::resources::{cpu_time, descriptors, disk_usage, file_system, memory};
 use kontiki_server::cli::Failure;
-use kontiki_server::cluster::process::{Process, Program, last_lines};
-use kontiki_server::cluster::{NodePlan, PassThrough, Plan};
+use kontiki_server::cluster::{PassThrough, Plan};
 
 pub(super) const NODES: usize = 3;
 const JOIN: &str = "--initial-cluster-state=existing";
@@ -117,19 +117,38 @@ pub(super) struct System {
 struct Node {
     endpoint: ClientUrl,
     peer_url: String,
-    data_dir: PathBuf,
-    program: Program,
-    process: Process,
+    process: kontiki_harness::Node,
 }
 
 impl Node {
-    fn spawn(mut program: Program, plan: &Plan, at: usize, setup: &Setup) -> Result<Self, Failure> {
-        program.args.extend(setup.flags.iter().cloned());
-        let process = program.spawn().map_err(Failure::new)?;
+    /// Starts a node with the ports, the directory and the certificates of a plan.
+    fn start(kind: Kind, plan: &Plan, at: usize, setup: &Setup) -> Result<Self, Failure> {
         let node = &plan.nodes[at];
         let endpoint = ClientUrl::from(plan.client_url(node));
-        let (peer_url, data_dir) = (plan.peer_url(node).to_string(), node.data_dir.clone());
-        Ok(Self { endpoint, peer_url, data_dir, program, process })
+        let peer_url = plan.peer_url(node).to_string();
+        let own = plan.program(at)?;
+        let mut flags = [&own.args[1..], &setup.flags].concat(); // Without `serve`.
+        let program = match kind {
+            Kind::Kontiki => Program::Kontiki(own.executable),
+            Kind::Etcd => {
+                // etcd reads lists of revoked certificates in another format.
+                flags.retain(|flag| !flag.contains("crl-file"));
+                flags.push(format!("--advertise-client-urls={}", plan.client_url(node)));
+                flags.push(format!("--initial-advertise-peer-urls={peer_url}"));
+                Program::Etcd(setup.etcd.clone())
+            }
+            Kind::Null => {
+                let listen = format!("--listen=127.0.0.1:{}", node.client_port);
+                flags = vec!["null".into(), listen, format!("--value-size={}", setup.value_bytes)];
+                Program::Other(own.executable)
+            }
+        };
+        let serve = Serve { extra_args: flags, ..Serve::new(program, &plan.dir, &node.name) };
+        Ok(Self { endpoint, peer_url, process: serve.start() })
+    }
+
+    fn data_dir(&self) -> &Path {
+        &self.process.serve.data_dir
     }
 }
 
@@ -142,16 +161,13 @@ impl System {
         let plan = plan(setup, &dir)?;
         plan.check_ports()?;
         plan.save()?;
-        let (version, programs) = match kind {
-            Kind::Etcd => (etcd_version(&setup.etcd).await?, etcd(&plan, &setup.etcd)?),
-            Kind::Kontiki => (ours, kontiki(&plan)?),
-            Kind::Null => ("the null server on tonic".to_owned(), vec![null(setup, &dir)?]),
+        let (version, count) = match kind {
+            Kind::Etcd => (etcd_version(&setup.etcd).await?, setup.nodes),
+            Kind::Kontiki => (ours, setup.nodes),
+            Kind::Null => ("the null server on tonic".to_owned(), 1),
         };
-        let mut nodes = Vec::with_capacity(programs.len());
-        // The null server has the port of the first node.
-        for (at, program) in programs.into_iter().enumerate() {
-            nodes.push(Node::spawn(program, &plan, at, setup)?);
-        }
+        let nodes =
+            (0..count).map(|at| Node::start(kind, &plan, at, setup)).collect::<Result<_, _>>()?;
         Ok(Self { kind, dir, version, nodes, options: plan.client_options(TIMEOUTS)? })
     }
 
@@ -165,49 +181,25 @@ impl System {
             tokio::time::sleep(PERIOD).await;
             self.check()?;
             if started.elapsed() > READY_MAX {
-                return Err(self.failure(&self.nodes[0], "is not ready"));
+                return Err(Failure::new(self.nodes[0].process.failure("is not ready")));
             }
         }
     }
 
     /// Fails if a node has exited.
     pub(super) fn check(&mut self) -> Result<(), Failure> {
-        match self.nodes.iter_mut().position(|node| node.process.has_ended()) {
-            Some(at) => Err(self.failure(&self.nodes[at], "has exited")),
-            None => Ok(()),
-        }
+        self.nodes.iter_mut().try_for_each(|node| node.process.check_alive()).map_err(Failure::new)
     }
 
-    fn failure(&self, node: &Node, what: &str) -> Failure {
-        Failure::new(format!(
-            "{:?} at {} {what}; its log ends with:\n{}",
-            self.kind,
-            node.endpoint,
-            last_lines(&node.program.log, 4)
-        ))
-    }
-
-    /// Returns the endpoints if all nodes answer and know a leader.
+    /// Returns the endpoints if all nodes answer and agree on a leader.
     async fn endpoints(&self) -> Option<Vec<ClientUrl>> {
-        let mut endpoints = Vec::with_capacity(self.nodes.len());
-        for node in &self.nodes {
-            let leads = match self.kind {
-                Kind::Null => {
-                    Options::from(TIMEOUTS).open(&node.endpoint).await.ok().map(|_| true)?
-                }
-                Kind::Etcd | Kind::Kontiki => {
-                    let client = Client::new(vec![node.endpoint.clone()], self.options.clone());
-                    let status = client.without_retries().status().await.ok()?;
-                    let member_id = status.header.map_or(0, |header| header.member_id);
-                    if status.leader == 0 {
-                        return None;
-                    }
-                    status.leader == member_id
-                }
-            };
-            let place = if leads { 0 } else { endpoints.len() };
-            endpoints.insert(place, node.endpoint.clone());
+        let mut endpoints: Vec<_> = self.nodes.iter().map(|node| node.endpoint.clone()).collect();
+        if self.kind == Kind::Null {
+            return Options::from(TIMEOUTS).open(&endpoints[0]).await.ok().map(|_| endpoints);
         }
+        let all = Client::new(endpoints.clone(), self.options.clone()).without_retries();
+        let nodes: Vec<_> = all.per_endpoint().map(|(_, client)| client).collect();
+        endpoints[..=agreed_leader(&nodes).await?].rotate_right(1);
         Some(endpoints)
     }
 
@@ -230,13 +222,13 @@ impl System {
 
     /// Returns the disk space that the largest node uses, in bytes.
     pub(super) fn disk_max(&self) -> u64 {
-        self.nodes.iter().map(|node| disk_usage(&node.data_dir)).max().unwrap_or(0)
+        self.nodes.iter().map(|node| disk_usage(node.data_dir())).max().unwrap_or(0)
     }
 
     /// Returns the same without the log.
     pub(super) fn database_max(&self) -> u64 {
         let database = if self.kind == Kind::Etcd { "member/snap" } else { "store" };
-        self.nodes.iter().map(|node| disk_usage(&node.data_dir.join(database))).max().unwrap_or(0)
+        self.nodes.iter().map(|node| disk_usage(&node.data_dir().join(database))).max().unwrap_or(0)
     }
 
     /// Returns the number of open files and sockets of the process that has the most.
@@ -262,9 +254,9 @@ impl System {
     ) -> Result<(), Failure> {
         let process = &mut self.node(endpoint)?.process;
         match outage {
-            Outage::Killed => process.kill().await,
-            Outage::Terminated => drop(process.stop(STOP_MAX).await),
-            Outage::Frozen => process.signal(Signal::STOP),
+            Outage::Killed => process.kill(),
+            Outage::Terminated => stop(process).await,
+            Outage::Frozen => process.pause(),
         }
         Ok(())
     }
@@ -272,10 +264,10 @@ impl System {
     /// Ends the outage of a node.
     pub(super) fn recover(&mut self, endpoint: &ClientUrl) -> Result<(), Failure> {
         let node = self.node(endpoint)?;
-        if node.process.has_ended() {
-            node.process = node.program.spawn().map_err(Failure::new)?;
+        if node.process.is_running() {
+            node.process.resume();
         } else {
-            node.process.signal(Signal::CONT);
+            node.process.start();
         }
         Ok(())
     }
@@ -297,15 +289,15 @@ impl System {
         };
         cluster.call(Retry::Never, MemberRemoveRequest { id }, remove).await?;
         let node = self.node(endpoint)?;
-        std::fs::remove_dir_all(&node.data_dir).map_err(|error| {
-            Failure::new(format!("cannot remove {}: {error}", node.data_dir.display()))
+        std::fs::remove_dir_all(node.data_dir()).map_err(|error| {
+            Failure::new(format!("cannot remove {}: {error}", node.data_dir().display()))
         })?;
         // Freeing the old data keeps the disk busy, and is no part of what is measured next.
         rustix::fs::sync();
         let peer_ur_ls = vec![node.peer_url.clone()];
         cluster.add_member(MemberAddRequest { peer_ur_ls, is_learner: false }).await?;
-        node.program.args.push(JOIN.to_owned());
-        node.process = node.program.spawn().map_err(Failure::new)?;
+        node.process.serve.extra_args.push(JOIN.to_owned());
+        node.process.start();
         Ok(())
     }
 
@@ -317,14 +309,10 @@ impl System {
         // The directory of a plan fixes its number of nodes.
         let plan = plan(&setup, &self.dir.join("grown"))?;
         plan.save()?;
-        let mut programs = match self.kind {
-            Kind::Etcd => etcd(&plan, &setup.etcd)?,
-            Kind::Kontiki | Kind::Null => kontiki(&plan)?,
-        };
         let cluster = Client::new(vec![self.nodes[0].endpoint.clone()], self.options.clone());
         let peer_ur_ls = vec![plan.peer_url(&plan.nodes[at]).to_string()];
         cluster.add_member(MemberAddRequest { peer_ur_ls, is_learner: true }).await?;
-        self.nodes.push(Node::spawn(programs.remove(at), &plan, at, &setup)?);
+        self.nodes.push(Node::start(self.kind, &plan, at, &setup)?);
         Ok(self.nodes[at].endpoint.clone())
     }
 
@@ -339,20 +327,16 @@ impl System {
 
     pub(super) async fn stop(mut self) {
         for node in &mut self.nodes {
-            node.process.stop(STOP_MAX).await;
+            stop(&mut node.process).await;
         }
     }
 }
 
-/// Kills the processes, and waits until they have ended, so that they create no more files.
-impl Drop for System {
-    fn drop(&mut self) {
-        for node in &self.nodes {
-            node.process.signal(Signal::KILL);
-        }
-        while self.nodes.iter_mut().any(|node| !node.process.has_ended()) {
-            std::thread::sleep(Duration::from_millis(1));
-        }
+/// Stops a node with SIGTERM, and kills it if it takes too long.
+async fn stop(node: &mut kontiki_harness::Node) {
+    if node.is_running() {
+        node.terminate();
+        drop(node.exit_within(STOP_MAX).await);
     }
 }
 
@@ -378,43 +362,4 @@ async fn etcd_version(etcd: &Path) -> Result<String, Failure> {
         || text.lines().next().unwrap_or("etcd").to_owned(),
         |version| format!("etcd {version}"),
     ))
-}
-
-/// Returns the commands that start a cluster of Kontiki.
-fn kontiki(plan: &Plan) -> Result<Vec<Program>, Failure> {
-    (0..plan.nodes.len()).map(|at| plan.program(at)).collect()
-}
-
-/// Returns the commands that start the same cluster with etcd.
-fn etcd(plan: &Plan, etcd: &Path) -> Result<Vec<Program>, Failure> {
-    let program = |(program, node): (Program, &NodePlan)| {
-        // Without `serve`. etcd reads lists of revoked certificates in another format.
-        let args = program.args.into_iter().skip(1).filter(|arg| !arg.contains("crl-file"));
-        let announced = [
-            format!("--advertise-client-urls={}", plan.client_url(node)),
-            format!("--initial-advertise-peer-urls={}", plan.peer_url(node)),
-        ];
-        Program {
-            executable: etcd.to_owned(),
-            args: args.chain(announced).collect(),
-            supervised_args: Vec::new(),
-            log: program.log,
-        }
-    };
-    Ok(kontiki(plan)?.into_iter().zip(&plan.nodes).map(program).collect())
-}
-
-fn null(setup: &Setup, dir: &Path) -> Result<Program, Failure> {
-    let executable = std::env::current_exe()
-        .map_err(|error| Failure::new(format!("cannot find the path of this program: {error}")))?;
-    Ok(Program {
-        executable,
-        args: vec![
-            "null".to_owned(),
-            format!("--listen=127.0.0.1:{}", setup.base_port),
-            format!("--value-size={}", setup.value_bytes),
-        ],
-        supervised_args: Vec::new(),
-        log: dir.join("log"),
-    })
 }

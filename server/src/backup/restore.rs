@@ -16,7 +16,7 @@ use kontiki::kontiki_core::{
 use kontiki::kontiki_storage::{self, Identity, Wal};
 
 use super::target::{LOG, STORE, Target};
-use super::{Backup, BackupError, Origin};
+use super::{Backup, BackupError, Continuation, Origin};
 use crate::config::{Member, UrlList, restored_cluster_id};
 use crate::store::{self, RevisionBump, SnapshotStatus, Store, StoreError};
 
@@ -49,6 +49,8 @@ pub struct Restored {
     pub cluster_id: u64,
     /// The revision at which the new cluster starts.
     pub revision: i64,
+    /// True if the cluster raises that revision to the time of its first start.
+    pub follows_clock: bool,
 }
 
 /// An error that prevented a restore. The target directory has no new data.
@@ -86,12 +88,23 @@ pub fn restore(backup: &Path, wanted: &Restoration) -> Result<Restored, RestoreE
     Target::check(&wanted.data_dir)?;
     let mut backup = Backup::open(backup)?;
     let status = backup.status;
-    let bump = bump(backup.origin, wanted);
+    let bump = bump(&backup, wanted);
+    let follows_clock = backup.origin == Origin::Cluster && wanted.bump_revision.is_none();
     let cluster_id = new_cluster_id(&status, wanted, bump);
 
     let target = Target::claim(&wanted.data_dir)?;
-    match write_member(&wanted.data_dir, &mut backup, cluster_id, wanted, bump) {
-        Ok(revision) => target.finish().map(|()| Restored { status, cluster_id, revision }),
+    let dir = &wanted.data_dir;
+    let written = write_member(dir, &mut backup, cluster_id, wanted, bump).and_then(|revision| {
+        if follows_clock {
+            let note = Continuation { revision, compacts: bump.mark_compacted };
+            note.write(dir).map_err(|error| RestoreError::Disk { path: dir.clone(), error })?;
+        }
+        Ok(revision)
+    });
+    match written {
+        Ok(revision) => {
+            target.finish().map(|()| Restored { status, cluster_id, revision, follows_clock })
+        }
         Err(error) => {
             // Report the first error. The next attempt removes what is left.
             drop(target.abandon());
@@ -100,9 +113,12 @@ pub fn restore(backup: &Path, wanted: &Restoration) -> Result<Restored, RestoreE
     }
 }
 
-fn bump(origin: Origin, wanted: &Restoration) -> RevisionBump {
-    let default = match origin {
-        Origin::Cluster => RevisionBump::default(),
+fn bump(backup: &Backup, wanted: &Restoration) -> RevisionBump {
+    let default = match backup.origin {
+        Origin::Cluster => RevisionBump {
+            by: Continuation::first_bump(backup.status.revision),
+            ..RevisionBump::default()
+        },
         Origin::Import => RevisionBump::NONE,
     };
     RevisionBump {

@@ -8,10 +8,12 @@ use std::time::Duration;
 
 use clap::Args;
 use kontiki::Secret;
+use kontiki::kontiki_grpc::internal::oddity;
 use kontiki_client::tls::{Authority, ClientTls, Connector, Identity, Pem, Protocol};
-use kontiki_client::{Client, ClientUrl, Options, Timeouts, User};
+use kontiki_client::{Client, ClientUrl, Options, Timeouts, TlsMismatch, User};
 
 use super::embedded::Group;
+use super::failure::PASSWORD_ODDITY;
 use super::secret::{self, SecretFile};
 use super::{Failure, seconds};
 use crate::cluster::process::quote;
@@ -82,7 +84,13 @@ impl Connect {
     /// Returns a client. Asks for the password if necessary.
     pub(super) fn client(&self) -> Result<Client, Failure> {
         let timeouts = Timeouts { dial: self.dial_timeout, command: self.command_timeout };
-        Ok(Client::new(self.endpoints.clone(), self.access.options(timeouts)?))
+        let client = Client::new(self.endpoints.clone(), self.access.options(timeouts)?);
+        Ok(client.with_tls_advice(|mismatch| match mismatch {
+            TlsMismatch::Missing => {
+                "the endpoint uses TLS; pass --cacert, or the --secret-file of an embedded group"
+            }
+            TlsMismatch::Handshake => "check --cacert, or the --secret-file of an embedded group",
+        }))
     }
 
     /// Returns a client for the same endpoints as an embedded group, which has no users.
@@ -157,9 +165,9 @@ impl Access {
 
     fn user(&self) -> Result<Option<User>, Failure> {
         let Some(user) = &self.user else { return Ok(None) };
-        Ok(Some(match (&self.password, user.split_once(':')) {
-            (Some(password), _) => User::new(user, password),
-            (None, Some((name, password))) => User::new(name, password),
+        let (name, password) = match (&self.password, user.split_once(':')) {
+            (Some(password), _) => (user.as_str(), password.clone()),
+            (None, Some((name, password))) => (name, password.to_owned()),
             (None, None) => {
                 let password = piped_password().and_then(|piped| match piped {
                     Some(password) if !password.is_empty() => Ok(password),
@@ -169,9 +177,13 @@ impl Access {
                 let password = password.map_err(|error| {
                     Failure::usage(format!("cannot read the password: {error}; pass --password"))
                 })?;
-                User::new(user, password)
+                (user.as_str(), password)
             }
-        }))
+        };
+        if let Some(oddity) = oddity(&password) {
+            PASSWORD_ODDITY.get_or_init(|| oddity);
+        }
+        Ok(Some(User::new(name, password)))
     }
 }
 

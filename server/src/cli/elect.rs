@@ -6,6 +6,7 @@
 //! The candidate holds the lease, and passes each new deadline to the watchdog, a second process.
 //! The watchdog stops the program if the candidate is frozen, disconnected or killed. The candidate
 //! does so if the watchdog is frozen or killed. It releases the lease only when no process is left.
+//! A third process, the [witness](mod@witness), tells the candidate which signals the program has got too.
 //!
 //! ```text
 //!   last granted renewal was sent       deadline: SIGTERM   SIGKILL   the lease may expire
@@ -18,11 +19,12 @@ mod holders;
 mod link;
 mod lock;
 mod metrics;
+mod process;
 mod program;
 mod signals;
-mod terminal;
 mod tree;
 mod watchdog;
+mod witness;
 
 use std::ffi::OsString;
 use std::net::SocketAddr;
@@ -42,6 +44,7 @@ use crate::store::LOCK_MARK;
 use candidate::{Candidate, Exit};
 use lock::LockOptions;
 pub(super) use watchdog::{WatchdogArgs, run as watchdog};
+pub(super) use witness::run as witness;
 
 /// The shortest time to live, in seconds. With less, one slow renewal would stop the program.
 const TTL_MIN: u64 = 2;
@@ -53,8 +56,8 @@ leadership in KONTIKI_FENCING_KEY. If the lease cannot be renewed, the program a
 get SIGTERM and then SIGKILL before it can expire. `elect` then campaigns again, and `lock` exits \
 with 75.
 
-When the program ends, its remaining children have --grace to end too, and are then stopped. The \
-next candidate takes over, and the exit code is that of the program, or 128 plus its signal.
+When the program ends, its remaining children have --grace to end too, and are then stopped. \
+If it has detached as a daemon instead, the command waits for that. The next candidate takes over, and the exit code is that of the program, or 128 plus its signal.
 
 SIGTERM, SIGHUP and SIGINT stop the program. If it dies of that, `elect` exits with 0; after \
 SIGINT, both commands die of SIGINT. SIGQUIT, SIGUSR1 and SIGUSR2 are passed on.

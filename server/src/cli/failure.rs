@@ -2,11 +2,15 @@
 
 use std::fmt::{self, Display};
 use std::process::ExitCode;
+use std::sync::OnceLock;
 
-use kontiki_client::{ClientError, ClientUrl};
+use kontiki_client::ClientError;
 use tonic::Code;
 
 use crate::output;
+
+/// The probable mistake in the password of this command, which is named if the login fails.
+pub(super) static PASSWORD_ODDITY: OnceLock<&str> = OnceLock::new();
 
 /// An error message with the exit code of the process.
 #[derive(Debug)]
@@ -29,6 +33,11 @@ impl Failure {
     /// Replaces the exit code.
     pub fn with_code(self, code: u8) -> Self {
         Self { code, ..self }
+    }
+
+    /// Replaces a text in the message.
+    pub(super) fn replace(self, from: &str, to: &str) -> Self {
+        Self { message: self.message.replace(from, to), ..self }
     }
 
     /// Prints the message to standard error and returns the exit code.
@@ -54,18 +63,6 @@ pub(crate) fn print_warning(message: impl Display) {
     output::print(format!("warning: {message}"));
 }
 
-/// Returns the advice for the failures of connections, if they show a mistake with TLS.
-pub(super) fn tls_advice(failures: &[(ClientUrl, String)]) -> &'static str {
-    let has = |text| failures.iter().any(|(_, reason)| reason.contains(text));
-    if has("frame with invalid size") {
-        "\nthe endpoint may use TLS; pass --cacert, or the --secret-file of an embedded group"
-    } else if has("invalid peer certificate") {
-        "\ncheck --cacert, or the --secret-file of an embedded group"
-    } else {
-        ""
-    }
-}
-
 impl From<ClientError> for Failure {
     fn from(error: ClientError) -> Self {
         let advice = match &error {
@@ -81,9 +78,13 @@ impl From<ClientError> for Failure {
             ClientError::Refused(status) => match status.message() {
                 "etcdserver: user name is empty" => "; pass --user",
                 "etcdserver: user name not found" => "; pass --user, or the certificate of a user",
+                "etcdserver: authentication failed, invalid user ID or password"
+                    if let Some(oddity) = PASSWORD_ODDITY.get() =>
+                {
+                    return Self::new(format!("{error}; the password {oddity}"));
+                }
                 _ => "",
             },
-            ClientError::Unreachable(failures) => tls_advice(failures),
             _ => "",
         };
         Self::new(format!("{error}{advice}"))

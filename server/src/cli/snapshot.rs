@@ -2,6 +2,7 @@
 //! a new cluster.
 
 mod embedded;
+mod pipes;
 
 use std::fs::File;
 use std::io::{ErrorKind, Write};
@@ -36,7 +37,7 @@ pub(super) enum SnapshotCommand {
 
 #[derive(Args)]
 pub(super) struct ExtractArgs {
-    /// Backup of all groups
+    /// Backup of all groups, or - for standard input
     file: PathBuf,
     /// Id of the group, in decimal
     group: u64,
@@ -46,7 +47,7 @@ pub(super) struct ExtractArgs {
 
 #[derive(Args)]
 pub(super) struct SaveArgs {
-    /// Backup file to write; an existing file is replaced
+    /// Backup file to write, or - for standard output; an existing file is replaced
     file: PathBuf,
     /// For embedded hosts: save all groups at one point in time, instead of only the root
     #[arg(long)]
@@ -57,7 +58,7 @@ pub(super) struct SaveArgs {
 
 #[derive(Args)]
 pub(super) struct StatusArgs {
-    /// Backup file
+    /// Backup file, or - for standard input
     file: PathBuf,
     /// Print JSON instead of a table
     #[arg(long)]
@@ -66,7 +67,7 @@ pub(super) struct StatusArgs {
 
 #[derive(Args)]
 pub(super) struct RestoreArgs {
-    /// Backup file
+    /// Backup file, or - for standard input
     file: PathBuf,
     /// Name of this member, unique in the new cluster [default: default]
     #[arg(long, value_name = "NAME")]
@@ -86,7 +87,7 @@ pub(super) struct RestoreArgs {
     #[arg(long, value_name = "URLS")]
     initial_advertise_peer_urls: Option<UrlList>,
     /// Number to add to the revision; must exceed the writes of the old cluster since the backup
-    /// [default: 1000000000, or 0 for a file of kontiki import]
+    /// [default: continue at the time of the first start in microseconds, or 0 for a file of kontiki import]
     #[arg(long, value_name = "N")]
     bump_revision: Option<u64>,
     /// Keep old revisions readable; watchers may miss writes that followed the backup
@@ -96,27 +97,33 @@ pub(super) struct RestoreArgs {
 
 pub(super) fn run(command: SnapshotCommand) -> Result<ExitCode, Failure> {
     match command {
+        SnapshotCommand::Save(args) if args.file == Path::new(pipes::STANDARD) => {
+            block_on(pipes::save(&args))?
+        }
         SnapshotCommand::Save(args) => {
             block_on(save(&SaveArgs { file: follow_link(args.file), ..args }))?
         }
-        SnapshotCommand::Extract(args) => embedded::extract(&args),
-        SnapshotCommand::Status(args) => status(&args),
-        SnapshotCommand::Restore(args) => restore(args),
+        SnapshotCommand::Extract(args) => pipes::with_file(&args.file.clone(), |file| {
+            embedded::extract(&ExtractArgs { file: file.into(), ..args })
+        }),
+        SnapshotCommand::Status(args) => {
+            pipes::with_file(&args.file, |file| status(&StatusArgs { file: file.into(), ..args }))
+        }
+        SnapshotCommand::Restore(args) => pipes::with_file(&args.file.clone(), |file| {
+            restore(RestoreArgs { file: file.into(), ..args })
+        }),
     }
 }
 
 async fn save(args: &SaveArgs) -> Result<ExitCode, Failure> {
     let client = args.connect.client()?;
     let mut part = begin_backup(&args.file)?;
-    if args.all_groups {
+    let chunks = if args.all_groups { None } else { of_store(client.snapshot().await)? };
+    let Some(chunks) = chunks else {
         drop(part);
-        return embedded::save_all_groups(&args.connect.group()?, &args.file).await;
-    }
-    let Some(chunks) = of_store(client.snapshot().await)? else {
-        drop(part);
-        return embedded::save(&args.connect.group()?, &args.file).await;
+        return embedded::save(&args.connect.group()?, args.all_groups, &args.file).await;
     };
-    receive(&client, chunks, part.as_file_mut()).await?;
+    receive(&client, chunks, async |bytes| part.write_all(bytes)).await?;
     let backup = finish_backup(part, &args.file)?;
     let bytes = backup.bytes().map_err(Failure::new)?;
     let text = format!(
@@ -193,36 +200,37 @@ fn dir_of(path: &Path) -> &Path {
 /// Downloads the snapshot of a running node. It may also be an etcd, whose snapshots have another
 /// format.
 pub(super) async fn fetch(client: &Client, file: &mut impl Write) -> Result<(), Failure> {
-    receive(client, client.snapshot().await?, file).await
+    receive(client, client.snapshot().await?, async |bytes| file.write_all(bytes)).await
 }
 
 async fn receive(
     client: &Client,
     mut chunks: Streaming<SnapshotResponse>,
-    file: &mut impl Write,
+    mut write: impl AsyncFnMut(&[u8]) -> std::io::Result<()>,
 ) -> Result<(), Failure> {
-    let incomplete = |error: &dyn std::fmt::Display| {
-        Failure::new(format!("the snapshot is incomplete: {error}; try again"))
-    };
     let mut has_begun = false;
     loop {
         let chunk = tokio::time::timeout(client.timeouts().command, chunks.message()).await;
-        let chunk = chunk.map_err(|_| incomplete(&"timed out waiting for data"))?;
+        let chunk = chunk.map_err(|_| incomplete("timed out waiting for data"))?;
         match chunk {
             // The server has refused the request.
             Err(status) if !has_begun => {
                 return Err(ClientError::Refused(ErrorStatus(status)).into());
             }
-            Err(status) => return Err(incomplete(&status.message())),
+            Err(status) => return Err(incomplete(status.message())),
             Ok(None) => return Ok(()),
             Ok(Some(chunk)) => {
                 has_begun = true;
-                let written = file.write_all(&chunk.blob);
+                let written = write(&chunk.blob).await;
                 written
                     .map_err(|error| Failure::new(format!("cannot write the snapshot: {error}")))?;
             }
         }
     }
+}
+
+fn incomplete(reason: impl std::fmt::Display) -> Failure {
+    Failure::new(format!("the snapshot is incomplete: {reason}; try again"))
 }
 
 fn status(args: &StatusArgs) -> Result<ExitCode, Failure> {
@@ -305,10 +313,15 @@ fn restore(args: RestoreArgs) -> Result<ExitCode, Failure> {
     } else {
         format!(" raised to {}", restored.revision)
     };
+    let later = if restored.follows_clock {
+        "At its first start, the cluster raises its revision to the time in microseconds.\n"
+    } else {
+        ""
+    };
     let text = format!(
         "Restored member {member_id} of cluster {:x} in {}: {} keys, revision {old}{raised}\n\
          Start it with kontiki serve --name={} --data-dir={} and its URLs. Restore all other \
-         members from the same file.\n",
+         members from the same file.\n{later}",
         restored.cluster_id,
         wanted.data_dir.display(),
         restored.status.keys,

@@ -18,7 +18,7 @@ use kontiki_client::{Client, ClientError, ClientUrl};
 use serde_json::json;
 
 use super::embedded::{Group, of_store};
-use super::failure::{print_error, tls_advice};
+use super::failure::print_error;
 use super::ids::in_group;
 use super::{Align, Connect, Failure, Table, block_on, show};
 
@@ -95,12 +95,8 @@ async fn ask(
     let status = match store.status().await {
         // The client's own message would say that no endpoint has answered.
         Err(ClientError::Unreachable(failures)) if !is_alone => {
-            let advice = tls_advice(&failures);
             let reasons: Vec<_> = failures.into_iter().map(|(_, reason)| reason).collect();
-            return Err(Failure::new(format!(
-                "{endpoint}: no answer: {}{advice}",
-                reasons.join("; ")
-            )));
+            return Err(Failure::new(format!("{endpoint}: no answer: {}", reasons.join("; "))));
         }
         status => status,
     };
@@ -223,8 +219,11 @@ fn status_table(answers: &[Answer]) -> Table {
         ("RAFT INDEX", Align::Right),
         ("APPLIED", Align::Right),
         ("ERRORS", Align::Left),
+        ("KONTIKI", Align::Left),
     ]);
-    for Answer { endpoint, status, .. } in answers.iter().filter(|it| it.embedded.is_none()) {
+    for Answer { endpoint, status, inspected, .. } in
+        answers.iter().filter(|it| it.embedded.is_none())
+    {
         let member_id = status.header.as_ref().map_or(0, |header| header.member_id);
         table.row([
             endpoint.to_string(),
@@ -237,6 +236,7 @@ fn status_table(answers: &[Answer]) -> Table {
             status.raft_index.to_string(),
             status.raft_applied_index.to_string(),
             status.errors.join("; "),
+            inspected.as_ref().map(|node| node.version.clone()).unwrap_or_default(),
         ]);
     }
     table

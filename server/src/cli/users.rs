@@ -3,9 +3,11 @@
 use std::process::ExitCode;
 
 use clap::{Args, Subcommand, value_parser};
+use kontiki::kontiki_grpc::internal::oddity;
 use kontiki_client::{Client, ClientError};
 
 use super::connect::piped_password;
+use super::failure::print_warning;
 use super::{Connect, Failure, block_on, roles, show};
 use crate::admin::Admin;
 use crate::proto::authpb::UserAddOptions;
@@ -158,7 +160,7 @@ pub(super) fn user(command: UserCommand) -> Result<ExitCode, Failure> {
             // As in etcdctl, a user without a password can have a colon in the name.
             let (name, password) = match name.split_once(':') {
                 _ if no_password => (name, String::new()),
-                Some((name, password)) => (name.to_owned(), not_empty(password.to_owned())?),
+                Some((name, password)) => (name.to_owned(), checked(password.to_owned())?),
                 None => (name.clone(), new_password(&name)?),
             };
             let options = Some(UserAddOptions { no_password });
@@ -241,14 +243,19 @@ fn new_password(name: &str) -> Result<String, Failure> {
             password
         }
     };
-    not_empty(password)
+    checked(password)
 }
 
-fn not_empty(password: String) -> Result<String, Failure> {
+fn checked(password: String) -> Result<String, Failure> {
     if password.is_empty() {
         return Err(Failure::usage(
             "the password is empty; type one, write it to standard input, or pass --no-password to \
              kontiki user add",
+        ));
+    }
+    if let Some(oddity) = oddity(&password) {
+        print_warning(format!(
+            "the password {oddity}; it is stored as it is, so change it if that is a mistake"
         ));
     }
     Ok(password)

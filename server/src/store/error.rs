@@ -3,14 +3,18 @@
 //! A [`KvError`] rejects a request, and is the same on every replica. A [`StoreError`] is a failure
 //! of this machine's store, and stops the node.
 
+mod auth;
+pub(super) mod fault;
+
 use std::path::PathBuf;
 use std::sync::Arc;
 
 use kontiki::Index;
 use tonic::{Code, Status};
 
-use super::auth::AuthError;
-use super::fault::describe;
+pub use auth::AuthError;
+pub(crate) use fault::At;
+use fault::describe;
 
 /// The request was rejected. Codes and messages are those of etcd, because clients match on them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -44,7 +48,7 @@ pub enum KvError {
     LeaseNotFound,
     /// The lease id is already in use.
     LeaseExists,
-    /// The requested time to live exceeds [`LEASE_TTL_MAX`](super::LEASE_TTL_MAX).
+    /// The requested time to live exceeds [`LEASE_TTL_MAX`](crate::store::LEASE_TTL_MAX).
     LeaseTtlTooLarge,
     /// A decision of a leader was appended to the log in a later term.
     Superseded,

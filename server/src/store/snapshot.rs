@@ -34,8 +34,8 @@ pub(super) use incoming::Incoming;
 pub(super) use load::{load, load_beside};
 pub(super) use outgoing::Outgoing;
 
-use super::format::Change;
-use super::history::append_hash;
+use crate::store::model::format::Change;
+use crate::store::state::history::append_hash;
 
 const MAGIC: &[u8; 8] = b"KONTIKIV";
 

@@ -9,21 +9,27 @@
 //! A lookup goes through the layers from top to bottom, and uses the first one that has the key at
 //! the requested revision.
 
+mod attached;
+pub(super) mod base;
+mod claims;
+pub(super) mod delta;
+pub(super) mod history;
+
 use std::iter::Peekable;
 use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::auth::Caller;
-use super::base::{Base, Mark};
-use super::delta::{Delta, Unflushed};
-use super::error::{Failure, KvError, StoreError};
-use super::format::{Change, Revision, Version};
-use super::holders::Claims;
-use super::lease::Attached;
-use super::scan::Scan;
-use super::span::Span;
 use crate::proto::etcdserverpb::RangeRequest;
+use crate::store::error::{Failure, KvError, StoreError};
+use crate::store::model::auth::Caller;
+use crate::store::model::format::{Change, Revision, Version};
+use crate::store::model::mark::Mark;
+use crate::store::model::span::Span;
+use attached::Attached;
+use base::{Base, Scan};
+use claims::Claims;
+use delta::{Delta, Unflushed};
 
 /// Reads at the newest revision.
 pub(super) const NEWEST: i64 = i64::MAX;

@@ -5,8 +5,7 @@ use std::time::{Duration, Instant};
 use kontiki_server::proto::kontiki::member_change::Change;
 
 use crate::damage::damage_log;
-use crate::kit::{Cluster, Load, lost_or_duplicated, seed};
-use crate::linearizability::{Clients, assert_linearizable};
+use crate::kit::{Cluster, Load, assert_linearizable, lost_or_duplicated, seed};
 use crate::rolling::caught_up;
 
 const WRITERS: usize = 3;
@@ -33,7 +32,7 @@ async fn survives_replacement_restarts_kills_and_damage_under_load() {
     let mut endpoints = cluster.endpoints();
     endpoints.push(format!("{}:{}", new.host, new.client_port));
     let (load, clients) =
-        (Load::start("load", &endpoints, WRITERS), Clients::start(0, &endpoints, seed));
+        (Load::start("load", &endpoints, WRITERS), Load::contending("shared", &endpoints, seed));
     let began = Instant::now();
     let term = cluster.client(0).inspect().await.expect("a response").term;
     let mut run = Run { load, since: began, results: Vec::new() };
@@ -75,10 +74,9 @@ async fn survives_replacement_restarts_kills_and_damage_under_load() {
 
     let leader = cluster.leader_among(&members).await;
     let elections = cluster.client(leader).inspect().await.expect("a response").term - term;
-    let (acknowledged, record) = (run.load.stop().await, clients.stop().await);
+    let (acknowledged, record) = (run.load.stop().await, clients.record().await);
     let stored = cluster.converged().await;
     println!("{} writes in {:?}, {elections} elections", acknowledged.len(), began.elapsed());
-    record.report(run.results.len());
     for result in run.results {
         println!("{result}");
     }

@@ -7,6 +7,7 @@
 mod fenced;
 mod invocation;
 mod lock;
+mod programs;
 mod signals;
 mod terminal;
 
@@ -106,9 +107,14 @@ fn exists(pid: Pid) -> bool {
 
 /// Returns the youngest child of a candidate.
 fn watchdog_of(candidate: &Process) -> Option<Pid> {
-    let id = candidate.child.id();
-    let children = std::fs::read_to_string(format!("/proc/{id}/task/{id}/children")).ok()?;
-    Pid::from_raw(children.split_whitespace().last()?.parse().ok()?)
+    children_of(candidate).pop()
+}
+
+fn children_of(parent: &Process) -> Vec<Pid> {
+    let id = parent.child.id();
+    let children =
+        std::fs::read_to_string(format!("/proc/{id}/task/{id}/children")).unwrap_or_default();
+    children.split_whitespace().filter_map(|pid| Pid::from_raw(pid.parse().ok()?)).collect()
 }
 
 #[tokio::test]
@@ -155,10 +161,10 @@ async fn sigterm_passes_the_leadership_when_the_last_process_has_ended() {
 #[tokio::test]
 async fn the_end_of_the_program_kills_its_daemon_and_releases_the_name() {
     let stage = Stage::start().await;
-    for mode in ["elect", "lock"] {
-        let script = format!("{DAEMON} exit 7");
+    for (mode, expected) in [("elect", 7), ("lock", 0)] {
+        let script = format!("{DAEMON} exit {expected}");
         let mut candidate = stage.spawn(&[mode, "e", LONG, "--grace=0.1"], &script);
-        assert_eq!(code(&mut candidate), Some(7));
+        assert_eq!(code(&mut candidate), Some(expected));
         assert!(!exists(stage.pid("daemon").await));
         assert_eq!(run_to_end(&mut stage.command(&[mode, "e"])).succeeded(), "e has no holder\n");
     }

@@ -2,8 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use crate::kit::{Cluster, Load, seed, until};
-use crate::linearizability::{Clients, assert_linearizable};
+use crate::kit::{Cluster, Load, assert_linearizable, seed, until};
 
 const WRITERS: usize = 4;
 /// A long election timeout, so that any wait for one is visible in the measured gaps.
@@ -96,7 +95,7 @@ async fn a_former_leader_serves_no_reads_under_its_lease() {
     const TRANSFERS: usize = 30;
     let seed = seed();
     let cluster = Cluster::start_with(&["--lease-reads"]).await;
-    let clients = Clients::start(0, &cluster.endpoints(), seed);
+    let clients = Load::contending("shared", &cluster.endpoints(), seed);
     let ids = cluster.ids().await;
     for number in 0..TRANSFERS {
         let to = ids[number % 3];
@@ -106,7 +105,6 @@ async fn a_former_leader_serves_no_reads_under_its_lease() {
         .await;
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
-    let record = clients.stop().await;
-    record.report(TRANSFERS);
+    let record = clients.record().await;
     assert_linearizable(record, &cluster.converged().await);
 }

@@ -1,7 +1,9 @@
 //! A node of Kontiki's store or of etcd: its flags, its process and its log file.
 
+use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
+use std::time::{Duration, Instant};
 
 use rustix::process::Signal;
 
@@ -19,6 +21,8 @@ pub enum Program {
     Kontiki(PathBuf),
     /// A binary of etcd.
     Etcd(PathBuf),
+    /// Another server, which gets only the [extra arguments](Serve::extra_args).
+    Other(PathBuf),
 }
 
 impl Program {
@@ -36,7 +40,7 @@ impl Program {
 
     /// Returns the path of the binary.
     pub fn path(&self) -> &Path {
-        let (Self::Kontiki(path) | Self::Etcd(path)) = self;
+        let (Self::Kontiki(path) | Self::Etcd(path) | Self::Other(path)) = self;
         path
     }
 }
@@ -106,6 +110,7 @@ impl Serve {
         let client_url = format!("http://{}", self.endpoint());
         let mut args = match self.program {
             Program::Kontiki(_) => vec!["serve".to_owned()],
+            Program::Other(_) => return self.extra_args.clone(),
             Program::Etcd(_) => vec![
                 format!("--advertise-client-urls={client_url}"),
                 format!("--initial-advertise-peer-urls={}", self.peer_url()),
@@ -198,8 +203,8 @@ impl Node {
         assert!(self.process.is_none(), "{} runs already", self.serve.name);
         command.args(self.serve.args());
         if let Program::Kontiki(_) = self.serve.program {
-            // The pipe closes when this process ends, even by a signal.
-            command.arg("--stop-with-stdin").stdin(Stdio::piped());
+            // The pipe closes when this process ends, even by a signal. So Ctrl-C need not reach the node.
+            command.arg("--stop-with-stdin").stdin(Stdio::piped()).process_group(0);
         }
         self.process = Some(Process::spawn_logging(&mut command, &self.log_path()));
     }
@@ -214,6 +219,29 @@ impl Node {
         self.process.as_mut().is_none_or(|process| process.status().is_some())
     }
 
+    /// Checks that a node which was started still runs.
+    ///
+    /// # Errors
+    /// Quotes the end of its log.
+    pub fn check_alive(&mut self) -> Result<(), String> {
+        if self.is_running() && self.has_exited() {
+            Err(self.failure("has exited"))
+        } else {
+            Ok(())
+        }
+    }
+
+    /// Describes a failure of this node, with the end of its log.
+    pub fn failure(&self, what: &str) -> String {
+        let log = self.log_path();
+        format!("{} {what}; {} ends with:\n{}", self.serve.name, log.display(), self.last_lines(6))
+    }
+
+    /// Returns the id of the process, while the node [is running](Self::is_running).
+    pub fn pid(&self) -> Option<u32> {
+        self.process.as_ref().map(|process| process.child.id())
+    }
+
     /// Kills the process with SIGKILL.
     pub fn kill(&mut self) {
         self.process = None;
@@ -221,8 +249,29 @@ impl Node {
 
     /// Stops the node with SIGTERM, and returns its exit code.
     pub fn stop(&mut self) -> Option<i32> {
-        self.process().signal(Signal::TERM);
+        self.terminate();
         self.wait_for_exit()
+    }
+
+    /// Sends SIGTERM, and does not wait.
+    pub fn terminate(&self) {
+        self.process().signal(Signal::TERM);
+    }
+
+    /// Waits like [`wait_for_exit`](Self::wait_for_exit), without blocking the thread.
+    ///
+    /// # Errors
+    /// The node has not exited in time, and was killed.
+    pub async fn exit_within(&mut self, time: Duration) -> Result<Option<i32>, String> {
+        let began = Instant::now();
+        while !self.has_exited() {
+            if began.elapsed() > time {
+                self.kill();
+                return Err(self.failure(&format!("has not exited within {time:?}")));
+            }
+            tokio::time::sleep(Duration::from_millis(5)).await;
+        }
+        Ok(self.wait_for_exit())
     }
 
     /// Waits until the node exits, and returns its exit code, or `None` if a signal ended it.
@@ -250,7 +299,7 @@ impl Node {
 
     /// Returns the peak memory usage in KiB.
     pub fn peak_kib(&self) -> Option<u64> {
-        let pid = self.process.as_ref()?.child.id();
+        let pid = self.pid()?;
         let status = std::fs::read_to_string(format!("/proc/{pid}/status")).ok()?;
         let line = status.lines().find_map(|line| line.strip_prefix("VmHWM:"))?;
         line.trim().trim_end_matches(" kB").parse().ok()

@@ -9,8 +9,8 @@ use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, kill_process, waitid};
 
 use crate::poll;
 
-/// Returns a command without standard input, and without the settings of Kontiki, etcd and etcdctl
-/// that are in the environment.
+/// Returns a command without standard input, and without the settings of Kontiki, etcd, etcdctl and
+/// systemd that are in the environment.
 pub fn command(program: impl AsRef<OsStr>) -> Command {
     let mut command = Command::new(program);
     for (name, _) in std::env::vars_os() {
@@ -19,7 +19,7 @@ pub fn command(program: impl AsRef<OsStr>) -> Command {
             command.env_remove(name);
         }
     }
-    command.stdin(Stdio::null());
+    command.env_remove("NOTIFY_SOCKET").stdin(Stdio::null());
     command
 }
 

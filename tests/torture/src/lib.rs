@@ -1,11 +1,13 @@
 //! `kontiki-torture`: tests with clusters of real processes and injected faults.
 //!
 //! The program starts itself as a node of the store (`serve`), so it needs no other binary. The
-//! library exports [`protected`] for the tests of the client's recipes.
+//! library exports [`protected`] for the tests of the client's recipes, and [`workload`] for the
+//! process tests of the store.
 
 pub mod protected;
 mod rehearsal;
 mod torture;
+pub mod workload;
 
 use std::process::ExitCode;
 

@@ -22,28 +22,21 @@ mod faults;
 mod links;
 mod node;
 mod operations;
-mod record;
 mod report;
 mod restore;
 mod run;
 mod schedule;
 mod traces;
-mod workload;
 
 use std::path::PathBuf;
 use std::time::Duration;
 
+use kontiki_harness::{DEADLINE, ELECTION_MS};
 use kontiki_server::cli::Failure;
 use schedule::Kind;
 
 pub(crate) use command::{TortureArgs, run as command};
 use run::run;
-
-/// Heartbeat interval and election timeout of the cluster, in milliseconds.
-const HEARTBEAT_MS: u64 = 50;
-const ELECTION_MS: u64 = 500;
-/// Time limit for anything that must happen. Generous, so that only a fault exceeds it.
-const PATIENCE: Duration = Duration::from_secs(90);
 
 /// Pause between two attempts.
 const RETRY_INTERVAL: Duration = Duration::from_millis(50);
@@ -73,7 +66,10 @@ pub(crate) struct Options {
 }
 
 /// Calls `attempt` until it returns a value.
-async fn until<T>(what: &str, mut attempt: impl AsyncFnMut() -> Option<T>) -> Result<T, Failure> {
+pub(crate) async fn until<T>(
+    what: &str,
+    mut attempt: impl AsyncFnMut() -> Option<T>,
+) -> Result<T, Failure> {
     let attempts = async {
         loop {
             if let Some(value) = attempt().await {
@@ -82,6 +78,6 @@ async fn until<T>(what: &str, mut attempt: impl AsyncFnMut() -> Option<T>) -> Re
             tokio::time::sleep(RETRY_INTERVAL).await;
         }
     };
-    let failed = |_| Failure::new(format!("timed out after {} s: {what}", PATIENCE.as_secs()));
-    tokio::time::timeout(PATIENCE, attempts).await.map_err(failed)
+    let failed = |_| Failure::new(format!("timed out after {} s: {what}", DEADLINE.as_secs()));
+    tokio::time::timeout(DEADLINE, attempts).await.map_err(failed)
 }

@@ -6,14 +6,14 @@ use kontiki_client::concurrency::clock::BootInstant;
 use kontiki_client::concurrency::{AcquireError, Election, Fence, Session, SessionError};
 use kontiki_client::{Client, ClientError};
 use rustix::process::Signal;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use super::holders::Holders;
-use super::link::{Ending, Link, Order};
+use super::link::{Ending, Link, Order, Report};
 use super::lock::LockOptions;
 use super::signals::{self, SPREAD, STOPS, Signals};
-use super::terminal::is_in_foreground;
 use super::tree::{self, Tree};
+use super::witness::{Reach, Witness};
 use super::{ElectArgs, Mode, Timing};
 use crate::cli::Failure;
 use crate::cli::failure::print_warning;
@@ -32,6 +32,7 @@ pub(super) struct Candidate {
     options: LockOptions,
     started_at: Instant,
     signals: Signals,
+    has_seen_ctrl_c: bool,
     holders: Holders,
     tree: Tree,
 }
@@ -56,7 +57,19 @@ impl Candidate {
         let signals = Signals::listen()?;
         let holders = Holders::follow(client.clone(), args.name.clone());
         let started_at = Instant::now();
-        Ok(Self { mode, client, timing, args, options, started_at, signals, holders, tree })
+        let has_seen_ctrl_c = false;
+        Ok(Self {
+            mode,
+            client,
+            timing,
+            args,
+            options,
+            started_at,
+            signals,
+            has_seen_ctrl_c,
+            holders,
+            tree,
+        })
     }
 
     /// Campaigns until the program has ended by itself or a signal arrives.
@@ -95,11 +108,12 @@ impl Candidate {
         let name = self.args.name.clone();
         let election = Election::new(session, &name);
         let elected = self.signals.or_stop(async {
-            // The watchdog starts first, so that the handover does not wait for it.
-            let link = Link::to_watchdog(self.timing.grace, &self.args.command).await;
+            // The helpers start first, so that the handover does not wait for them.
+            let witness = Witness::start().await.map_err(Err)?;
+            let link = Link::to_watchdog(self.timing.grace, &self.args.command, &witness).await;
             let link = link.map_err(Err)?;
             tokio::select! {
-                leadership = election.campaign(self.args.value(self.mode)) => Ok((link, leadership)),
+                leadership = election.campaign(self.args.value(self.mode)) => Ok((link, witness, leadership)),
                 code = self.options.give_up(&name, session, self.started_at) => Err(code),
             }
         });
@@ -107,11 +121,11 @@ impl Candidate {
             Ok(elected) => elected,
             Err(code) => return code.map(|code| Some(Exit::Code(code))),
         };
-        let (link, leadership) = match elected {
+        let (link, mut witness, leadership) = match elected {
             None => return Ok(Some(self.exit_of_stop())),
-            Some((link, Ok(leadership))) => (link, leadership),
-            Some((_, Err(AcquireError::Refused(error)))) => return Err(error.into()),
-            Some((_, Err(AcquireError::Lost(_) | AcquireError::Removed))) => {
+            Some((link, witness, Ok(leadership))) => (link, witness, leadership),
+            Some((.., Err(AcquireError::Refused(error)))) => return Err(error.into()),
+            Some((.., Err(AcquireError::Lost(_) | AcquireError::Removed))) => {
                 print_warning(format!("lost the place in the queue of {name}; joining it again"));
                 return Ok(None);
             }
@@ -120,7 +134,7 @@ impl Candidate {
         if self.mode == Mode::Elect {
             output::print(format!("elected to lead {name}, with token {}", leadership.token()));
         }
-        let ending = self.lead(session, leadership.fence(), link).await;
+        let ending = self.lead(session, leadership.fence(), link, &mut witness).await;
         if let Ending::Exited(_) | Ending::Signalled(_) = ending {
             match self.options.prolong(session, leadership.fence(), acquired_at).await {
                 // Otherwise dropping the leadership would delete the key. The session's lease has none left.
@@ -131,18 +145,29 @@ impl Candidate {
         }
         // The next candidate need not wait for a late signal to this one.
         drop(leadership);
-        self.exit(ending).await
+        self.exit(ending, &mut witness).await
     }
 
     /// Lets the watchdog run the program, and returns when all of its processes have ended.
-    async fn lead(&mut self, session: &Session, fence: &Fence, mut link: Link) -> Ending {
-        let cause = match self.direct(session, fence, &mut link).await {
+    async fn lead(
+        &mut self,
+        session: &Session,
+        fence: &Fence,
+        mut link: Link,
+        witness: &mut Witness,
+    ) -> Ending {
+        let cause = match self.direct(session, fence, &mut link, witness).await {
             Ok(reported) => return reported,
             Err(cause) => cause,
         };
         self.tree.kill().await;
         // The watchdog may have finished at the last moment.
-        link.receive().await.unwrap_or(cause)
+        while let Some(report) = link.receive().await {
+            if let Report::Ended(ending) = report {
+                return ending;
+            }
+        }
+        cause
     }
 
     /// Passes deadlines and requests to the watchdog until it reports the end of the program.
@@ -152,6 +177,7 @@ impl Candidate {
         session: &Session,
         fence: &Fence,
         link: &mut Link,
+        witness: &mut Witness,
     ) -> Result<Ending, Ending> {
         let Ok(mut deadline) = session.deadline_after(BootInstant::from_micros(0)).await else {
             return Ok(Ending::NotStarted);
@@ -169,7 +195,10 @@ impl Candidate {
             let overdue = term_at + self.timing.grace + patience;
             tokio::select! {
                 biased;
-                ending = link.receive() => return ending.ok_or(Ending::WatchdogFailed),
+                report = link.receive() => match report.ok_or(Ending::WatchdogFailed)? {
+                    Report::Started { pid } => witness.program = Some(pid),
+                    Report::Ended(ending) => return Ok(ending),
+                },
                 // Another candidate may lead already, so there is no time for SIGTERM.
                 () = self.holders.replaced(fence.token()) => return Err(Ending::Removed),
                 renewed = session.deadline_after(deadline), if !is_lost => match renewed {
@@ -186,21 +215,25 @@ impl Candidate {
                 }),
                 // The only branch that can be ready without end comes last.
                 signal = self.signals.next() => {
-                    // If all processes get the signal, the watchdog must have it before the order.
-                    sleep(SPREAD).await;
-                    order = match signal {
-                        Signal::TSTP => {
-                            link.send(&Order::Pass { signal: signal.as_raw() }).await;
+                    let pass = |signal: Signal| Order::Pass { signal: signal.as_raw() };
+                    order = match witness.reach(signal, &self.tree).await {
+                        _ if signal == Signal::TSTP => {
+                            link.send(&pass(signal)).await;
                             signals::suspend();
-                            Some(Order::Pass { signal: Signal::CONT.as_raw() })
+                            Some(pass(Signal::CONT))
                         }
-                        _ if !STOPS.contains(&signal) => Some(Order::Pass { signal: signal.as_raw() }),
-                        _ if stop_at.is_some() => None,
-                        _ => {
+                        // The program decides what a key means: Ctrl-C only cancels a query of `psql`.
+                        Reach::Terminal { has_reached_program } => {
+                            self.has_seen_ctrl_c |= signal == Signal::INT;
+                            (!has_reached_program).then(|| pass(signal))
+                        }
+                        reach if STOPS.contains(&signal) && reach != Reach::FromProgram && stop_at.is_none() => {
+                            self.signals.note(signal);
                             stop_at = Some(BootInstant::now() + self.timing.grace);
-                            let is_ctrl_c = signal == Signal::INT && is_in_foreground();
-                            Some(Order::Stop { signal: signal.as_raw(), is_ctrl_c })
+                            Some(Order::Stop { is_signalled: reach == Reach::All })
                         }
+                        Reach::OnlyCandidate if !STOPS.contains(&signal) => Some(pass(signal)),
+                        _ => None,
                     };
                 }
             }
@@ -208,10 +241,16 @@ impl Candidate {
     }
 
     /// Returns what follows from the end of the program, or `None` to campaign again.
-    async fn exit(&mut self, ending: Ending) -> Result<Option<Exit>, Failure> {
+    async fn exit(
+        &mut self,
+        ending: Ending,
+        witness: &mut Witness,
+    ) -> Result<Option<Exit>, Failure> {
         let cause = match ending {
             Ending::Exited(code) => return Ok(Some(Exit::Code(code))),
-            Ending::Signalled(signal) => return Ok(Some(self.exit_of_signal(signal).await)),
+            Ending::Signalled(signal) => {
+                return Ok(Some(self.exit_of_signal(signal, witness).await));
+            }
             Ending::NotStarted => return Ok(None),
             Ending::CannotStart(error) => return Err(error.into()),
             Ending::WatchdogFailed => {
@@ -225,19 +264,36 @@ impl Candidate {
             Mode::Elect => print_warning(lost),
             Mode::Lock => return Err(Failure::new(lost).with_code(LOST)),
         }
+        self.await_late_stop(witness).await;
         Ok(None)
     }
 
     /// Returns what follows from a signal that has ended the program.
-    async fn exit_of_signal(&mut self, signal: i32) -> Exit {
+    async fn exit_of_signal(&mut self, signal: i32, witness: &mut Witness) -> Exit {
         let is_stop = STOPS.map(Signal::as_raw).contains(&signal);
-        if is_stop && self.signals.stop().is_none() {
-            self.signals.await_late_stop().await;
+        if self.has_seen_ctrl_c && signal == Signal::INT.as_raw() {
+            return Exit::Interrupted;
+        }
+        if is_stop {
+            self.await_late_stop(witness).await;
         }
         match self.signals.stop() {
             Some(Signal::INT) => Exit::Interrupted,
             Some(_) if is_stop && self.mode == Mode::Elect => Exit::Code(0),
             Some(_) | None => Exit::Code(code_of_signal(signal)),
+        }
+    }
+
+    /// Waits briefly for a request to stop, which may have reached the program first.
+    async fn await_late_stop(&mut self, witness: &mut Witness) {
+        let end = Instant::now() + SPREAD;
+        while self.signals.stop().is_none()
+            && Instant::now() < end
+            && let Ok(signal) = timeout_at(end, self.signals.next()).await
+        {
+            if witness.reach(signal, &self.tree).await != Reach::FromProgram {
+                self.signals.note(signal);
+            }
         }
     }
 

@@ -17,6 +17,7 @@ use tokio::net::{UnixListener, UnixStream};
 use tokio::process::Command;
 
 use super::program::StartError;
+use super::witness::Witness;
 use crate::cli::Failure;
 
 /// The name of the watchdog in lists of processes. `pkill kontiki` must not match it.
@@ -29,13 +30,20 @@ pub(super) enum Order {
     Start { token: u64, key: String, deadline_us: u64 },
     /// Replaces the deadline by a later one.
     Extend { deadline_us: u64 },
-    /// Stops the program, because the candidate has got this signal.
-    Stop { signal: i32, is_ctrl_c: bool },
+    /// Stops the program, because the candidate has got a signal. `is_signalled`: so has the program.
+    Stop { is_signalled: bool },
     /// Passes a signal on to the program.
     Pass { signal: i32 },
 }
 
-/// The reason why no process of the program is left. The watchdog sends it as its only message.
+/// A message to the candidate.
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) enum Report {
+    Started { pid: i32 },
+    Ended(Ending),
+}
+
+/// The reason why no process of the program is left.
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) enum Ending {
     Exited(u8),
@@ -61,10 +69,11 @@ impl Order {
 }
 
 impl Link {
-    /// Starts a watchdog for `command`, and waits until it has connected.
+    /// Starts a watchdog for `command` in the group of the witness, and waits until it has connected.
     pub(super) async fn to_watchdog(
         grace: Duration,
         command: &[OsString],
+        witness: &Witness,
     ) -> Result<Self, Failure> {
         let failed = |error| Failure::new(format!("cannot start the watchdog: {error}"));
         let address = format!("{:032x}", rand::random::<u128>());
@@ -72,8 +81,9 @@ impl Link {
         // This path leads to the running binary even after an upgrade has replaced its file.
         let mut watchdog = Command::new("/proc/self/exe");
         watchdog.arg0(WATCHDOG_NAME).args(["watchdog", &address, &grace.as_micros().to_string()]);
-        // Ctrl-Z and signals to the candidate's process group must not reach the watchdog.
-        watchdog.process_group(0);
+        if let Some(group) = witness.own_group() {
+            watchdog.process_group(group);
+        }
         let mut watchdog = watchdog.arg("--").args(command).spawn().map_err(failed)?;
         let pid = watchdog.id().map(u32::cast_signed);
         loop {

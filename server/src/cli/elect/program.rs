@@ -1,17 +1,25 @@
-//! Finds and starts the user's program.
+//! Finds, starts and signals the user's program.
 
 use std::ffi::{OsStr, OsString};
 use std::io;
-use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use rustix::fs::{Access, access};
 use rustix::io::Errno;
-use rustix::process::Pid;
+use rustix::process::{Pid, Signal};
 use serde::{Deserialize, Serialize};
 
+use super::process::{Facts, Process};
+use super::tree::Tree;
 use crate::cli::Failure;
+
+/// The program, as its parent sees it.
+pub(super) struct Program {
+    pub pid: Pid,
+    /// Its directory in `/proc`, and the last facts from there.
+    seen: Option<(Process, Facts)>,
+}
 
 /// The reason why a program cannot be started, with the exit code that shells use for it.
 #[derive(Debug, Serialize, Deserialize)]
@@ -39,15 +47,15 @@ pub(super) fn check(program: &OsStr) -> Result<(), StartError> {
     Err(StartError::new(program, &error.into()))
 }
 
-/// Starts the program in a process group of its own, with the standard streams of this process. The
-/// caller must reap it.
-pub(super) fn start(command: &[OsString], token: u64, key: &str) -> Result<Pid, StartError> {
+/// Starts the program with the process group and the standard streams of this process. The caller must
+/// reap it.
+pub(super) fn start(command: &[OsString], token: u64, key: &str) -> Result<Program, StartError> {
     // The allocator has disabled huge pages, and the program would inherit that.
     #[cfg(target_os = "linux")]
     let _ = rustix::thread::disable_transparent_huge_pages(false);
     let spawn = |program: &mut Command| {
         program.env("KONTIKI_FENCING_TOKEN", token.to_string()).env("KONTIKI_FENCING_KEY", key);
-        program.process_group(0).spawn()
+        program.spawn()
     };
     let child = match spawn(Command::new(&command[0]).args(&command[1..])) {
         // As in execvp(3), the shell runs a script without `#!`. The arguments are not its code.
@@ -56,7 +64,53 @@ pub(super) fn start(command: &[OsString], token: u64, key: &str) -> Result<Pid, 
         }
         child => child,
     };
-    child.map(|child| Pid::from_child(&child)).map_err(|error| StartError::new(&command[0], &error))
+    let child = child.map_err(|error| StartError::new(&command[0], &error))?;
+    Ok(Program::of(Pid::from_child(&child)))
+}
+
+impl Program {
+    fn of(pid: Pid) -> Self {
+        let seen =
+            Process::child(pid).and_then(|process| Some((process.clone(), process.facts()?)));
+        Self { pid, seen }
+    }
+
+    /// Notes the name and the group of the program, which are gone once it is reaped.
+    pub(super) fn observe(&mut self) {
+        if let Some((process, seen)) = &mut self.seen
+            && let Some(facts) = process.facts()
+        {
+            *seen = facts;
+        }
+    }
+
+    /// Passes a signal on to the running program.
+    pub(super) fn pass(&self, signal: Signal, tree: &Tree) {
+        let Some((program, Facts { group, .. })) = &self.seen else { return };
+        // These would end the children of the program, which do not expect them.
+        let is_private = [Signal::USR1, Signal::USR2].contains(&signal);
+        let is_in_group =
+            |process: &Process| process.facts().is_some_and(|own| own.group == *group);
+        for process in tree.descendants() {
+            if process == *program || (!is_private && is_in_group(&process)) {
+                drop(process.send(signal)); // Ignore the error: it has ended.
+            }
+        }
+    }
+
+    /// Returns the daemon into which the ended program has turned: its own fork, or the job of
+    /// `setsid`, in a new session.
+    pub(super) fn daemon(&self) -> Option<Self> {
+        // The fork of ssh only keeps a connection open for the next command.
+        let (_, program) = self.seen.as_ref().filter(|(_, program)| program.name != "ssh")?;
+        let is_daemon = |own: Facts| {
+            // A daemon may extend its name.
+            let is_own_fork = own.is_fork && own.name.starts_with(&program.name);
+            (is_own_fork || program.name == "setsid") && own.session != program.session
+        };
+        let mut orphans = Process::own().children().into_iter();
+        orphans.find(|orphan| orphan.facts().is_some_and(is_daemon))?.pid().map(Self::of)
+    }
 }
 
 impl StartError {

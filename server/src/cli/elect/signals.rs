@@ -1,16 +1,15 @@
 //! The signals that a candidate handles, and what each of them asks for.
 
 use std::future::poll_fn;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::Poll;
 use std::time::Duration;
 
-use rustix::process::{Signal, getpgrp, getpid, getsid};
+use rustix::process::{Signal, getpid};
 use signal_hook::low_level::{emulate_default_handler, raise};
 use tokio::signal::unix::{self, SignalKind};
-use tokio::time::timeout;
 
+use super::process::Process;
+use super::witness::has_terminal;
 use crate::cli::Failure;
 
 /// The time in which a service manager signals all processes of a service, one after the other.
@@ -19,20 +18,13 @@ pub(super) const SPREAD: Duration = Duration::from_millis(50);
 /// The signals that stop the program.
 pub(super) const STOPS: [Signal; 3] = [Signal::TERM, Signal::INT, Signal::HUP];
 /// The signals that are passed on to the program.
-const PASSED: [Signal; 5] = [Signal::QUIT, Signal::USR1, Signal::USR2, Signal::TSTP, Signal::WINCH];
-
-/// The signals that say that another command of the pipeline needs the terminal.
-pub(super) const FOR_TERMINAL: [Signal; 2] = [Signal::TTIN, Signal::TTOU];
+const PASSED: [Signal; 4] = [Signal::QUIT, Signal::USR1, Signal::USR2, Signal::WINCH];
 
 /// The signals of a candidate.
 pub(super) struct Signals {
     listeners: Vec<(Signal, unix::Signal)>,
     stop: Option<Signal>,
 }
-
-/// The signals of a watchdog. Nobody has a reason to signal the watchdog alone, so the program has got
-/// each of them too.
-pub(super) struct Broadcasts(Vec<(Signal, Arc<AtomicBool>)>);
 
 impl Signals {
     /// Installs handlers, so that these signals no longer end the process.
@@ -49,21 +41,24 @@ impl Signals {
         self.stop
     }
 
+    /// Notes a signal if it is the first one that asks for a stop.
+    pub(super) fn note(&mut self, signal: Signal) {
+        if STOPS.contains(&signal) {
+            self.stop.get_or_insert(signal);
+        }
+    }
+
     /// Waits for a signal. Cancel safe.
     pub(super) async fn next(&mut self) -> Signal {
-        let signal = poll_fn(|context| {
+        poll_fn(|context| {
             for (signal, listener) in &mut self.listeners {
                 if listener.poll_recv(context).is_ready() {
                     return Poll::Ready(*signal);
                 }
             }
             Poll::Pending
-        });
-        let signal = signal.await;
-        if STOPS.contains(&signal) {
-            self.stop.get_or_insert(signal);
-        }
-        signal
+        })
+        .await
     }
 
     /// Runs `work` until a signal asks for a stop. Use it while no program runs.
@@ -75,43 +70,14 @@ impl Signals {
         }
     }
 
-    /// Waits briefly for a request to stop, which may have reached the program first.
-    pub(super) async fn await_late_stop(&mut self) {
-        let _ = timeout(SPREAD, self.until_stop()).await;
-    }
-
     async fn until_stop(&mut self) {
         while self.stop.is_none() {
             match self.next().await {
                 Signal::QUIT => self.stop = Some(Signal::QUIT),
-                Signal::TSTP | Signal::TTIN | Signal::TTOU => suspend(),
-                _ => {}
+                Signal::TSTP => suspend(),
+                signal => self.note(signal),
             }
         }
-    }
-}
-
-impl Broadcasts {
-    /// Installs handlers, so that these signals no longer end the process.
-    pub(super) fn listen() -> Result<Self, Failure> {
-        let mut flags = Vec::new();
-        for signal in handled() {
-            // The handler itself sets the flag, so the flag cannot lag behind an order.
-            let flag = Arc::default();
-            signal_hook::flag::register(signal.as_raw(), Arc::clone(&flag)).map_err(failure)?;
-            flags.push((signal, flag));
-        }
-        Ok(Self(flags))
-    }
-
-    /// Forgets the signals so far, which cannot have reached a program that starts now.
-    pub(super) fn clear(&self) {
-        self.0.iter().for_each(|(_, flag)| flag.store(false, Ordering::SeqCst));
-    }
-
-    /// Returns whether the signal has arrived since the last call.
-    pub(super) fn take(&self, signal: Signal) -> bool {
-        self.0.iter().any(|(known, flag)| *known == signal && flag.swap(false, Ordering::SeqCst))
     }
 }
 
@@ -122,7 +88,7 @@ pub(super) fn listen_for(kind: SignalKind) -> Result<unix::Signal, Failure> {
 /// Suspends this process as Ctrl-Z does, and returns when it is continued.
 pub(super) fn suspend() {
     // No shell would continue the first process group of a session.
-    if getsid(None).is_ok_and(|session| session != getpgrp()) {
+    if Process::own().facts().is_some_and(|own| own.session != own.group) {
         let _ = raise(Signal::STOP.as_raw());
     }
 }
@@ -143,14 +109,14 @@ fn handled() -> impl Iterator<Item = Signal> {
     STOPS
         .into_iter()
         .chain(PASSED)
-        .chain(FOR_TERMINAL)
+        // With a terminal, the kernel suspends the whole job.
+        .chain((!has_terminal()).then_some(Signal::TSTP))
         .filter(move |&signal| is_always_handled(signal) || !is_ignored(signal))
 }
 
 fn is_ignored(signal: Signal) -> bool {
-    let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
-    let mask = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
-    let mask = mask.and_then(|mask| u128::from_str_radix(mask.trim(), 16).ok());
+    let mask =
+        Process::own().status("SigIgn").and_then(|mask| u128::from_str_radix(&mask, 16).ok());
     mask.is_some_and(|mask| mask & (1 << (signal.as_raw() - 1)) != 0)
 }
 

@@ -4,36 +4,37 @@
 //! no descendant is left once this process has no children. That needs Linux.
 
 use std::collections::BTreeSet;
-use std::fs::{self, File};
-use std::io;
 use std::time::Duration;
+use std::{fs, io};
 
 use rustix::io::Errno;
 use rustix::process::{Pid, Signal, WaitOptions, WaitStatus, wait};
 use tokio::signal::unix::SignalKind;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
+use super::process::{Process, linux};
 use super::signals::listen_for;
 use crate::cli::Failure;
 use crate::cli::failure::print_warning;
 
 const PAUSE_MIN: Duration = Duration::from_millis(1);
 const PAUSE_MAX: Duration = Duration::from_millis(100);
+/// The programs that always pass SIGTERM on, and that would suspend themselves along with their child.
+const RELAYS: [&str; 3] = ["sudo", "su", "runuser"];
 
-/// The descendants. A process is known by the name of its directory in `/proc`, which differs from
-/// its id if `/proc` belongs to another PID namespace.
+/// The descendants.
 pub(super) struct Tree {
     /// Children from before the start of this program, such as `tee` in `kontiki … > >(tee log)`.
     /// The tree does not include them.
-    inherited: Vec<String>,
-    /// The processes that have got SIGTERM. Many programs take a second one as a demand to abort.
-    terminated: BTreeSet<String>,
+    inherited: Vec<Process>,
+    /// The processes that have got SIGTERM.
+    terminated: BTreeSet<Process>,
     has_warned: bool,
 }
 
 /// The result of [`Tree::reap`].
 pub(super) struct Reaped {
-    /// The status of the child that the caller has named, if it has ended or was suspended now.
+    /// The status of the child that the caller has named, if it has ended now.
     pub status: Option<WaitStatus>,
     /// True if no descendant is left.
     pub is_empty: bool,
@@ -43,7 +44,7 @@ impl Tree {
     /// Makes this process a subreaper, and checks that it can find and signal processes.
     pub(super) fn adopt() -> Result<Self, Failure> {
         let checked = linux::become_subreaper()
-            .and_then(|()| send("self", Signal::CONT))
+            .and_then(|()| Process::own().send(Signal::CONT))
             .and_then(|()| fs::read("/proc/thread-self/children"));
         checked.map_err(|error| {
             Failure::new(format!(
@@ -51,14 +52,18 @@ impl Tree {
                  later, with /proc"
             ))
         })?;
-        Ok(Self { inherited: children("self"), terminated: BTreeSet::new(), has_warned: false })
+        Ok(Self {
+            inherited: Process::own().children(),
+            terminated: BTreeSet::new(),
+            has_warned: false,
+        })
     }
 
     /// Removes the children that have ended, and returns the status of `child` if it is among them.
     pub(super) fn reap(&mut self, child: Pid) -> Reaped {
         let mut status = None;
         loop {
-            match wait(WaitOptions::NOHANG | WaitOptions::UNTRACED) {
+            match wait(WaitOptions::NOHANG) {
                 Ok(Some((pid, found))) if pid == child => status = Some(found),
                 Ok(Some(_)) => {}
                 Err(Errno::CHILD) => return Reaped { status, is_empty: true },
@@ -69,23 +74,64 @@ impl Tree {
         Reaped { status, is_empty }
     }
 
-    /// Sends SIGTERM to the processes that have not got it yet, and resumes them if they are
-    /// stopped.
-    pub(super) fn terminate(&mut self) {
-        for process in self.descendants() {
-            if self.terminated.insert(process.clone()) {
-                // Ignore errors: the process has ended, or SIGKILL will follow.
-                let _ = send(&process, Signal::TERM).and_then(|()| send(&process, Signal::CONT));
+    /// Sends SIGTERM to the processes that have not got it yet, and resumes them if they are suspended.
+    /// Takes about `time_max` at most.
+    ///
+    /// Many programs take a second SIGTERM as a demand to abort, and any parent may pass its own on. So
+    /// a child stays suspended while its parent reacts, and the kernel merges the two signals.
+    pub(super) async fn terminate(&mut self, time_max: Duration) {
+        let end = Instant::now() + time_max;
+        let after_pause = || end.min(Instant::now() + PAUSE_MAX.min(time_max / 4));
+        let mut others = Vec::new();
+        let mut held = Vec::new();
+        let mut outer_groups = BTreeSet::new();
+        // Ignore all errors: the process has ended, or SIGKILL will follow.
+        for (depth, process) in self.with_depths() {
+            let is_new = self.terminated.insert(process.clone());
+            let Some(own) = process.facts() else { continue };
+            if depth == 0 {
+                outer_groups.insert(own.group.clone());
             }
+            if !is_new {
+                continue;
+            }
+            // In another group, a shell would notice the suspension, or the kernel would send SIGHUP once
+            // the group is orphaned.
+            let may_wait = outer_groups.contains(&own.group);
+            match own.parent.facts().filter(|_| depth > 0) {
+                Some(parent) if RELAYS.contains(&parent.name.as_str()) => {
+                    drop(process.send(Signal::CONT))
+                }
+                Some(_) if may_wait && process.send(Signal::STOP).is_ok() => {
+                    held.push((depth, process, own.parent));
+                }
+                Some(_) | None => others.push(process),
+            }
+        }
+        let children = || held.iter().map(|(_, child, _)| child);
+        let stands_still =
+            |child: &Process| child.facts().is_none_or(|own| own.is_suspended || own.has_ended);
+        wait_until(after_pause(), || children().all(stands_still)).await;
+        children().for_each(|child| drop(child.send(Signal::TERM)));
+        for process in others {
+            drop(process.send(Signal::TERM).and_then(|()| process.send(Signal::CONT)));
+        }
+        for level in held.chunk_by(|first, second| first.0 == second.0) {
+            let has_ended = |parent: &Process| parent.facts().is_none_or(|facts| facts.has_ended);
+            wait_until(after_pause(), || level.iter().all(|(.., parent)| has_ended(parent))).await;
+            level.iter().for_each(|(_, child, _)| drop(child.send(Signal::CONT)));
         }
     }
 
-    /// Sends a signal to all processes.
-    pub(super) fn signal(&mut self, signal: Signal) {
-        let denied = |process: &String| {
-            send(process, signal).is_err_and(|it| it.kind() == io::ErrorKind::PermissionDenied)
+    /// Sends SIGKILL to all processes.
+    pub(super) fn send_kill(&mut self) {
+        let is_denied = |process: &Process| {
+            process
+                .send(Signal::KILL)
+                .is_err_and(|error| error.kind() == io::ErrorKind::PermissionDenied)
         };
-        let denied: Vec<_> = self.descendants().into_iter().filter(denied).collect();
+        let denied = self.descendants().into_iter().filter(is_denied);
+        let denied: Vec<_> = denied.map(|process| process.to_string()).collect();
         if !denied.is_empty() && !std::mem::replace(&mut self.has_warned, true) {
             let denied = denied.join(", ");
             print_warning(format!("not permitted to kill process {denied}; waiting for its end"));
@@ -96,7 +142,7 @@ impl Tree {
     pub(super) async fn kill(&mut self) {
         let mut pause = PAUSE_MIN;
         while !self.reap(rustix::process::getpid()).is_empty {
-            self.signal(Signal::KILL);
+            self.send_kill();
             sleep(pause).await;
             pause = (pause * 2).min(PAUSE_MAX);
         }
@@ -104,12 +150,17 @@ impl Tree {
 
     /// Returns the processes, parents first. Those that start or lose their parent meanwhile may be
     /// missing.
-    fn descendants(&self) -> Vec<String> {
-        let mut found = children("self");
-        found.retain(|child| !self.inherited.contains(child));
+    pub(super) fn descendants(&self) -> Vec<Process> {
+        self.with_depths().into_iter().map(|(_, process)| process).collect()
+    }
+
+    fn with_depths(&self) -> Vec<(usize, Process)> {
+        let children = Process::own().children().into_iter();
+        let children = children.filter(|child| !self.inherited.contains(child));
+        let mut found: Vec<_> = children.map(|child| (0, child)).collect();
         let mut visited = 0;
-        while let Some(process) = found.get(visited) {
-            found.extend(children(process));
+        while let Some((depth, process)) = found.get(visited).cloned() {
+            found.extend(process.children().into_iter().map(|child| (depth + 1, child)));
             visited += 1;
         }
         found
@@ -129,39 +180,8 @@ pub(super) fn reap_in_background() -> Result<(), Failure> {
     Ok(())
 }
 
-/// Returns the children of all threads of a process, or none if it has ended.
-fn children(process: &str) -> Vec<String> {
-    let threads = fs::read_dir(format!("/proc/{process}/task")).into_iter().flatten().flatten();
-    let lists = threads.filter_map(|it| fs::read_to_string(it.path().join("children")).ok());
-    lists.collect::<String>().split_whitespace().map(str::to_owned).collect()
-}
-
-fn send(process: &str, signal: Signal) -> io::Result<()> {
-    linux::send(&File::open(format!("/proc/{process}"))?, signal)
-}
-
-#[cfg(target_os = "linux")]
-mod linux {
-    use super::{File, Signal, io};
-
-    pub(super) fn become_subreaper() -> io::Result<()> {
-        Ok(rustix::process::set_child_subreaper(Some(rustix::process::getpid()))?)
-    }
-
-    pub(super) fn send(directory: &File, signal: Signal) -> io::Result<()> {
-        Ok(rustix::process::pidfd_send_signal(directory, signal)?)
-    }
-}
-
-#[cfg(not(target_os = "linux"))]
-mod linux {
-    use super::{File, Signal, io};
-
-    pub(super) fn become_subreaper() -> io::Result<()> {
-        Err(io::ErrorKind::Unsupported.into())
-    }
-
-    pub(super) fn send(_: &File, _: Signal) -> io::Result<()> {
-        Err(io::ErrorKind::Unsupported.into())
+async fn wait_until(end: Instant, holds: impl Fn() -> bool) {
+    while !holds() && Instant::now() < end {
+        sleep(PAUSE_MIN).await;
     }
 }

@@ -1,8 +1,8 @@
 //! The watchdog: the parent of the program, which stops it by the clock.
 //!
-//! The watchdog needs neither the network nor the candidate to act. The candidate, the watchdog and the
-//! program each have their own process group. So a signal to the candidate's group reaches the program
-//! only through the watchdog, and `kill 0` in the program reaches neither of the others.
+//! The watchdog needs neither the network nor the candidate to act. It starts the program in the
+//! process group of the [witness](mod@super::witness), and then leaves for a session of its own, where
+//! neither Ctrl-Z nor a signal to a group reaches it.
 
 use std::ffi::OsString;
 use std::process::ExitCode;
@@ -11,14 +11,13 @@ use std::time::Duration;
 use clap::Args;
 use kontiki_client::concurrency::clock::BootInstant;
 use rustix::fs::Mode;
-use rustix::process::{Pid, Signal, WaitStatus, kill_process, kill_process_group};
+use rustix::process::{Signal, WaitStatus, setsid};
 use tokio::signal::unix::{self, SignalKind};
 use tokio::time::sleep;
 
-use super::link::{Ending, Link, Order, WATCHDOG_NAME};
-use super::program;
-use super::signals::{self, Broadcasts, FOR_TERMINAL};
-use super::terminal::Terminal;
+use super::link::{Ending, Link, Order, Report, WATCHDOG_NAME};
+use super::program::{self, Program};
+use super::signals::{self, Signals};
 use super::tree::Tree;
 use crate::cli::failure::print_warning;
 use crate::cli::{Failure, block_on};
@@ -26,6 +25,8 @@ use crate::output;
 
 /// The longest time without a look at the clock. Timers stand still while the machine is suspended.
 const TICK: Duration = Duration::from_millis(100);
+const LEFT_BEHIND: &str = "stopping the processes that the program has left; to give them longer, raise \
+    --grace, and to keep a daemon, let the script start it with exec";
 
 #[derive(Args)]
 pub(crate) struct WatchdogArgs {
@@ -38,7 +39,6 @@ pub(crate) struct WatchdogArgs {
 struct Watchdog {
     link: Link,
     tree: Tree,
-    broadcasts: Broadcasts,
     child_ended: unix::Signal,
     grace: Duration,
 }
@@ -50,12 +50,13 @@ pub(crate) fn run(args: WatchdogArgs, umask: Mode) -> Result<ExitCode, Failure> 
     let _ = std::fs::write("/proc/self/comm", WATCHDOG_NAME);
     output::queue_stderr();
     block_on(async {
-        let broadcasts = Broadcasts::listen()?;
+        // A service manager signals all processes. The candidate decides what follows.
+        let _ignored = Signals::listen()?;
         let child_ended = signals::listen_for(SignalKind::child())?;
         let tree = Tree::adopt()?;
         if let Some(link) = Link::to_candidate(&args.address).await {
             let grace = Duration::from_micros(args.grace_us);
-            Watchdog { link, tree, broadcasts, child_ended, grace }.run(&args.command).await;
+            Watchdog { link, tree, child_ended, grace }.run(&args.command).await;
         }
         Ok(ExitCode::SUCCESS)
     })?
@@ -69,57 +70,72 @@ impl Watchdog {
         };
         let deadline = BootInstant::from_micros(deadline_us);
         if deadline.remaining().is_zero() {
-            return self.link.send(&Ending::NotStarted).await;
+            return self.link.send(&Report::Ended(Ending::NotStarted)).await;
         }
-        self.broadcasts.clear();
         let ending = match program::start(command, token, &key) {
-            Ok(program) => self.supervise(program, deadline).await?,
+            Ok(program) => {
+                let _ = setsid(); // Cannot fail: this process does not lead its group.
+                self.link.send(&Report::Started { pid: program.pid.as_raw_pid() }).await;
+                self.supervise(program, deadline).await?
+            }
             Err(error) => Ending::CannotStart(error),
         };
-        self.link.send(&ending).await
+        self.link.send(&Report::Ended(ending)).await
     }
 
     /// Returns when no process of the program is left; with `None` if the candidate has ended.
-    async fn supervise(&mut self, program: Pid, mut deadline: BootInstant) -> Option<Ending> {
-        let terminal = Terminal::open(program);
+    async fn supervise(
+        &mut self,
+        mut program: Program,
+        mut deadline: BootInstant,
+    ) -> Option<Ending> {
         let mut ending = None;
         let mut stop_at = None;
         let mut is_terminating = false;
-        let mut has_ended = false;
+        let mut ended_at = None;
         loop {
             let now = BootInstant::now();
             if now >= deadline {
+                if stop_at.is_none() && daemon_of(&program, ending.as_ref()).is_some() {
+                    ending = None;
+                }
                 ending.get_or_insert(Ending::Expired);
                 advance(&mut stop_at, deadline);
             }
-            let reaped = self.tree.reap(program);
-            let ended = reaped.status.filter(|status| !status.stopped());
-            if let (Some(status), Some(terminal)) = (reaped.status, &terminal) {
-                terminal.on_change(status);
+            if ended_at.is_none() {
+                program.observe();
             }
-            if let Some(status) = ended {
-                has_ended = true;
+            let reaped = self.tree.reap(program.pid);
+            if let Some(status) = reaped.status {
+                ended_at = Some(now);
                 ending.get_or_insert(Ending::from(status));
-                // A child may still be writing the output of the program.
-                advance(&mut stop_at, now + self.grace);
             }
             if reaped.is_empty {
                 return ending;
             }
+            // Until then, a child may still be writing the output of the program.
+            if stop_at.is_none() && ended_at.is_some_and(|at| now >= at + self.grace) {
+                match daemon_of(&program, ending.as_ref()) {
+                    Some(daemon) => {
+                        program = daemon;
+                        ending = None;
+                        ended_at = None;
+                    }
+                    None => {
+                        print_warning(LEFT_BEHIND);
+                        stop_at = Some(now);
+                    }
+                }
+            }
             let next = match stop_at {
                 Some(at) if now >= at + self.grace => {
-                    self.tree.signal(Signal::KILL);
+                    self.tree.send_kill();
                     now + TICK
                 }
                 Some(at) if now >= at => {
-                    if has_ended && !is_terminating {
-                        print_warning(
-                            "stopping the processes that the program has left; to give them longer, raise --grace",
-                        );
-                    }
                     // The program may have started further processes since the first signal.
-                    if !is_terminating || ended.is_some() {
-                        self.tree.terminate();
+                    if !is_terminating || reaped.status.is_some() {
+                        self.tree.terminate((at + self.grace).remaining() / 2).await;
                     }
                     is_terminating = true;
                     at + self.grace
@@ -133,16 +149,17 @@ impl Watchdog {
                     Some(Order::Extend { deadline_us }) => {
                         deadline = BootInstant::from_micros(deadline_us);
                     }
-                    Some(Order::Stop { signal, is_ctrl_c }) => {
-                        let delay = self.on_stop(program, signal, is_ctrl_c && !has_ended);
+                    Some(Order::Stop { is_signalled }) => {
+                        // Many programs take a second signal as a demand to abort.
+                        let delay = if is_signalled { self.grace } else { Duration::ZERO };
                         advance(&mut stop_at, BootInstant::now() + delay);
                     }
-                    Some(Order::Pass { signal }) if FOR_TERMINAL.map(Signal::as_raw).contains(&signal) => {
-                        terminal.iter().for_each(Terminal::on_caller_suspended);
+                    Some(Order::Pass { signal }) => {
+                        // After the end of the program, another process may have its id.
+                        if let Some(signal) = Signal::from_named_raw(signal).filter(|_| ended_at.is_none()) {
+                            program.pass(signal, &self.tree);
+                        }
                     }
-                    // After the end of the program, another process may have its id.
-                    Some(Order::Pass { .. }) if has_ended => {}
-                    Some(Order::Pass { signal }) => self.pass(program, signal),
                     Some(Order::Start { .. }) | None => break,
                 },
                 _ = self.child_ended.recv() => {}
@@ -152,29 +169,11 @@ impl Watchdog {
         self.tree.kill().await;
         None
     }
+}
 
-    /// Returns the time until SIGTERM. A program that has the signal too may first end by itself, because
-    /// many programs take a second signal as a demand to abort.
-    fn on_stop(&self, program: Pid, signal: i32, is_ctrl_c: bool) -> Duration {
-        if is_ctrl_c {
-            self.pass(program, signal);
-        }
-        let is_broadcast =
-            Signal::from_named_raw(signal).is_some_and(|signal| self.broadcasts.take(signal));
-        if is_ctrl_c || is_broadcast { self.grace } else { Duration::ZERO }
-    }
-
-    /// Passes a signal on, unless the program has got it too.
-    fn pass(&self, program: Pid, signal: i32) {
-        // Ignore errors: the program has ended.
-        let _ = match Signal::from_named_raw(signal) {
-            Some(signal) if self.broadcasts.take(signal) => return,
-            // These would end the children of the program, which do not expect them.
-            Some(signal @ (Signal::USR1 | Signal::USR2)) => kill_process(program, signal),
-            Some(signal) => kill_process_group(program, signal),
-            None => return,
-        };
-    }
+/// Returns the daemon that continues a program which has ended in this way.
+fn daemon_of(program: &Program, ending: Option<&Ending>) -> Option<Program> {
+    matches!(ending, Some(Ending::Exited(0))).then(|| program.daemon()).flatten()
 }
 
 /// Moves the time of the stop to `at`, unless it is earlier already.

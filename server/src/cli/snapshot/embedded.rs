@@ -1,6 +1,5 @@
 //! The command `kontiki snapshot` on the backups of an embedded group.
 
-use std::fmt::Display;
 use std::path::Path;
 use std::process::ExitCode;
 
@@ -15,7 +14,7 @@ use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 use tonic::Streaming;
 
-use super::{ExtractArgs, RestoreArgs};
+use super::{ExtractArgs, RestoreArgs, incomplete};
 use crate::cli::embedded::Group;
 use crate::cli::status::size;
 use crate::cli::{Align, Failure, Table, show};
@@ -88,22 +87,34 @@ pub(super) fn stage(args: &RestoreArgs, archive: &Archive) -> Result<ExitCode, F
     show(text.as_bytes())
 }
 
-pub(super) async fn save(group: &Group, path: &Path) -> Result<ExitCode, Failure> {
+pub(super) async fn save(
+    group: &Group,
+    all_groups: bool,
+    path: &Path,
+) -> Result<ExitCode, Failure> {
+    let backup = download(group, all_groups, path).await?;
+    let contents = if all_groups {
+        format!("all groups, hash {:08x}", backup.check)
+    } else {
+        format!("index {}", backup.snapshot.last.index)
+    };
+    let size = state_size(&backup);
+    show(format!("Snapshot saved at {}: {contents}, {size}\n", path.display()).as_bytes())
+}
+
+pub(super) async fn download(
+    group: &Group,
+    all_groups: bool,
+    path: &Path,
+) -> Result<Backup, Failure> {
+    if all_groups {
+        return receive(group, group.backup_all_groups().await?, path).await;
+    }
     let backup = receive(group, group.backup().await?, path).await?;
-    if group.inspect().await.is_ok_and(|it| it.host.is_some()) {
+    if group.inspect().await.is_ok_and(|node| node.host.is_some()) {
         eprintln!("note: the file has only the root of the hosts; --all-groups saves all groups");
     }
-    show_saved(path, &format!("index {}", backup.snapshot.last.index), &backup)
-}
-
-pub(super) async fn save_all_groups(group: &Group, path: &Path) -> Result<ExitCode, Failure> {
-    let backup = receive(group, group.backup_all_groups().await?, path).await?;
-    show_saved(path, &format!("all groups, hash {:08x}", backup.check), &backup)
-}
-
-fn show_saved(path: &Path, contents: &str, backup: &Backup) -> Result<ExitCode, Failure> {
-    let size = state_size(backup);
-    show(format!("Snapshot saved at {}: {contents}, {size}\n", path.display()).as_bytes())
+    Ok(backup)
 }
 
 async fn receive(
@@ -130,10 +141,6 @@ async fn receive(
 async fn write(mut writer: BackupWriter, data: Bytes) -> Result<BackupWriter, Failure> {
     let written = spawn_blocking(move || writer.write(&data).map(|()| writer)).await;
     written.map_err(Failure::new)?.map_err(Failure::new)
-}
-
-fn incomplete(reason: impl Display) -> Failure {
-    Failure::new(format!("the snapshot is incomplete: {reason}; try again"))
 }
 
 pub(super) fn status_json(backup: &Backup, groups: Option<usize>) -> serde_json::Value {

@@ -63,6 +63,7 @@ pub(super) fn table(answers: &[Answer]) -> Table {
         ("STATE SIZE", Align::Right),
         ("DIVERGED", Align::Left),
         ("PLAINTEXT", Align::Left),
+        ("KONTIKI", Align::Left),
     ]);
     for Answer { endpoint, embedded, .. } in answers {
         let Some(node) = embedded else { continue };
@@ -80,6 +81,7 @@ pub(super) fn table(answers: &[Answer]) -> Table {
             cell(|app| size(app.state_bytes.try_into().unwrap_or(i64::MAX))),
             cell(|app| app.divergence.is_some().to_string()),
             node.plaintext.join(","),
+            node.release.clone(),
         ]);
     }
     table.without_empty_columns()

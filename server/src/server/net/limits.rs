@@ -16,7 +16,7 @@ const MEMORY_LEAST: u64 = 256 << 20;
 /// The memory of this process at its start.
 static MEMORY: LazyLock<Option<Memory>> = LazyLock::new(|| memory::find(Path::new("/")));
 
-/// The file descriptors reserved for the node: 128 for tables (see `store/tables.rs`), the others
+/// The file descriptors reserved for the node: 128 for tables (see `store/disk/tables.rs`), the others
 /// for the log, snapshots and peers.
 const FILES_RESERVED: u64 = 256;
 /// The minimum connection limit, even if fewer files can be opened.
@@ -30,6 +30,10 @@ pub(crate) const IDLE_TIME_MAX: Duration = Duration::from_secs(300);
 /// The maximum idle time while the connection limit is reached. New clients need some time to send
 /// their first request.
 pub(crate) const IDLE_TIME_CROWDED: Duration = Duration::from_millis(500);
+/// The same for a client that has made requests. Within this range, it gets [`PAUSES_CROWDED`] times its
+/// longest pause between two of them.
+pub(crate) const IDLE_TIME_IN_USE: [Duration; 2] = [Duration::from_secs(1), Duration::from_secs(4)];
+pub(crate) const PAUSES_CROWDED: u32 = 4;
 /// The maximum time for a TLS handshake, as in etcd.
 pub(crate) const HANDSHAKE_TIME_MAX: Duration = Duration::from_secs(10);
 /// The pause after a failed accept.

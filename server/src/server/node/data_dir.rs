@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use kontiki::kontiki_storage::{self, Disk, RealDisk, Wal};
 use kontiki::{NodeId, StartError};
 
+use crate::backup::Continuation;
 use crate::config::{ConfigError, ServeConfig};
 use crate::server::ServeError;
 use crate::store::StoreReader;
@@ -78,6 +79,12 @@ pub(super) fn check_name(
             name: config.name.clone(),
         }),
     }
+}
+
+/// Returns the note of the restore that has created the directory, if there is one.
+pub(crate) fn restore(config: &ServeConfig) -> Result<Option<Continuation>, ServeError> {
+    let path = config.data_dir.display().to_string();
+    Continuation::read(&config.data_dir).map_err(|error| ServeError::DataDir { path, error })
 }
 
 pub(crate) fn log_dir(config: &ServeConfig) -> PathBuf {

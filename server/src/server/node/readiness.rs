@@ -3,14 +3,17 @@
 //! A store that has not caught up may lack writes, and the users that protect them. Calls of
 //! clients wait, and so does the service manager. A node that is ready stays so.
 
-use std::time::Duration;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use tokio::time::{sleep, timeout_at};
 use tonic::Status;
 
 use super::backend::{Backend, stopped};
 use super::corruption::Checks;
+use crate::backup::Continuation;
+use crate::proto::kontiki::command::Action;
 use crate::server::observe::service_manager::ServiceManager;
+use crate::store::Caller;
 
 /// The message of refusals and of the status.
 pub(crate) const NOT_CAUGHT_UP: &str =
@@ -54,9 +57,9 @@ impl Backend {
 }
 
 /// Updates the phase until the node has caught up, or stops.
-pub(crate) async fn follow(backend: Backend) {
+pub(crate) async fn follow(backend: Backend, restore: Option<Continuation>) {
     let catch_up = async {
-        while backend.linearizable().await.is_err() {
+        while catch_up(&backend, restore).await.is_err() {
             sleep(RETRY_PAUSE).await;
         }
     };
@@ -74,6 +77,17 @@ pub(crate) async fn follow(backend: Backend) {
         () = catch_up => backend.phase.send_modify(|phase| *phase = Phase::CaughtUp),
         () = follow_leaders => {}
     }
+}
+
+/// Applies all acknowledged writes, and raises the revision of a cluster that was just restored.
+async fn catch_up(backend: &Backend, restore: Option<Continuation>) -> Result<(), Status> {
+    backend.linearizable().await?;
+    let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+    if let Some(skip) = restore.and_then(|restore| restore.command(backend.reader.revision(), now))
+    {
+        backend.propose(&Caller::Node, Action::SkipRevisions(skip)).await?;
+    }
+    Ok(())
 }
 
 /// Returns when the service manager knows that the node is ready, or when the node stops.

@@ -15,6 +15,7 @@ use super::machine::{AppliedTerm, Machine};
 use super::readiness::{self, Phase};
 use super::rebuild::{self, Storage};
 use super::{compactor, data_dir, engine, publish};
+use crate::backup::Continuation;
 use crate::config::ServeConfig;
 use crate::server::ServeError;
 use crate::server::observe::metrics::Metrics;
@@ -96,10 +97,10 @@ impl Replica {
     }
 
     /// Starts the tasks that no client waits for. They end when the set is dropped.
-    pub(crate) fn spawn_upkeep(&self) -> JoinSet<()> {
+    pub(crate) fn spawn_upkeep(&self, restore: Option<Continuation>) -> JoinSet<()> {
         let Self { backend, checks, .. } = self;
         let mut tasks = JoinSet::new();
-        tasks.spawn(readiness::follow(backend.clone()));
+        tasks.spawn(readiness::follow(backend.clone(), restore));
         tasks.spawn(publish::publish(backend.clone()));
         tasks.spawn(compactor::run(backend.clone()));
         tasks.spawn(corruption::run(backend.clone(), Arc::clone(checks)));

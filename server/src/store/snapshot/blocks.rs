@@ -5,9 +5,9 @@ use std::sync::Arc;
 
 use bytes::{Buf, Bytes};
 
-use super::super::error::SnapshotError;
 use super::{FORMAT, MAGIC};
 use crate::checksum::crc32c_append;
+use crate::store::error::SnapshotError;
 
 /// The maximum size of a block.
 pub(super) const BLOCK_BYTES: usize = 64 << 10;

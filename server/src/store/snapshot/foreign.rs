@@ -6,14 +6,14 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::super::auth::Auth;
-use super::super::base::Mark;
-use super::super::error::{SnapshotError, StoreError};
-use super::super::format::{Change, Put, Revision, kept_bytes};
-use super::super::lease::Leases;
 use super::Outgoing;
 use crate::proto::kontiki::AuthState;
 use crate::proto::mvccpb::KeyValue;
+use crate::store::error::{SnapshotError, StoreError};
+use crate::store::model::auth::Auth;
+use crate::store::model::format::{Change, Put, Revision, kept_bytes};
+use crate::store::model::lease::Leases;
+use crate::store::model::mark::Mark;
 
 /// A change of one key in another store.
 #[derive(Clone, Debug, PartialEq)]

@@ -5,11 +5,11 @@ use std::io::Read;
 use bytes::Bytes;
 use kontiki::Index;
 
-use super::super::base::{Mark, decode_mark};
-use super::super::error::{SnapshotError, StoreError};
-use super::super::format::{Change, KEY_BYTES_MAX, Revision};
 use super::blocks::BlockReader;
 use super::{FORMAT, Totals};
+use crate::store::error::{SnapshotError, StoreError};
+use crate::store::model::format::{Change, KEY_BYTES_MAX, Revision};
+use crate::store::model::mark::{Mark, decode_mark};
 
 /// A summary of a snapshot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -28,7 +28,7 @@ pub struct SnapshotStatus {
     pub changes: u64,
     /// The size in bytes.
     pub bytes: u64,
-    /// The [hash](super::super::StateHash::hash) of the store from which the snapshot was taken.
+    /// The [hash](crate::store::StateHash::hash) of the store from which the snapshot was taken.
     pub hash: u32,
 }
 

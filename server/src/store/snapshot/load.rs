@@ -10,14 +10,15 @@ use std::sync::Arc;
 
 use kontiki::Index;
 
-use super::super::base::{Base, LocalMark, Mark, encode_mark};
-use super::super::error::{SnapshotError, StoreError};
-use super::super::format::{
-    Change, INDEX_PUT, MARK, encode_version, index_row, index_value, key_row,
-};
-use super::super::tables::Tables;
 use super::Incoming;
 use crate::proto::kontiki::SweepMark;
+use crate::store::disk::tables::Tables;
+use crate::store::error::{SnapshotError, StoreError};
+use crate::store::model::format::{
+    Change, INDEX_PUT, MARK, encode_version, index_row, index_value, key_row,
+};
+use crate::store::model::mark::{LocalMark, Mark, encode_mark};
+use crate::store::state::base::Base;
 
 /// The size of a run, in flushes. Each run costs several syncs.
 const FLUSHES_PER_RUN: usize = 2;

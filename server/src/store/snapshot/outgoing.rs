@@ -2,13 +2,13 @@
 
 use std::io::{self, Read};
 
-use super::super::base::{LocalMark, Mark, encode_mark};
-use super::super::error::StoreError;
-use super::super::format::{Change, Revision};
-use super::super::history::History;
-use super::super::state::State;
 use super::Totals;
 use super::blocks::{BLOCK_BYTES, BlockWriter};
+use crate::store::error::StoreError;
+use crate::store::model::format::{Change, Revision};
+use crate::store::model::mark::{LocalMark, Mark, encode_mark};
+use crate::store::state::State;
+use crate::store::state::history::History;
 
 /// A reader that encodes changes as a snapshot. Besides their source, it holds a few blocks or the
 /// largest change in memory.

@@ -12,12 +12,14 @@ use super::random::is_valid;
 use super::requests::action;
 use super::{Fixture, command, compact, directory, lazy, put};
 use crate::proto::kontiki::command::Action;
-use crate::store::base::Base;
-use crate::store::flush::{flush, write_index, write_revisions};
-use crate::store::format::Revision;
+use crate::store::background::flush::{flush, write_index, write_revisions};
+use crate::store::background::sweep;
+use crate::store::disk::tables::Tables;
+use crate::store::model::format::Revision;
+use crate::store::requests::apply;
 use crate::store::state::State;
-use crate::store::tables::Tables;
-use crate::store::{Response, StateHash, Store, StoreError, apply, sweep};
+use crate::store::state::base::Base;
+use crate::store::{Response, StateHash, Store, StoreError};
 
 /// A random log with its expected results. Some of the commands are rejected.
 pub(super) struct Recording {
@@ -146,7 +148,8 @@ fn a_flush_interrupted_between_tables_has_no_visible_effect() {
                 for key in [&b"a"[..], b"b", b"c", b"ab", b"a\0", b"\0", b"\xff"] {
                     let (found, expected) = (after.find(key, at), before.state.find(key, at));
                     let shown = |found: Result<_, StoreError>| {
-                        let found: Option<crate::store::format::Version> = found.expect("works");
+                        let found: Option<crate::store::model::format::Version> =
+                            found.expect("works");
                         found.map(|found| (found.create, found.modified, found.version))
                     };
                     assert_eq!(shown(found), shown(expected), "{key:?} at {at}");

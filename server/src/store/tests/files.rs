@@ -9,7 +9,7 @@ use kontiki::Index;
 use super::snapshot::sample;
 use super::{ANYONE, Fixture, lazy, put, range};
 use crate::proto::kontiki::command::Action;
-use crate::store::format::{MARK, key_row};
+use crate::store::model::format::{MARK, key_row};
 use crate::store::{Store, verify};
 
 fn files_below(dir: &Path) -> Vec<PathBuf> {

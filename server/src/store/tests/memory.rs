@@ -9,7 +9,7 @@ use kontiki::{Index, Term};
 use super::{ANYONE, Fixture, command, delete, event_limit, lazy, lease_keys, put, range};
 use crate::proto::etcdserverpb::{LeaseGrantRequest, PutRequest};
 use crate::proto::kontiki::command::Action;
-use crate::store::format::{INLINE_BYTES_MAX, Value};
+use crate::store::model::format::{INLINE_BYTES_MAX, Value};
 use crate::store::state::{CACHED_BYTES_MAX, NEWEST};
 use crate::store::{Answer, Options};
 

@@ -14,8 +14,8 @@ use rand_pcg::Pcg64Mcg;
 use super::alarms::file_sizes;
 use super::{directory, lazy};
 use crate::store::Options;
-use crate::store::table::{Table, View};
-use crate::store::tables::Tables;
+use crate::store::disk::table::{Table, View};
+use crate::store::disk::tables::Tables;
 
 const FILE_BYTES: u64 = 4 << 10;
 

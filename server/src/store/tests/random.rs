@@ -9,7 +9,7 @@ use super::{ANYONE, Fixture, eager, event_limit, lazy, lease_keys};
 use crate::proto::etcdserverpb::{RangeRequest, RangeResponse, TxnRequest};
 use crate::proto::kontiki::command::Action;
 use crate::proto::mvccpb::Event;
-use crate::store::write::header;
+use crate::store::requests::write::header;
 use crate::store::{
     Failure, KvError, Options, StoreReader, validate_delete_range, validate_put,
     validate_range_parts, validate_txn,
@@ -43,7 +43,10 @@ pub(super) fn is_valid(action: &Action) -> bool {
         Action::Txn(request) => validate_txn(request, 128).is_ok(),
         Action::LeaseGrant(_) | Action::LeaseRevoke(_) | Action::LeaseCheckpoint(_) => true,
         Action::Compact(_) | Action::Alarm(_) | Action::SetMember(_) => true,
-        Action::Auth(_) | Action::HashCheck(_) | Action::HashReport(_) => true,
+        Action::Auth(_)
+        | Action::HashCheck(_)
+        | Action::HashReport(_)
+        | Action::SkipRevisions(_) => true,
     }
 }
 

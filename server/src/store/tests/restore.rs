@@ -15,11 +15,11 @@ use super::snapshot::{TIMEOUT, all_keys, read, sample, wait_for_sweep};
 use super::{ANYONE, Fixture, bytes, directory, eager, event_limit, lazy, put};
 use crate::proto::kontiki::SetMember;
 use crate::proto::kontiki::command::Action;
-use crate::store::base::Base;
+use crate::store::disk::merger::Merger;
+use crate::store::disk::tables::Tables;
 use crate::store::error::SnapshotError;
-use crate::store::merger::Merger;
 use crate::store::snapshot::{Incoming, load};
-use crate::store::tables::Tables;
+use crate::store::state::base::Base;
 use crate::store::{
     Events, KvError, Options, RevisionBump, Store, StoreError, StoreReader, snapshot_status,
 };

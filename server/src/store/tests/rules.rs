@@ -508,7 +508,7 @@ fn does_not_open_a_store_of_a_later_version() {
         let (store, _) = open().expect("a fresh store");
         let keys = store.shared.read().base.tables.keys.clone();
         let mark = StoreMark { format: 4, ..StoreMark::default() }.encode_to_vec();
-        keys.write([(super::super::format::MARK, Some(mark))], 0).expect("it works");
+        keys.write([(crate::store::model::format::MARK, Some(mark))], 0).expect("it works");
     }
     let error = open().err().expect("a later version");
     assert!(matches!(error, StoreError::NewerFormat { found: 4, known: 3 }));

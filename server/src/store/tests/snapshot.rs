@@ -17,8 +17,8 @@ use crate::proto::etcdserverpb::RangeRequest;
 use crate::proto::etcdserverpb::request_op::Request;
 use crate::proto::kontiki::SetMember;
 use crate::proto::kontiki::command::Action;
-use crate::store::base::{LocalMark, encode_mark};
 use crate::store::error::SnapshotError;
+use crate::store::model::mark::{LocalMark, encode_mark};
 use crate::store::snapshot::BlockWriter;
 use crate::store::{
     Options, Progress, SnapshotStatus, StateHash, StoreError, StoreReader, snapshot_status,

@@ -10,9 +10,9 @@ use super::{Fixture, eager, lazy};
 use crate::proto::etcdserverpb::LeaseGrantRequest;
 use crate::proto::kontiki::command::Action;
 use crate::proto::kontiki::{HashCheck, HashReport};
-use crate::store::base::Base;
-use crate::store::format::{Revision, key_row};
-use crate::store::table::Table;
+use crate::store::disk::table::Table;
+use crate::store::model::format::{Revision, key_row};
+use crate::store::state::base::Base;
 use crate::store::{Answer, StateView};
 
 fn view(fixture: &mut Fixture) -> StateView {

@@ -8,7 +8,7 @@ use kontiki_harness::proxy::Proxy;
 use kontiki_harness::{Process, command};
 use rustix::process::{Pid, Signal, kill_process, kill_process_group};
 
-use super::{LONG, Stage, code, exists, watchdog_of};
+use super::{LONG, Stage, children_of, code, exists, watchdog_of};
 use crate::kit::{BINARY, Client, eventually, run_to_end};
 
 /// Writes its process id and then each signal to `$0`, and ends when `$0.finish` exists.
@@ -16,6 +16,22 @@ const RECORDER: &str = r#"
     for signal in TERM HUP QUIT USR1 USR2 WINCH; do trap "echo $signal >>$0" $signal; done
     echo $$ >$0
     until [ -e $0.finish ]; do sleep 0.02; done"#;
+
+/// The flags of `unshare` that make its program process 1.
+pub(super) const NAMESPACE: [&str; 5] =
+    ["--user", "--map-root-user", "--pid", "--kill-child", "--mount-proc"];
+
+pub(super) fn has_pid_namespaces() -> bool {
+    let works = command("unshare")
+        .args(NAMESPACE)
+        .arg("true")
+        .status()
+        .is_ok_and(|status| status.success());
+    if !works {
+        eprintln!("SKIPPED: cannot create a PID namespace");
+    }
+    works
+}
 
 /// The recipients of a signal.
 #[derive(Clone, Copy, Debug)]
@@ -28,13 +44,13 @@ enum To {
 
 fn send(candidate: &Process, program: Pid, to: To, signal: Signal) {
     let main = Pid::from_child(&candidate.child);
-    let watchdog = watchdog_of(candidate).expect("a watchdog");
     let sent = match to {
         To::Candidate => kill_process(main, signal),
         To::Group => kill_process_group(main, signal),
-        To::All => {
-            [main, watchdog, program].into_iter().try_for_each(|pid| kill_process(pid, signal))
-        }
+        To::All => [vec![main], children_of(candidate), vec![program]]
+            .concat()
+            .into_iter()
+            .try_for_each(|pid| kill_process(pid, signal)),
     };
     sent.expect("sent");
 }
@@ -58,6 +74,42 @@ async fn a_signal_reaches_the_program_once() {
         assert_eq!(got, ["USR1", "USR2", "QUIT", "WINCH", "TERM"], "{to:?}");
     };
     tokio::join!(check(To::Candidate), check(To::Group), check(To::All));
+}
+
+#[tokio::test]
+async fn a_job_gets_sigterm_once_whether_or_not_its_wrapper_passes_it_on() {
+    // A shell would run its trap only once for two signals in a row.
+    let job = r#"
+        open my $out, ">>", $ARGV[0]; $out->autoflush;
+        $SIG{TERM} = sub { print $out "TERM\n" };
+        print $out "started\n";
+        select undef, undef, undef, 0.02 until -e "$ARGV[0].finish";"#;
+    let stage = Stage::start().await;
+    std::fs::write(stage.path("job"), job).expect("written");
+    let mut wrappers = vec![
+        "trap 'kill $!' TERM; JOB & wait; wait",
+        "trap 'kill $!' TERM; JOB & wait",
+        "trap 'kill $!' TERM; timeout --foreground 600 JOB & wait; wait",
+        "trap : TERM; JOB & wait; wait",
+        "trap : TERM; JOB; true",
+    ];
+    if command("runuser").args(["-u", "root", "true"]).status().is_ok_and(|status| status.success())
+    {
+        wrappers.push("exec runuser -u root -- JOB");
+    }
+    for (number, wrapper) in wrappers.into_iter().enumerate() {
+        let file = format!("signals{number}");
+        let mut candidate =
+            stage.spawn(&["lock", "e", LONG], &wrapper.replace("JOB", &format!("perl job {file}")));
+        stage.line(&file, 1).await;
+        tokio::time::sleep(Duration::from_millis(100)).await;
+        candidate.signal(Signal::TERM);
+        stage.line(&file, 2).await;
+        tokio::time::sleep(Duration::from_millis(300)).await;
+        std::fs::write(stage.path(&format!("{file}.finish")), "").expect("written");
+        candidate.wait().expect("it ends");
+        assert_eq!(stage.read(&file), "started\nTERM\n", "{wrapper}");
+    }
 }
 
 #[tokio::test]
@@ -133,11 +185,8 @@ async fn a_blocked_standard_error_does_not_block_the_candidate() {
 
 #[tokio::test]
 async fn process_1_reaps_orphans_and_passes_sigquit_on() {
-    const NAMESPACE: [&str; 5] =
-        ["--user", "--map-root-user", "--pid", "--kill-child", "--mount-proc"];
-    if !command("unshare").args(NAMESPACE).arg("true").status().is_ok_and(|status| status.success())
-    {
-        return eprintln!("SKIPPED: cannot create a PID namespace");
+    if !has_pid_namespaces() {
+        return;
     }
     let stage = Stage::start().await;
     // The orphan of a health check becomes a child of process 1, as this one is.
@@ -150,9 +199,9 @@ async fn process_1_reaps_orphans_and_passes_sigquit_on() {
     let candidate = watchdog_of(&unshare).expect("a child");
     let children = format!("/proc/{candidate}/task/{candidate}/children");
     let count = || std::fs::read_to_string(&children).expect("a list").split_whitespace().count();
-    assert_eq!(count(), 2);
+    assert_eq!(count(), 3);
     run_to_end(&mut stage.prepare(command("touch"), &["check"])).succeeded();
-    eventually("the orphan is reaped", async || count() == 1).await;
+    eventually("the orphan is reaped", async || count() == 2).await;
     kill_process(candidate, Signal::QUIT).expect("sent");
     assert_eq!(code(&mut unshare), Some(3));
 }

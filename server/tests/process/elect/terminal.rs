@@ -5,17 +5,18 @@ use std::process::{ChildStdin, Stdio};
 
 use kontiki_harness::{Process, command};
 
+use super::signals::{NAMESPACE, has_pid_namespaces};
 use super::{LONG, Stage, code};
 use crate::kit::{BINARY, eventually};
 
 /// A script of bash on a terminal of its own. It calls `program.sh` as `$LOCK`.
-struct Terminal {
-    process: Process,
+pub(super) struct Terminal {
+    pub(super) process: Process,
     keys: ChildStdin,
 }
 
 impl Terminal {
-    fn start(stage: &Stage, caller: &str, program: &str) -> Self {
+    pub(super) fn start(stage: &Stage, caller: &str, program: &str) -> Self {
         std::fs::write(stage.path("caller.sh"), caller).expect("written");
         std::fs::write(stage.path("program.sh"), program).expect("written");
         // A test run in the background of a script ignores SIGINT, and bash would inherit that.
@@ -28,12 +29,12 @@ impl Terminal {
         Self { process, keys }
     }
 
-    fn press(&mut self, keys: &str) {
-        self.keys.write_all(keys.as_bytes()).expect("written");
+    pub(super) fn press(&mut self, keys: &str) {
+        drop(self.keys.write_all(keys.as_bytes())); // Ignore the error: the script has ended.
     }
 }
 
-/// Programs that note their start in `program`. The second takes the terminal.
+/// Programs that note their start in `program`. The second reads the terminal.
 const BEGINNINGS: [&str; 2] = ["echo $$ >program", "read -r line; echo $$ >program"];
 
 #[tokio::test]
@@ -67,6 +68,22 @@ async fn ctrl_c_ends_the_calling_script_unless_the_program_handles_it() {
 }
 
 #[tokio::test]
+async fn a_program_gets_ctrl_c_once_and_may_survive_it() {
+    // `setsid` leaves the group that the terminal signals.
+    for wrapper in ["", "setsid"] {
+        let stage = Stage::start().await;
+        let caller = format!("exec {BINARY} lock e {LONG} --grace=0.1 -- {wrapper} sh program.sh");
+        let program = "trap 'echo >>keys' INT; echo >program
+            until [ -e keys ]; do sleep 0.02; done; sleep 1; exit 4";
+        let mut terminal = Terminal::start(&stage, &caller, program);
+        stage.line("program", 1).await;
+        terminal.press("\x03");
+        let outcome = (code(&mut terminal.process), stage.read("keys"));
+        assert_eq!(outcome, (Some(4), "\n".into()), "{wrapper}");
+    }
+}
+
+#[tokio::test]
 async fn ctrl_z_suspends_the_program_until_its_job_is_continued() {
     for beginning in BEGINNINGS {
         let stage = Stage::start().await;
@@ -91,7 +108,7 @@ async fn ctrl_z_suspends_the_program_until_its_job_is_continued() {
 }
 
 #[tokio::test]
-async fn a_pager_gets_the_terminal_back_from_the_program() {
+async fn a_pager_shares_the_terminal_with_the_program() {
     let stage = Stage::start().await;
     let pager = r#"read -r line; read -r key </dev/tty; echo "$line $key" >pager"#;
     let caller = format!("set -m; $LOCK | sh -c '{pager}'");
@@ -100,4 +117,40 @@ async fn a_pager_gets_the_terminal_back_from_the_program() {
     terminal.press("yes\nq\n");
     assert_eq!(code(&mut terminal.process), Some(0));
     assert_eq!(stage.read("pager"), "yes q\n");
+}
+
+#[tokio::test]
+async fn a_signal_to_the_job_reaches_the_program_once_and_its_own_signal_stops_nothing() {
+    let stage = Stage::start().await;
+    let caller = format!("set -m; {BINARY} lock e {LONG} --grace=0.1 -- sh program.sh; exit $?");
+    let mut terminal = Terminal::start(&stage, &caller, "trap '' TERM; kill 0; sleep 1; exit 4");
+    assert_eq!(code(&mut terminal.process), Some(4));
+
+    let caller = "set -m; $LOCK & read -r line; kill %1; wait %1";
+    let program =
+        "trap 'echo >>terms' TERM; echo >program; until [ -e finish ]; do sleep 0.02; done";
+    let mut terminal = Terminal::start(&stage, caller, program);
+    stage.line("program", 1).await;
+    terminal.press("\n");
+    stage.line("terms", 1).await;
+    tokio::time::sleep(std::time::Duration::from_millis(500)).await;
+    std::fs::write(stage.path("finish"), "").expect("written");
+    assert_eq!((code(&mut terminal.process), stage.read("terms")), (Some(0), "\n".into()));
+}
+
+#[tokio::test]
+#[ignore = "slow: waits for leases or tokens to expire"]
+async fn process_1_loses_its_lease_after_ctrl_z() {
+    if !has_pid_namespaces() {
+        return;
+    }
+    let stage = Stage::start().await;
+    let lock = format!("unshare {} {BINARY} lock e --ttl=3 -- sh program.sh", NAMESPACE.join(" "));
+    let caller = format!("set -m; {lock}; read -r line; fg");
+    let mut terminal = Terminal::start(&stage, &caller, "echo >program; exec sleep 600");
+    stage.line("program", 1).await;
+    terminal.press("\x1a");
+    stage.wait_for_queue("e", &[]).await;
+    terminal.press("\n");
+    assert_eq!(code(&mut terminal.process), Some(75));
 }

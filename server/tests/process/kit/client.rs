@@ -122,26 +122,7 @@ impl Client {
     /// Reads all keys from the local state of this node, in pages, and returns them with their
     /// revision.
     pub(crate) async fn dump_local(&mut self) -> Result<(i64, Vec<KeyValue>), ClientError> {
-        const PAGE: i64 = 256;
-        let mut request = RangeRequest {
-            key: Bytes::from_static(&[0]),
-            range_end: Bytes::from_static(&[0]),
-            serializable: true,
-            limit: PAGE,
-            ..RangeRequest::default()
-        };
-        let mut all: Vec<KeyValue> = Vec::new();
-        loop {
-            let page = self.range(request.clone()).await?;
-            if request.revision == 0 {
-                request.revision = page.header.expect("every response has a header").revision;
-            }
-            all.extend(page.kvs);
-            match all.last() {
-                Some(last) if page.more => request.key = [&last.key[..], &[0]].concat().into(),
-                Some(_) | None => return Ok((request.revision, all)),
-            }
-        }
+        kontiki_harness::store::read_local(&self.0, "").await
     }
 
     pub(crate) async fn status(&mut self) -> Result<StatusResponse, ClientError> {

@@ -2,6 +2,7 @@
 
 use std::path::Path;
 
+use kontiki_harness::store::{agreed_leader, common_hash};
 use kontiki_server::proto::kontiki::InspectResponse;
 use kontiki_server::proto::kontiki::member_change::Change;
 use kontiki_server::proto::mvccpb::KeyValue;
@@ -206,19 +207,8 @@ impl Cluster {
     /// Waits until all nodes in `among` agree that one of them is the leader, and returns its
     /// index.
     pub(crate) async fn leader_among(&self, among: &[usize]) -> usize {
-        until("the nodes agree on a leader", async || {
-            let (mut leaders, mut ids) = (Vec::new(), Vec::new());
-            for at in among {
-                let status = self.client(*at).status().await.ok()?;
-                ids.push(status.header.expect("every response has a header").member_id);
-                leaders.push((status.leader, status.raft_term));
-            }
-            let first = leaders[0];
-            let agreed = leaders.iter().all(|leader| *leader == first);
-            let at = ids.iter().position(|id| *id == first.0)?;
-            agreed.then_some(among[at])
-        })
-        .await
+        let nodes: Vec<_> = among.iter().map(|at| self.client(*at).0).collect();
+        among[until("the nodes agree on a leader", async || agreed_leader(&nodes).await).await]
     }
 
     /// Waits until the first three nodes agree on a leader, and returns its index.
@@ -247,33 +237,10 @@ impl Cluster {
 
     /// Waits until all running nodes are at the same revision, and returns their common hash.
     pub(crate) async fn same_hash(&self) -> u32 {
-        until("all nodes have the same hash", async || {
-            let running = || (0..self.nodes.len()).filter(|at| self.nodes[*at].is_running());
-            let mut revisions = Vec::new();
-            for at in running() {
-                let header = self.client(at).status().await.ok()?.header?;
-                revisions.push(header.revision);
-            }
-            let revision = *revisions.iter().max()?;
-            if revisions.iter().any(|other| *other != revision) {
-                return None;
-            }
-            let mut hashes = Vec::new();
-            for at in running() {
-                hashes.push(self.client(at).0.hash_kv(revision).await.ok()?);
-            }
-            let first = hashes.first()?;
-            // A compaction changes the hash, but not the revision.
-            if hashes.iter().any(|it| it.compact_revision != first.compact_revision) {
-                return None;
-            }
-            assert!(
-                hashes.iter().all(|it| it.hash == first.hash),
-                "they have diverged: {hashes:?}"
-            );
-            Some(first.hash)
-        })
-        .await
+        let running = (0..self.nodes.len()).filter(|at| self.nodes[*at].is_running());
+        let nodes: Vec<_> = running.map(|at| self.client(at).0).collect();
+        let common = until("all nodes have the same hash", async || common_hash(&nodes).await);
+        common.await.expect("equal hashes").1
     }
 
     /// Waits until all running nodes have the same data, and returns it. The data contains all

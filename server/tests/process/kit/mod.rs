@@ -20,7 +20,7 @@ pub(crate) use kontiki_harness::{
     DEADLINE, ELECTION_MS, HEARTBEAT_MS, Node, Ran, Serve, certificates, eventually, run_to_end,
     until, web, with_deadline,
 };
-pub(crate) use load::{Acknowledged, Load, lost_or_duplicated};
+pub(crate) use load::{Acknowledged, Load, assert_linearizable, lost_or_duplicated};
 pub(crate) use operator::{add_voter, set_address};
 
 pub(crate) const BINARY: &str = env!("CARGO_BIN_EXE_kontiki");

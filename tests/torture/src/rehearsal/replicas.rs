@@ -7,12 +7,11 @@ use kontiki_client::ClientUrl;
 use kontiki_client::concurrency::Token;
 use kontiki_harness::proxy::Proxy;
 use kontiki_server::cli::Failure;
-use kontiki_server::cluster::process::{Process, Program};
+use kontiki_server::cluster::process::{Process, Program, last_lines};
 use rustix::process::Signal;
 use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::sync::mpsc;
 
-use super::cluster::check_alive;
 use super::replica::Line;
 
 pub(crate) const NAMES: [&str; 3] = ["r1", "r2", "r3"];
@@ -119,8 +118,15 @@ impl Replicas {
                 Line::Leads(_) | Line::Ended(_) => {}
             }
         }
-        let mut replicas = self.replicas.iter_mut();
-        replicas.try_for_each(|replica| check_alive(&mut replica.process, &replica.program.log))
+        for Replica { process, program, .. } in &mut self.replicas {
+            if process.has_ended() {
+                let (log, last) = (program.log.display(), last_lines(&program.log, 3));
+                return Err(Failure::new(format!(
+                    "a replica has exited; {log} ends with:\n{last}"
+                )));
+            }
+        }
+        Ok(())
     }
 
     pub(crate) async fn resign(&mut self, at: usize) -> Result<(), Failure> {

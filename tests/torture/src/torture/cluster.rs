@@ -3,12 +3,11 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use kontiki_client::proto::etcdserverpb::RangeRequest;
+use kontiki_client::ClientUrl;
 use kontiki_client::proto::mvccpb::KeyValue;
-use kontiki_client::{ClientUrl, prefix_end};
+use kontiki_harness::store::{common_hash, read_local};
 use kontiki_server::admin::Admin;
 use kontiki_server::proto::kontiki::InspectResponse;
-use rustix::process::Signal;
 use tokio::sync::watch;
 
 use super::disk::SmallDisk;
@@ -16,6 +15,7 @@ use super::links::Links;
 use super::node::{Common, Node};
 use super::schedule::{Partition, Target};
 use super::until;
+use crate::workload::by_key;
 use kontiki_server::cli::Failure;
 
 /// The nodes and their links. Dropping it ends all processes.
@@ -38,8 +38,7 @@ impl Cluster {
         seed: u64,
         fills_disks: bool,
     ) -> Result<Self, Failure> {
-        let nodes = (1..=count).map(|number| Node::new(number, &common));
-        let nodes = nodes.collect::<Result<Vec<_>, _>>()?;
+        let nodes = (1..=count).map(|number| Node::new(number, &common)).collect();
         let links = Links::new(seed).map_err(Failure::new)?;
         let mut cluster = Self {
             common,
@@ -51,14 +50,14 @@ impl Cluster {
         };
         let members: Vec<String> = cluster.nodes.iter().map(Node::as_member).collect();
         for node in &mut cluster.nodes {
-            node.members = members.join(",");
+            node.serve.members = members.join(",");
         }
         if fills_disks {
             cluster.mount_small_disk((seed % count as u64) as usize).await;
         }
         for at in 0..count {
             cluster.add_proxy(at)?;
-            cluster.start_node(at)?;
+            cluster.start_node(at);
         }
         cluster.publish_endpoints();
         cluster.wait_for_leader().await?;
@@ -66,7 +65,7 @@ impl Cluster {
     }
 
     /// Creates a node that does not run yet. Its number is new.
-    pub(crate) fn new_node(&mut self) -> Result<Node, Failure> {
+    pub(crate) fn new_node(&mut self) -> Node {
         self.next_number += 1;
         Node::new(self.next_number - 1, &self.common)
     }
@@ -74,7 +73,7 @@ impl Cluster {
     /// Puts the data of a node on a disk that can be filled, if possible.
     async fn mount_small_disk(&mut self, at: usize) {
         let node = &mut self.nodes[at];
-        match SmallDisk::mount(&node.data_dir).await {
+        match SmallDisk::mount(&node.serve.data_dir).await {
             Ok(disk) => (node.disk, self.small_disk) = (Some(disk), Ok(())),
             Err(reason) => self.small_disk = Err(reason),
         }
@@ -83,7 +82,7 @@ impl Cluster {
     pub(crate) fn add_proxy(&mut self, at: usize) -> Result<(), Failure> {
         let node = &self.nodes[at];
         if self.common.has_proxies {
-            let added = self.links.add(node.number, node.proxy_port, node.peer_port);
+            let added = self.links.add(node.number, node.proxy_port, node.serve.peer_port);
             added.map_err(|error| Failure::new(format!("cannot listen: {error}")))?;
         }
         Ok(())
@@ -93,34 +92,30 @@ impl Cluster {
         self.endpoints.send_replace(self.nodes.iter().map(Node::client_url).collect());
     }
 
-    pub(crate) fn start_node(&mut self, at: usize) -> Result<(), Failure> {
+    pub(crate) fn start_node(&mut self, at: usize) {
         let node = &mut self.nodes[at];
-        let process = node.spawn(&self.common)?;
-        self.links.set_process(node.number, Some(process));
-        Ok(())
+        node.spawn(&self.common);
+        self.links.set_process(node.number, node.pid());
     }
 
     /// Kills a node with SIGKILL.
-    pub(crate) async fn kill(&mut self, at: usize) {
-        let node = &mut self.nodes[at];
-        if let Some(mut process) = node.process.take() {
-            process.kill().await;
-        }
-        self.links.set_process(node.number, None);
+    pub(crate) fn kill(&mut self, at: usize) {
+        self.nodes[at].kill();
+        self.links.set_process(self.nodes[at].number, None);
     }
 
     pub(crate) fn pause(&mut self, at: usize) {
         let node = &mut self.nodes[at];
-        if let Some(process) = &node.process {
-            process.signal(Signal::STOP);
+        if node.is_running() {
+            node.pause();
             node.is_paused = true;
         }
     }
 
     pub(crate) fn resume(&mut self, at: usize) {
         let node = &mut self.nodes[at];
-        if let Some(process) = &node.process {
-            process.signal(Signal::CONT);
+        if node.is_running() {
+            node.resume();
             node.is_paused = false;
         }
     }
@@ -132,13 +127,7 @@ impl Cluster {
 
     /// Fails if a node has ended without being stopped.
     pub(crate) fn check_alive(&mut self) -> Result<(), Failure> {
-        for node in &mut self.nodes {
-            if node.process.as_mut().is_some_and(|process| process.has_ended()) {
-                let log = node.log_tail();
-                return Err(Failure::new(format!("{} ended unexpectedly; {log}", node.name)));
-            }
-        }
-        Ok(())
+        self.nodes.iter_mut().try_for_each(|node| node.check_alive()).map_err(Failure::new)
     }
 
     /// Returns the positions of the nodes that `target` selects.
@@ -181,10 +170,10 @@ impl Cluster {
 
     /// Returns the status of a node, if it answers.
     pub(crate) async fn inspect(&self, at: usize) -> Option<InspectResponse> {
-        if !self.nodes[at].is_running() {
+        if !self.nodes[at].is_awake() {
             return None;
         }
-        self.nodes[at].client().inspect().await.ok()
+        self.nodes[at].client.inspect().await.ok()
     }
 
     /// Returns the node that reports to lead in the highest term.
@@ -211,27 +200,9 @@ impl Cluster {
     /// Waits until all nodes have reached the same revision. Returns it with the hash of the store,
     /// or fails if the hashes differ.
     pub(crate) async fn wait_until_equal(&self) -> Result<(i64, u32), Failure> {
-        let agreed = until("all nodes reach the same revision", async || {
-            let mut states = Vec::new();
-            for node in &self.nodes {
-                let revision = node.client().status().await.ok()?.header?.revision;
-                let hashed = node.client().hash_kv(revision).await.ok()?;
-                states.push(((revision, hashed.compact_revision), hashed.hash));
-            }
-            // A compaction changes the hash without a new revision.
-            let is_equal = states.iter().all(|state| state.0 == states[0].0);
-            is_equal.then_some(states)
-        });
-        let states = agreed.await?;
-        let hashes: Vec<String> = states.iter().map(|(_, hash)| format!("{hash:08x}")).collect();
-        if states.iter().any(|state| state.1 != states[0].1) {
-            let revision = states[0].0.0;
-            return Err(Failure::new(format!(
-                "the replicas have diverged: at revision {revision} the hashes are {}",
-                hashes.join(", ")
-            )));
-        }
-        Ok((states[0].0.0, states[0].1))
+        let nodes: Vec<_> = self.nodes.iter().map(|node| node.client.clone()).collect();
+        let common = until("all nodes reach the same revision", async || common_hash(&nodes).await);
+        common.await?.map_err(Failure::new)
     }
 
     /// Reads all keys with a prefix from one node, in pages.
@@ -240,38 +211,13 @@ impl Cluster {
         at: usize,
         prefix: &str,
     ) -> Result<BTreeMap<String, KeyValue>, Failure> {
-        const PAGE: i64 = 500;
-        let client = self.nodes[at].client();
-        let mut request = RangeRequest {
-            key: prefix.to_owned().into(),
-            range_end: prefix_end(prefix.as_bytes()).into(),
-            serializable: true,
-            limit: PAGE,
-            ..RangeRequest::default()
-        };
-        let mut held = BTreeMap::new();
-        loop {
-            let page = client.range(request.clone()).await.map_err(Failure::new)?;
-            if request.revision == 0 {
-                request.revision = page.header.map_or(0, |header| header.revision);
-            }
-            if let Some(last) = page.kvs.last().filter(|_| page.more) {
-                request.key = [&last.key[..], &[0]].concat().into();
-            }
-            let entry = |kv: KeyValue| (String::from_utf8_lossy(&kv.key).into_owned(), kv);
-            held.extend(page.kvs.into_iter().map(entry));
-            if !page.more {
-                return Ok(held);
-            }
-        }
+        Ok(by_key(read_local(&self.nodes[at].client, prefix).await?.1))
     }
 
     /// Stops all processes, and unmounts the disk.
     pub(crate) async fn end(mut self) {
         for node in &mut self.nodes {
-            if let Some(mut process) = node.process.take() {
-                process.kill().await;
-            }
+            node.kill();
             if let Some(disk) = node.disk.take() {
                 disk.unmount().await;
             }

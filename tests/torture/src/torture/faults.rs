@@ -23,7 +23,7 @@ impl Cluster {
             Fault::Killed { target, again } => {
                 let victims = self.find(*target).await;
                 for at in &victims {
-                    self.kill(*at).await;
+                    self.kill(*at);
                 }
                 let killed = (victims.len() * (1 + again.len())) as u64;
                 let words =
@@ -55,13 +55,13 @@ impl Cluster {
     ) -> Result<(), Failure> {
         match fault {
             Fault::Killed { again, .. } => {
-                self.start_all(&begun.victims)?;
+                self.start_all(&begun.victims);
                 for pause in again {
                     sleep(*pause).await;
                     for at in &begun.victims {
-                        self.kill(*at).await;
+                        self.kill(*at);
                     }
-                    self.start_all(&begun.victims)?;
+                    self.start_all(&begun.victims);
                 }
             }
             Fault::Paused(_) => {
@@ -76,8 +76,8 @@ impl Cluster {
         Ok(())
     }
 
-    pub(super) fn start_all(&mut self, victims: &[usize]) -> Result<(), Failure> {
-        victims.iter().try_for_each(|at| self.start_node(*at))
+    pub(super) fn start_all(&mut self, victims: &[usize]) {
+        victims.iter().for_each(|at| self.start_node(*at))
     }
 }
 

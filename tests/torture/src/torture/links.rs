@@ -240,7 +240,7 @@ mod tests {
         if Links::check().is_err() {
             return;
         }
-        let ports = kontiki_server::ports::free(2);
+        let ports = kontiki_harness::ports::free(2);
         let echo = TcpListener::bind(("127.0.0.1", ports[1])).await.expect("free");
         tokio::spawn(async move {
             let (mut socket, _) = echo.accept().await.expect("accepted");

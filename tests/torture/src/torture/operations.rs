@@ -15,7 +15,6 @@ use super::disk::SmallDisk;
 use super::schedule::{Operation, Target};
 use super::{damage, disk, until};
 use kontiki_server::cli::Failure;
-use kontiki_server::cluster::process::{CLEAN_EXIT, last_lines};
 
 /// Time limit for a graceful shutdown.
 const STOP_MAX: Duration = Duration::from_secs(20);
@@ -59,22 +58,13 @@ impl Cluster {
 
     async fn restart(&mut self, target: Target) -> Result<Outcome, Failure> {
         let at = self.find(target).await[0];
-        if !self.nodes[at].is_running() {
+        if !self.nodes[at].is_awake() {
             return Ok(vec!["was down"]);
         }
         let was_leader = self.leader().await == Some(at);
-        let node = &mut self.nodes[at];
-        let exit = match &mut node.process {
-            Some(process) => process.stop(STOP_MAX).await,
-            None => return Ok(vec!["was down"]),
-        };
-        node.process = None;
-        self.links.set_process(node.number, None);
-        if exit != CLEAN_EXIT {
-            let log = node.log_tail();
-            return Err(Failure::new(format!("{}: after SIGTERM it {exit}; {log}", node.name)));
-        }
-        self.start_node(at)?;
+        self.nodes[at].terminate();
+        self.expect_exit(at, 0, STOP_MAX).await?;
+        self.start_node(at);
         Ok(vec![if was_leader { "of the leader" } else { "of a follower" }])
     }
 
@@ -87,31 +77,26 @@ impl Cluster {
         };
         let was_leader = self.leader().await == Some(at);
         let node = &self.nodes[at];
-        let process = node.process.as_ref().and_then(|process| process.pid());
         let writer = if let (Some(_), Some(disk)) = (small, &node.disk) {
             disk.fill().map_err(|error| Failure::new(format!("cannot fill a disk: {error}")))?;
             Some(self.write_large_values(at))
         } else {
-            disk::forbid_writes(process.unwrap_or(0)).map_err(Failure::new)?;
+            disk::forbid_writes(node.pid().unwrap_or(0)).map_err(Failure::new)?;
             None
         };
-        let code = self.wait_for_exit(at, EXIT_MAX).await;
+        let exit = self.expect_exit(at, FAILED, EXIT_MAX).await;
         if let Some(writer) = writer {
             writer.abort();
         }
+        exit?;
         let node = &self.nodes[at];
-        if code? != Some(FAILED) {
-            let log = node.log_tail();
-            return Err(Failure::new(format!("{} cannot write; {log}", node.name)));
-        }
         if let (Some(_), Some(disk)) = (small, &node.disk) {
-            if !last_lines(&node.log(), 3).contains("No space left") {
-                let log = node.log_tail();
-                return Err(Failure::new(format!("{}: its disk is full; {log}", node.name)));
+            if !node.last_lines(3).contains("No space left") {
+                return Err(node.error("does not say that its disk is full"));
             }
             disk.free().map_err(|error| Failure::new(format!("cannot free a disk: {error}")))?;
         }
-        self.start_node(at)?;
+        self.start_node(at);
         let what = if small.is_some() { "disk full" } else { "all writes fail" };
         Ok(vec![what, if was_leader { "of the leader" } else { "of a follower" }])
     }
@@ -119,7 +104,7 @@ impl Cluster {
     /// Writes large values until the space that the node has preallocated is used up.
     fn write_large_values(&self, except: usize) -> tokio::task::JoinHandle<()> {
         let node = &self.nodes[(except + 1) % self.nodes.len()];
-        let client = node.client().clone();
+        let client = node.client.clone();
         tokio::spawn(async move {
             for number in 0_u64.. {
                 let (key, value) = (format!("large/{}", number % 4), vec![number as u8; 512 << 10]);
@@ -130,39 +115,37 @@ impl Cluster {
         })
     }
 
-    /// Waits until a node exits, and returns its exit code.
-    async fn wait_for_exit(
+    /// Waits until a node exits, and checks its exit code.
+    async fn expect_exit(
         &mut self,
         at: usize,
+        code: i32,
         patience: Duration,
-    ) -> Result<Option<i32>, Failure> {
+    ) -> Result<(), Failure> {
         let node = &mut self.nodes[at];
-        let Some(process) = &mut node.process else { return Ok(None) };
-        let Ok(status) = tokio::time::timeout(patience, process.wait()).await else {
-            let log = node.log_tail();
-            return Err(Failure::new(format!("{} should have exited; {log}", node.name)));
-        };
-        node.process = None;
+        let found = node.exit_within(patience).await.map_err(Failure::new)?;
         self.links.set_process(node.number, None);
-        Ok(status.map_err(Failure::new)?.code())
+        if found != Some(code) {
+            return Err(node.error(&format!("has exited with {found:?} instead of {code}")));
+        }
+        Ok(())
     }
 
     /// Damages the log of a node. Its peers must repair it, or it must ask to be replaced.
     async fn corrupt(&mut self, target: Target, draw: u64) -> Result<Outcome, Failure> {
         let at = self.find(target).await[0];
-        self.kill(at).await;
+        self.kill(at);
         let raft = self.nodes[at].visible_data_dir().join("raft");
         let flipped = damage::flip_a_bit(&raft, draw);
         let flipped =
             flipped.map_err(|error| Failure::new(format!("cannot flip a bit: {error}")))?;
-        let log_start = std::fs::metadata(self.nodes[at].log()).map_or(0, |log| log.len());
-        self.start_node(at)?;
+        let log_start = self.nodes[at].log().len();
+        self.start_node(at);
         if flipped.is_none() {
             return Ok(vec!["log too short"]);
         }
         let repaired = until("a damaged node is repaired or exits", async || {
-            let process = self.nodes[at].process.as_mut();
-            if process.is_none_or(|process| process.has_ended()) {
+            if self.nodes[at].has_exited() {
                 return Some(false);
             }
             let status = self.inspect(at).await?;
@@ -170,14 +153,11 @@ impl Cluster {
         });
         let (repaired, node) = (repaired.await?, &self.nodes[at]);
         if repaired {
-            let log = std::fs::read(node.log()).map_err(Failure::new)?;
-            let log = String::from_utf8_lossy(&log[log_start as usize..]).into_owned();
-            let has_found_damage = log.contains("is damaged at byte");
+            let has_found_damage = node.log()[log_start..].contains("is damaged at byte");
             return Ok(vec![if has_found_damage { "repaired" } else { "without effect" }]);
         }
-        if !last_lines(&node.log(), 3).contains("member replace") {
-            let log = node.log_tail();
-            return Err(Failure::new(format!("{} is damaged and has exited; {log}", node.name)));
+        if !node.last_lines(3).contains("member replace") {
+            return Err(node.error("is damaged and has exited"));
         }
         self.replace(at, draw | 1).await?;
         Ok(vec!["beyond repair, replaced"])
@@ -186,11 +166,11 @@ impl Cluster {
     /// Damages a file of a node's store. The node must serve the right data afterwards.
     async fn damage_store(&mut self, target: Target, draw: u64) -> Result<Outcome, Failure> {
         let at = self.find(target).await[0];
-        self.kill(at).await;
+        self.kill(at);
         let damaged = damage::damage_a_file(&self.nodes[at].visible_data_dir().join("store"), draw);
         let how =
             damaged.map_err(|error| Failure::new(format!("cannot damage a store: {error}")))?;
-        self.start_node(at)?;
+        self.start_node(at);
         self.wait_until_repaired(at).await?;
         // Let the node read every block now, so that no second store is damaged at the same time.
         let client = Client::new(vec![self.nodes[at].client_url()], TIMEOUTS);
@@ -207,19 +187,19 @@ impl Cluster {
             let has_caught_up = status.leader != 0 && status.applied >= leader.committed;
             (has_caught_up && status.repair_target.is_none()).then_some(())
         });
-        let log = |failure| Failure::new(format!("{failure}; {}", self.nodes[at].log_tail()));
-        repaired.await.map_err(log)
+        repaired.await.map_err(|_| self.nodes[at].error("is not repaired in time"))
     }
 
     /// Replaces a member by a new one.
     async fn replace(&mut self, at: usize, id: u64) -> Result<(), Failure> {
         let old = self.id_of(at).await?;
-        let mut new = self.new_node()?;
+        let mut new = self.new_node();
         let others = self.nodes.iter().enumerate().filter(|(other, _)| *other != at);
         let members = others.map(|(_, node)| node.as_member()).chain([new.as_member()]);
-        (new.members, new.joins) = (members.collect::<Vec<_>>().join(","), true);
+        new.serve.members = members.collect::<Vec<_>>().join(",");
+        new.joins = true;
         if self.nodes[at].disk.is_some() {
-            new.disk = SmallDisk::mount(&new.data_dir).await.ok();
+            new.disk = SmallDisk::mount(&new.serve.data_dir).await.ok();
         }
         let add = NewMember { id, peer_urls: vec![new.peer_url()] };
         let changes = [Change::AddVoter(add), Change::Remove(old)];
@@ -240,7 +220,7 @@ impl Cluster {
         self.nodes.push(new);
         let last = self.nodes.len() - 1;
         self.add_proxy(last)?;
-        self.start_node(last)?;
+        self.start_node(last);
         until("the new member is a voter and the old one is removed", async || {
             let states = self.states().await?;
             let is_done = !states.contains_key(&old) && states.values().all(|it| it == "voter");
@@ -252,24 +232,18 @@ impl Cluster {
 
     /// Waits until a removed node exits, and deletes its data.
     async fn discard(&mut self, at: usize) -> Result<(), Failure> {
-        let is_running = self.nodes[at].process.as_mut().is_some_and(|it| !it.has_ended());
-        if is_running {
-            let code = self.wait_for_exit(at, EXIT_MAX).await?;
-            if code != Some(REMOVED) {
-                let node = &self.nodes[at];
-                let log = node.log_tail();
-                return Err(Failure::new(format!("{} was removed; {log}", node.name)));
-            }
+        if !self.nodes[at].has_exited() {
+            self.expect_exit(at, REMOVED, EXIT_MAX).await?;
         }
-        let old = self.nodes.swap_remove(at);
+        let mut old = self.nodes.swap_remove(at);
         self.links.set_process(old.number, None);
         self.links.remove(old.number);
         self.publish_endpoints();
-        if let Some(disk) = old.disk {
+        if let Some(disk) = old.disk.take() {
             disk.unmount().await;
         }
         // If this fails, the files are deleted with the whole directory.
-        let _ = std::fs::remove_dir_all(&old.data_dir);
+        let _ = std::fs::remove_dir_all(&old.serve.data_dir);
         Ok(())
     }
 
@@ -312,13 +286,13 @@ impl Cluster {
         let last =
             until("a node reports its last index", async || Some(self.inspect(at).await?.last));
         let last = last.await?;
-        self.kill(at).await;
+        self.kill(at);
         let base = until("the leader truncates its log", async || {
             let base = self.leader_status().await?.base;
             (base > last).then_some(base)
         });
         let base = base.await?;
-        self.start_node(at)?;
+        self.start_node(at);
         until("a node catches up by a snapshot", async || {
             (self.inspect(at).await?.applied >= base).then_some(())
         })
@@ -332,7 +306,7 @@ impl Cluster {
         }
         let at = self.leader().await.unwrap_or(0);
         let request = CompactionRequest { revision, physical: false };
-        let answer = self.nodes[at].client().compact(request).await;
+        let answer = self.nodes[at].client.compact(request).await;
         Ok(vec![if answer.is_ok() { "done" } else { "refused or unknown" }])
     }
 

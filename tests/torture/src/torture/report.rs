@@ -7,10 +7,10 @@ use clap::ValueEnum;
 use kontiki_testkit::trace::Figures;
 use serde_json::{Value, json};
 
-use super::record::Audit;
 use super::schedule::Kind;
-use super::workload::Counts;
 use super::{Length, Options};
+use crate::workload::Counts;
+use crate::workload::record::Audit;
 use kontiki_server::cli::{Align, Table};
 
 /// The statistics of one kind of fault.

@@ -30,24 +30,24 @@ impl Cluster {
         let id = self.id_of(restored).await?;
 
         let copy = self.dir().join("copy");
-        self.kill(restored).await;
+        self.kill(restored);
         replace_contents(&copy, &self.nodes[restored].visible_data_dir())?;
-        self.start_node(restored)?;
-        self.kill_all(stale).await;
+        self.start_node(restored);
+        self.kill_all(stale);
         let start = until("a leader reports its log", async || self.leader_status().await).await?;
         until("entries are committed without the stale nodes", async || {
             (self.leader_status().await?.committed > start.last + LOST_ENTRIES).then_some(())
         })
         .await?;
 
-        self.kill(restored).await;
+        self.kill(restored);
         replace_contents(&self.nodes[restored].visible_data_dir(), &copy)?;
         self.common.traces.note_restore(id);
         if is_told {
-            self.kill_all(&informed).await;
+            self.kill_all(&informed);
         }
         self.nodes[restored].is_restored = is_told;
-        self.start_node(restored)?;
+        self.start_node(restored);
         until("the restored node runs", async || {
             let status = self.inspect(restored).await?;
             (is_told || status.leader != 0).then_some(())
@@ -55,17 +55,17 @@ impl Cluster {
         .await?;
         self.nodes[restored].is_restored = false;
 
-        self.kill_all(&informed).await;
-        self.start_all(stale)?;
+        self.kill_all(&informed);
+        self.start_all(stale);
         sleep(ALONE).await;
-        self.start_all(&informed)?;
+        self.start_all(&informed);
         self.wait_until_repaired(restored).await?;
         Ok(vec![if is_told { "with --restored" } else { "unannounced" }])
     }
 
-    async fn kill_all(&mut self, victims: &[usize]) {
+    fn kill_all(&mut self, victims: &[usize]) {
         for at in victims {
-            self.kill(*at).await;
+            self.kill(*at);
         }
     }
 }

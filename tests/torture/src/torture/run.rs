@@ -13,12 +13,12 @@ use super::cluster::Cluster;
 use super::links::Links;
 use super::node::Common;
 use super::operations::{REVISIONS_KEPT, TIMEOUTS};
-use super::record::{Audit, PermittedValues, changed_since};
 use super::report::Report;
 use super::schedule::{Kind, Schedule, Step};
 use super::traces::Traces;
-use super::workload::Workload;
-use super::{ELECTION_MS, HEARTBEAT_MS, Length, Options, until};
+use super::{Length, Options, until};
+use crate::workload::record::{Audit, PermittedValues, changed_since};
+use crate::workload::{Mix, Workload};
 use kontiki_server::cli::{Failure, stop_requested};
 
 /// After this time the clients pause, and their record is checked.
@@ -60,7 +60,13 @@ pub(crate) async fn run(options: &Options) -> Result<Report, Failure> {
     if let (true, Err(reason)) = (fills_disks, &cluster.small_disk) {
         report.note_no_small_disk(reason);
     }
-    let workload = Workload::start(options.clients, options.seed, cluster.endpoints.subscribe());
+    let workload = Workload::start(
+        "t",
+        Mix::All,
+        options.clients,
+        options.seed,
+        cluster.endpoints.subscribe(),
+    );
     let schedule = Schedule::new(options.seed, &kinds);
     let length = options.length;
     let mut run = Run {
@@ -110,8 +116,6 @@ fn supported(options: &Options, report: &mut Report) -> Vec<Kind> {
 fn flags(options: &Options) -> Vec<String> {
     vec![
         format!("--initial-cluster-token=torture-{:x}", options.seed),
-        format!("--heartbeat-interval={HEARTBEAT_MS}"),
-        format!("--election-timeout={ELECTION_MS}"),
         format!("--snapshot-count={}", options.snapshot_count),
         // An entry has about 200 bytes, so this retains half as many entries.
         format!("--log-retention-bytes={}", options.snapshot_count * 100),
@@ -196,7 +200,7 @@ impl Run {
         let progress = self.workload.progress(PROGRESS).await;
         self.cluster.check_alive()?;
         progress?;
-        let gap = self.workload.take_longest_gap();
+        let gap = self.workload.longest_gap(step_started);
         let kinds = step.fault.iter().map(|it| it.kind());
         for kind in kinds.chain(step.operation.iter().map(|it| it.kind())) {
             self.report.note_gap(kind, gap);
@@ -248,23 +252,23 @@ impl Run {
         if self.cluster.common.traces.are_full() && !self.has_stopped_tracing {
             // A node stops tracing only when it restarts.
             self.has_stopped_tracing = true;
-            self.restart_all().await?;
+            self.restart_all();
         }
         Ok(())
     }
 
-    async fn restart_all(&mut self) -> Result<(), Failure> {
+    fn restart_all(&mut self) {
         for at in 0..self.cluster.nodes.len() {
-            self.cluster.kill(at).await;
+            self.cluster.kill(at);
         }
-        (0..self.cluster.nodes.len()).try_for_each(|at| self.cluster.start_node(at))
+        (0..self.cluster.nodes.len()).for_each(|at| self.cluster.start_node(at));
     }
 
     /// Runs the last audit, kills all nodes, and checks that they recover the same state from disk.
     async fn conclude(&mut self) -> Result<(), Failure> {
         self.audit().await?;
         let before = self.report.replicas;
-        self.restart_all().await?;
+        self.restart_all();
         let leader = self.cluster.wait_for_leader().await?;
         let (revision, hash) = self.cluster.wait_until_equal().await?;
         self.report.terms = self.cluster.inspect(leader).await.map_or(0, |status| status.term);

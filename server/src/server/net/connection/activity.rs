@@ -6,7 +6,8 @@ use tokio::sync::Notify;
 use tokio::time::{Duration, Instant, sleep, sleep_until};
 
 use crate::server::net::limits::{
-    CLOSE_TIME_MAX, IDLE_TIME_CROWDED, UNREAD_TIME_CROWDED, UNREAD_TIME_MAX,
+    CLOSE_TIME_MAX, IDLE_TIME_CROWDED, IDLE_TIME_IN_USE, PAUSES_CROWDED, UNREAD_TIME_CROWDED,
+    UNREAD_TIME_MAX,
 };
 use crate::server::net::tracking::is_crowded;
 
@@ -22,6 +23,8 @@ struct Usage {
     /// The end of the last request, or the start of the connection.
     since: Instant,
     has_served: bool,
+    /// The longest time between two requests.
+    pause_max: Duration,
     is_closing: bool,
     /// The number of parts of responses that the client has not read.
     unread: usize,
@@ -36,6 +39,7 @@ impl Activity {
             requests: 0,
             since: now,
             has_served: false,
+            pause_max: Duration::ZERO,
             is_closing: false,
             unread: 0,
             read_at: now,
@@ -49,7 +53,11 @@ impl Activity {
 
     /// Records the start of a complete request.
     pub(crate) fn begin(&self) {
-        self.usage().requests += 1;
+        let mut usage = self.usage();
+        if usage.has_served && usage.requests == 0 {
+            usage.pause_max = usage.pause_max.max(usage.since.elapsed());
+        }
+        usage.requests += 1;
     }
 
     /// Records the end of a request.
@@ -82,7 +90,10 @@ impl Activity {
     /// those that never had a request come first, then the oldest.
     pub(super) fn closing_rank(&self) -> Option<(bool, Instant)> {
         let usage = self.usage();
-        let is_idle = usage.requests == 0 && usage.since.elapsed() >= IDLE_TIME_CROWDED;
+        let [least, most] = IDLE_TIME_IN_USE;
+        let in_use = (usage.pause_max * PAUSES_CROWDED).clamp(least, most);
+        let patience = if usage.has_served { in_use } else { IDLE_TIME_CROWDED };
+        let is_idle = usage.requests == 0 && usage.since.elapsed() >= patience;
         (is_idle && !usage.is_closing).then_some((usage.has_served, usage.since))
     }
 
@@ -134,6 +145,26 @@ impl Activity {
             if self.idle_since().is_some() {
                 return;
             }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_client_may_be_closed_only_after_several_of_its_usual_pauses() {
+        for (pause_ms, patience_ms) in [(10, 1000), (900, 3600), (3000, 4000)] {
+            let activity = Activity::new();
+            for wait_ms in [pause_ms, patience_ms - 1] {
+                activity.begin();
+                activity.end();
+                sleep(Duration::from_millis(wait_ms)).await;
+            }
+            assert!(activity.closing_rank().is_none(), "{pause_ms}");
+            sleep(Duration::from_millis(1)).await;
+            assert!(activity.closing_rank().is_some(), "{pause_ms}");
         }
     }
 }
