@@ -25,7 +25,7 @@ const OTHERS: [(&str, &str); 5] = [
         "the server's certificate is from an unknown authority; trust that authority",
     ),
     ("certificate expired", "the server's certificate has expired; renew it"),
-    ("corrupt message", "the server does not use TLS; write http:// instead of https://"),
+    ("corrupt message", "the server does not use TLS; begin its address with http://"),
     // etcd closes a connection without TLS and does not say why.
     ("broken pipe", "the server closed the connection; if it requires TLS, write https://"),
     ("tls handshake eof", "the server closed the connection; if it has no TLS, write http://"),

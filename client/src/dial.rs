@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::rt::TokioIo;
+use kontiki_tls::rustls;
 use kontiki_tls::{Authority, ClientTls, Connector, Protocol};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::time::Instant;
@@ -80,8 +81,10 @@ impl Dialer {
             async move {
                 let begun_at = Instant::now();
                 let stream = dialer.open(&url, addresses).await.inspect_err(|error| {
+                    let cause = error.get_ref().and_then(|cause| cause.downcast_ref());
+                    let is_plaintext = matches!(cause, Some(rustls::Error::InvalidMessage(_)));
                     // All errors of TLS have this kind.
-                    if error.kind() == io::ErrorKind::InvalidData {
+                    if error.kind() == io::ErrorKind::InvalidData && !is_plaintext {
                         liveness.tls_mismatch.get_or_init(|| TlsMismatch::Handshake);
                     }
                 })?;

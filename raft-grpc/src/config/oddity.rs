@@ -23,6 +23,8 @@ pub fn oddity(text: &str) -> Option<&'static str> {
         || (text.starts_with('/') && text.contains(['.', '-', '_']));
     if text.contains(BYTE_ORDER_MARK) {
         Some("contains a byte order mark, which an editor may have added")
+    } else if text.trim() != text {
+        Some("begins or ends with a space or a line break, which counts as part of it")
     } else if QUOTES.into_iter().any(is_quoted) {
         Some("is enclosed in quotes, which count as part of it")
     } else if is_variable {
@@ -51,6 +53,7 @@ mod tests {
     fn names_the_usual_mistakes_and_leaves_random_texts_alone() {
         for (word, texts) in [
             ("byte order mark", &["\u{feff}abc"][..]),
+            ("space", &["abc ", "abc\r", "\nabc"]),
             ("quotes", &["\"abc\"", "'abc'", "“abc”"]),
             ("variable", &["${A_b}", "$(cat file)", "$SECRET", "{{ secret }}"]),
             ("path", &["/run/secrets/a", "./a", "/data/group.secret"]),

@@ -2,6 +2,7 @@
 
 use std::io;
 use std::net::SocketAddr;
+use std::sync::{Arc, Mutex, PoisonError};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -33,11 +34,21 @@ pub async fn listen_on_platform(address: &str) -> io::Result<Box<dyn Listener>> 
 pub(crate) struct Runtime {
     tokio: Handle,
     platform: Platform,
+    /// The last name that was dialled for any member, and its turn.
+    last_turn: Arc<Mutex<(Uri, u64)>>,
 }
 
 impl Runtime {
     pub(crate) fn current() -> Self {
-        Self { tokio: Handle::current(), platform: Platform::current() }
+        Self { tokio: Handle::current(), platform: Platform::current(), last_turn: Arc::default() }
+    }
+
+    /// Returns a random turn for a new name, and then the next one for each retry.
+    fn next_turn(&self, address: &Uri) -> u64 {
+        let mut last = self.last_turn.lock().unwrap_or_else(PoisonError::into_inner);
+        let turn = if last.0 == *address { last.1.wrapping_add(1) } else { self.platform.random() };
+        *last = (address.clone(), turn);
+        turn
     }
 
     pub(crate) fn spawn<T: Send + 'static>(
@@ -61,7 +72,7 @@ impl Runtime {
             return Ok(timeout(patience, process.connect(&host, port)).await??);
         }
         let mut connector = HttpConnector::new_with_resolver(Resolver {
-            turn: if matches!(expected, Expected::Node(_)) { 0 } else { self.platform.random() },
+            turn: if matches!(expected, Expected::Node(_)) { 0 } else { self.next_turn(address) },
         });
         connector.set_nodelay(true);
         connector.set_connect_timeout(Some(patience));
@@ -111,6 +122,13 @@ impl<F: Future<Output = ()> + Send + 'static> hyper::rt::Executor<F> for Runtime
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test]
+    async fn a_retry_of_a_name_has_the_next_turn() {
+        let (runtime, name) = (Runtime::current(), Uri::from_static("http://nodes.test:1"));
+        let first = runtime.next_turn(&name);
+        assert_eq!(runtime.next_turn(&name), first.wrapping_add(1));
+    }
 
     #[test]
     fn each_address_of_the_preferred_family_comes_first_in_turn() {

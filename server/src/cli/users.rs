@@ -1,10 +1,12 @@
 //! The commands `kontiki auth` and `kontiki user`, with output like that of etcdctl.
 
+use std::io::stdin;
 use std::process::ExitCode;
 
 use clap::{Args, Subcommand, value_parser};
 use kontiki::kontiki_grpc::internal::oddity;
 use kontiki_client::{Client, ClientError};
+use rustix::io::ioctl_fionread;
 
 use super::connect::piped_password;
 use super::failure::print_warning;
@@ -233,7 +235,14 @@ pub(super) fn show_lines(lines: &[String]) -> Result<ExitCode, Failure> {
 fn new_password(name: &str) -> Result<String, Failure> {
     let failed = |error| Failure::usage(format!("cannot read the password: {error}"));
     let password = match piped_password().map_err(failed)? {
-        Some(password) => password,
+        Some(password) => {
+            if ioctl_fionread(stdin()).is_ok_and(|unread| unread > 0) {
+                print_warning(
+                    "standard input has further lines, which are not part of the password",
+                );
+            }
+            password
+        }
         None => {
             let prompt = |text: String| rpassword::prompt_password(text).map_err(failed);
             let password = prompt(format!("New password of {name}: "))?;

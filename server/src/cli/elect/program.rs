@@ -14,6 +14,9 @@ use super::process::{Facts, Process};
 use super::tree::Tree;
 use crate::cli::Failure;
 
+/// The programs that exist to start a daemon, with their names as the kernel shortens them.
+const LAUNCHERS: [&str; 3] = ["setsid", "start-stop-daem", "daemonize"];
+
 /// The program, as its parent sees it.
 pub(super) struct Program {
     pub pid: Pid,
@@ -98,15 +101,16 @@ impl Program {
         }
     }
 
-    /// Returns the daemon into which the ended program has turned: its own fork, or the job of
-    /// `setsid`, in a new session.
+    /// Returns the daemon into which the ended program has turned: its own fork, or the job of a
+    /// launcher, in a new session.
     pub(super) fn daemon(&self) -> Option<Self> {
         // The fork of ssh only keeps a connection open for the next command.
         let (_, program) = self.seen.as_ref().filter(|(_, program)| program.name != "ssh")?;
         let is_daemon = |own: Facts| {
             // A daemon may extend its name.
             let is_own_fork = own.is_fork && own.name.starts_with(&program.name);
-            (is_own_fork || program.name == "setsid") && own.session != program.session
+            (is_own_fork || LAUNCHERS.contains(&program.name.as_str()))
+                && own.session != program.session
         };
         let mut orphans = Process::own().children().into_iter();
         orphans.find(|orphan| orphan.facts().is_some_and(is_daemon))?.pid().map(Self::of)

@@ -26,7 +26,7 @@ use crate::output;
 /// The longest time without a look at the clock. Timers stand still while the machine is suspended.
 const TICK: Duration = Duration::from_millis(100);
 const LEFT_BEHIND: &str = "stopping the processes that the program has left; to give them longer, raise \
-    --grace, and to keep a daemon, let the script start it with exec";
+    --grace, and to keep a daemon, start it with exec or without a wrapper";
 
 #[derive(Args)]
 pub(crate) struct WatchdogArgs {
@@ -155,9 +155,11 @@ impl Watchdog {
                         advance(&mut stop_at, BootInstant::now() + delay);
                     }
                     Some(Order::Pass { signal }) => {
+                        let daemon = daemon_of(&program, ending.as_ref());
                         // After the end of the program, another process may have its id.
-                        if let Some(signal) = Signal::from_named_raw(signal).filter(|_| ended_at.is_none()) {
-                            program.pass(signal, &self.tree);
+                        let receiver = daemon.as_ref().or(ended_at.is_none().then_some(&program));
+                        if let Some((receiver, signal)) = receiver.zip(Signal::from_named_raw(signal)) {
+                            receiver.pass(signal, &self.tree);
                         }
                     }
                     Some(Order::Start { .. }) | None => break,

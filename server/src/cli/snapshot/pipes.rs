@@ -78,9 +78,12 @@ pub(super) fn with_file(
             io::copy(&mut File::open(path)?, &mut file)
         }
     });
-    copied.map_err(|error| {
+    let len_bytes = copied.map_err(|error| {
         Failure::new(format!("cannot copy {name} to {}: {error}; {ADVICE}", copy.display()))
     })?;
+    if len_bytes == 0 {
+        return Err(Failure::new(format!("{name} is empty; check the command that writes it")));
+    }
     read(&copy).map_err(|failure| failure.replace(&copy.display().to_string(), &name))
 }
 

@@ -70,11 +70,12 @@ async fn ctrl_c_ends_the_calling_script_unless_the_program_handles_it() {
 #[tokio::test]
 async fn a_program_gets_ctrl_c_once_and_may_survive_it() {
     // `setsid` leaves the group that the terminal signals.
-    for wrapper in ["", "setsid"] {
+    for (wrapper, grace_s) in [("", 0.1), ("setsid", 0.1), ("setsid --fork", 0.9)] {
         let stage = Stage::start().await;
-        let caller = format!("exec {BINARY} lock e {LONG} --grace=0.1 -- {wrapper} sh program.sh");
+        let caller =
+            format!("exec {BINARY} lock e {LONG} --grace={grace_s} -- {wrapper} sh program.sh");
         let program = "trap 'echo >>keys' INT; echo >program
-            until [ -e keys ]; do sleep 0.02; done; sleep 1; exit 4";
+            until [ -e keys ]; do sleep 0.02; done; sleep 2; exit 4";
         let mut terminal = Terminal::start(&stage, &caller, program);
         stage.line("program", 1).await;
         terminal.press("\x03");
