@@ -63,6 +63,6 @@ fn a_pipe_without_a_backup_is_named_and_creates_nothing() {
     let dir = tempfile::tempdir().expect("a directory");
     let mut restore = kit::command();
     run_to_end(restore.args(["snapshot", "restore", "-"]).current_dir(&dir))
-        .failed(1, "standard input: ");
+        .failed(1, "standard input is empty");
     assert_eq!(dir.path().read_dir().expect("a list").count(), 0);
 }
