@@ -36,7 +36,7 @@ const KEYS: usize = 6;
 pub enum Mix {
     /// All rows of the table above. The clients pause briefly, and often change their node.
     All,
-    /// Only its last row, without pauses.
+    /// The last row of the table. The clients do not pause.
     NewKeys {
         /// The least size of a value, which cannot be compressed.
         value_bytes: usize,
@@ -147,7 +147,7 @@ impl Workload {
     /// Waits until `count` more writes are acknowledged.
     ///
     /// # Errors
-    /// That takes minutes.
+    /// Fails if the writes take minutes.
     pub async fn progress(&self, count: u64) -> Result<(), Failure> {
         let goal = self.counts().writes + count;
         until("writes are acknowledged again", async || {
