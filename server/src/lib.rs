@@ -16,6 +16,7 @@ pub mod cluster;
 pub mod config;
 pub mod import;
 mod output;
+pub mod ports;
 pub mod proto;
 pub mod server;
 pub mod store;

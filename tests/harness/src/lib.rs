@@ -8,6 +8,9 @@
 pub mod browser;
 pub mod certificates;
 mod node;
+// `kontiki_server::ports`, without the time that it takes to compile the server. Each copy has its
+// own counter, so a program must use only one of them.
+#[path = "../../../server/src/ports.rs"]
 pub mod ports;
 mod process;
 pub mod proxy;
