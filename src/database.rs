@@ -3,6 +3,7 @@
 //! | module | job |
 //! |---|---|
 //! | `file` | creates and opens the file, and sets it aside if it is damaged |
+//! | `read_only` | opens a file without changing it |
 //! | `set_aside` | takes the readable states back from such files |
 //! | `loss` | starts a replica whose state is gone |
 //! | `btree` | keeps ordered rows in redb, and buffers scattered writes |
@@ -16,6 +17,7 @@ mod file;
 mod loss;
 #[cfg(feature = "tables")]
 mod pages;
+mod read_only;
 mod set_aside;
 
 use std::fmt;
@@ -32,6 +34,7 @@ use tokio::time::{sleep, timeout};
 use crate::error::{StartError, StartErrorKind as Kind, StopReason};
 use file::TableFile;
 pub(crate) use loss::Loss;
+pub(crate) use read_only::read_database;
 pub(crate) use set_aside::{LogStart, SetAside};
 
 pub(crate) const FILE_NAME: &str = "tables.db";

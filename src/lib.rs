@@ -180,6 +180,8 @@
 #![cfg_attr(not(test), warn(clippy::disallowed_methods))]
 
 #[cfg(all(feature = "wal", feature = "grpc-plaintext"))]
+mod aborts;
+#[cfg(all(feature = "wal", feature = "grpc-plaintext"))]
 #[doc(hidden)]
 pub mod admin;
 #[cfg(all(feature = "wal", feature = "grpc-plaintext"))]
@@ -196,6 +198,8 @@ mod handle;
 pub mod host;
 pub mod machine;
 mod peers;
+#[cfg(all(feature = "wal", feature = "grpc-plaintext"))]
+pub mod replay;
 #[cfg(all(feature = "wal", feature = "grpc-plaintext"))]
 mod scrub;
 #[cfg(all(feature = "wal", feature = "grpc-plaintext"))]
@@ -239,6 +243,9 @@ pub mod internal {
     #[cfg(all(feature = "wal", feature = "grpc-plaintext"))]
     pub use crate::admin;
     pub use crate::handle::metrics;
+    #[cfg(all(feature = "wal", feature = "grpc-plaintext"))]
+    pub use crate::{aborts::Aborts, replay::files::Files};
+    pub use kontiki_driver::protocol::{Control, Listed, StateSink, list_state};
 }
 
 /// The members of a group, and how to change them.

@@ -35,6 +35,7 @@ impl Peers {
     pub(crate) fn get_or_insert(&mut self, peer: NodeId, progress: Progress) -> &mut Progress {
         let at = self.0.partition_point(|(id, _)| *id < peer);
         if self.get(peer).is_none() {
+            self.0.reserve_exact(1);
             self.0.insert(at, (peer, progress));
         }
         &mut self.0[at].1

@@ -55,6 +55,7 @@ impl Retention {
             return;
         }
         let until = now + config.log_retention / STRETCHES;
+        self.0.reserve_exact(1); // Most replicas of a host have one stretch.
         self.0.push_back(Stretch { last, bytes: Some(bytes), since: now, until });
         if self.0.len() > STRETCHES_MAX
             && let Some(oldest) = self.0.pop_front()

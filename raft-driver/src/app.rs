@@ -14,6 +14,7 @@
 //! | `rejections` | a command that panics is rejected by an entry, so that no later release executes it |
 //! | `digest`, `comparison` | replicas compare their responses and states through the log |
 //! | `image` | a snapshot is written only if it can be read, and read only if nothing is lost |
+//! | `replica/aborts` | a command that ends the process is named, and an operator may have it rejected |
 //! | `replica` | applies entries under these rules |
 //! | `savepoint` | undoes a command that has panicked |
 //! | `standby` | a second copy of the state is captured in place of the first, and must equal it |
@@ -32,6 +33,7 @@ mod format;
 mod group;
 mod image;
 mod keys;
+mod listing;
 mod outside;
 mod pauses;
 mod query;
@@ -72,11 +74,13 @@ pub mod protocol {
     pub use super::group::{Founding, Phase};
     pub use super::image::Image;
     pub use super::keys::{KeyRefusal, is_valid_key};
+    pub use super::listing::{Listed, StateSink, list_state};
     pub use super::outside::{Stamp, rewrite_entry, rewrite_frame, without_panic};
     pub use super::query::{AnyQuery, decode_value, encode_value};
     pub use super::registry::{Directive, Directives, Registered, Registration, Registry};
-    pub use super::replica::{Overview, Replica};
+    pub use super::replica::{AbortNote, Executed, Overview, Replica};
     pub use super::runner::Host;
+    pub use crate::source_reader::SourceReader;
     pub use crate::tables::database::{
         Change, Database, Direction, Saving, Store, StoreView, StoredRows, Use,
     };
@@ -153,7 +157,11 @@ pub trait App: Serialize + DeserializeOwned + Send + Sync + 'static {
     /// # Panics
     /// A panic rejects the command, also for later releases that would not panic. Run the same
     /// build on all nodes, because integer overflow panics only in debug builds. With
-    /// `panic = "abort"`, a panic cannot be caught and ends the process on every node.
+    /// `panic = "abort"`, a panic cannot be caught and ends the process on every node, until an operator
+    /// runs `kontiki debug skip`.
+    ///
+    /// # Tracing
+    /// With the level `debug` for the target `kontiki::apply`, this method runs in a span with the index.
     fn apply(&mut self, context: &Context, command: Self::Command) -> Self::Response;
 
     /// Returns the first [version](Self::VERSION) that knows this command. The command is refused

@@ -11,7 +11,7 @@ use std::fmt::Display;
 use std::io::{BufReader, Read, Write};
 
 use bytes::Bytes;
-use serde::de::DeserializeOwned;
+use serde::de::{DeserializeOwned, DeserializeSeed};
 use serde::{Deserialize, Serialize};
 
 use pack::Packer;
@@ -123,6 +123,18 @@ impl Encoding {
         };
         if is_at_end { Ok(value) } else { Err(CodecError::decoding("more bytes follow it")) }
     }
+}
+
+/// Decodes the value in MessagePack with which a stream begins.
+///
+/// # Errors
+/// The stream cannot be read or decoded, or the error of `seed`.
+#[doc(hidden)]
+pub fn unpack<'de, S: DeserializeSeed<'de>>(
+    from: &'de mut dyn Read,
+    seed: S,
+) -> Result<S::Value, CodecError> {
+    seed.deserialize(&mut Unpacker::new(Source::Stream(BufReader::new(from), Vec::new())))
 }
 
 /// Encodes and decodes a value, but repeats the first element of each sequence of the named type at

@@ -12,7 +12,7 @@ const BUFFER_BYTES: Threshold = Threshold { usual: 256 << 10, shrunk: 1000 };
 
 /// Reads a snapshot from beginning to end. Remembers disk errors, so that they are not mistaken for
 /// errors of the state machine.
-pub(crate) struct SourceReader {
+pub struct SourceReader {
     source: Arc<dyn SnapshotSource>,
     offset: u64,
     buffer: Vec<u8>,
@@ -22,7 +22,8 @@ pub(crate) struct SourceReader {
 }
 
 impl SourceReader {
-    pub(crate) fn new(source: Arc<dyn SnapshotSource>) -> Self {
+    /// Begins with the first byte.
+    pub fn new(source: Arc<dyn SnapshotSource>) -> Self {
         Self { source, offset: 0, buffer: Vec::new(), used: 0, error: None }
     }
 

@@ -16,7 +16,7 @@
 //! their rows by comparing their states.
 
 pub(crate) mod database;
-mod key;
+pub(crate) mod key;
 pub(crate) mod rows;
 mod scan;
 mod snapshots;

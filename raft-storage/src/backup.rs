@@ -327,7 +327,7 @@ impl Drop for BackupWriter {
 }
 
 /// Opens a backup, and verifies all of it.
-fn open_verified(disk: &dyn Disk, path: &Path) -> Result<SnapshotFile, BackupError> {
+pub(crate) fn open_verified(disk: &dyn Disk, path: &Path) -> Result<SnapshotFile, BackupError> {
     let file = path.to_owned();
     let opened = SnapshotFile::open_on(disk, path).and_then(|it| it.verify().map(|()| it));
     match opened {

@@ -56,6 +56,7 @@
 //!
 //! | layer | responsibility |
 //! |---|---|
+//! | `retained` | reads a log or a backup without changing it, for the tools that debug a service |
 //! | `backup` | writes and restores backups, and starts a new cluster from the log of one member |
 //! | `wal` | [`Wal`] and its reader: creates, opens, writes and inspects a log of either format |
 //! | `repair` | replays a log when it is opened, repairs damage, and scrubs |
@@ -186,6 +187,7 @@ pub mod internal;
 mod logs;
 mod options;
 mod repair;
+mod retained;
 mod snapshots;
 mod wal;
 

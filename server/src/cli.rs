@@ -5,6 +5,7 @@
 
 pub(crate) mod cert;
 mod connect;
+mod debug;
 mod elect;
 mod embedded;
 mod external;
@@ -105,6 +106,9 @@ enum Command {
     /// Inspect and verify the log of a node, without changing it
     #[command(subcommand)]
     Wal(wal::WalCommand),
+    /// Print the entries and the state in a data directory or a backup; skip a command that aborts
+    #[command(subcommand)]
+    Debug(debug::DebugCommand),
     /// Measure this store or etcd; runs kontiki-bench, which is installed separately
     Bench(external::ExternalArgs),
     /// Inject faults into a cluster under load; runs kontiki-torture, which is installed separately
@@ -145,6 +149,7 @@ pub fn main() -> ExitCode {
         Command::Secret(command) => secret::run(&command),
         Command::Timeouts(args) => timeouts::run(args),
         Command::Wal(command) => wal::run(command),
+        Command::Debug(command) => debug::run(command),
         Command::Bench(args) => external::BENCH.run(args),
         Command::Torture(args) => external::TORTURE.run(args),
     };

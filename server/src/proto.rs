@@ -6,6 +6,10 @@ pub use kontiki_client::proto::{
     DESCRIPTORS, authpb, etcdserverpb, mvccpb, v3electionpb, v3lockpb,
 };
 
+/// The encoded descriptors of [`kontiki`], and of the messages that it uses.
+pub(crate) const OWN_DESCRIPTORS: &[u8] =
+    include_bytes!(concat!(env!("OUT_DIR"), "/descriptors.bin"));
+
 /// The replicated commands of the store, and the operator API.
 pub mod kontiki {
     tonic::include_proto!("kontiki");

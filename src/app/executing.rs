@@ -28,6 +28,9 @@ impl<A: App> Node<A> {
     /// Commands of concurrent calls may be executed in any order. Dropping the future leaves open
     /// whether the command is executed.
     ///
+    /// With the level `debug` for the `tracing` target `kontiki::call`, the caller's span gets the events
+    /// `queued`, `retried` with the reason, and `committed` with the index.
+    ///
     /// # Errors
     /// [`ExecuteError`] says whether the command was executed.
     pub async fn execute(&self, command: A::Command) -> Result<A::Response, ExecuteError> {

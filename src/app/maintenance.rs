@@ -2,7 +2,8 @@
 //! that waits for the [facts](super::service::Facts) to call for it.
 //!
 //! A group of a host runs its duties only while it has any. So an idle replica takes little memory,
-//! and a restart proposes nothing: the replica is compared with its group before its first call.
+//! and a restart proposes nothing: the replica is compared with its group before its first call. The futures
+//! that an idle replica does not await are boxed for the same reason.
 
 mod repair;
 mod saving;
@@ -66,14 +67,8 @@ impl Service {
         let answer = self.answerer(&source);
         self.link.questions.answer_for_replica(&answer);
         let duties = async {
-            let id = self.id.get();
             if let Deployment::Node(_) = self.deployment {
-                // Ignore the error: the runtime is shutting down.
-                let _ =
-                    self.blocking(move |view| view.change(|replica| replica.identify(id))).await;
-                let all =
-                    async { _ = tokio::join!(self.session.learn_time(), self.perform_duties()) };
-                return Box::pin(all).await;
+                return Box::pin(self.maintain_node()).await;
             }
             Box::pin(self.replay()).await; // Halfway, the replica seems to have duties that are done.
             loop {
@@ -97,6 +92,14 @@ impl Service {
             _ = async { tokio::join!(self.follow(), source.expire(), duties) } => {}
             _ = self.link.stopped() => {}
         }
+    }
+
+    /// Performs the duties of a node, or of the root of a host. These never pause.
+    async fn maintain_node(self: &Arc<Self>) {
+        let id = self.id.get();
+        // Ignore the error: the runtime is shutting down.
+        let _ = self.blocking(move |view| view.change(|replica| replica.identify(id))).await;
+        tokio::join!(self.session.learn_time(), self.perform_duties());
     }
 
     /// Returns the function that answers the questions of other replicas.
@@ -142,10 +145,16 @@ impl Service {
     /// Waits until this node leads a group without a state.
     async fn must_found(&self) {
         let is_new = |it: &Overview| it.phase == Phase::New;
-        self.wait_as_leader(is_new).await;
-        // An old group looks like a new one until its log is replayed.
-        Box::pin(self.replay()).await;
-        self.wait_as_leader(is_new).await;
+        if !is_new(&self.facts.borrow().overview) {
+            return std::future::pending().await;
+        }
+        Box::pin(async {
+            self.wait_as_leader(is_new).await;
+            // An old group looks like a new one until its log is replayed.
+            self.replay().await;
+            self.wait_as_leader(is_new).await;
+        })
+        .await;
     }
 
     /// Waits until the facts show all entries that this node knows to be committed.
@@ -188,7 +197,7 @@ impl Service {
     /// Publishes every change of the replica, and lets a thread work on the copies of its state.
     async fn follow(&self) {
         loop {
-            self.publish().await;
+            Box::pin(self.publish()).await;
             if self.facts.borrow().has_background_work {
                 Box::pin(self.work_in_background()).await;
             } else {

@@ -194,8 +194,10 @@ impl dyn Relay {
         }
         let last = self.arrivals().zip(entries.last().cloned());
         let has_commands = entries.first().is_some_and(|entry| is_command(entry));
-        let proposing =
-            Route::propose(link, Proposal { entries, has_commands, patience, deadline });
+        let proposing = Route::propose(
+            link,
+            Proposal { entries, has_commands, patience, deadline, indexes: None },
+        );
         let noting = async { last.inspect(|(arrivals, last)| arrivals.on_proposed(last)) };
         let mut results = tokio::join!(biased; proposing, noting).0.into_iter();
         let attempts = admitted.into_iter().map(|admitted| match admitted {

@@ -41,8 +41,8 @@ pub(super) struct Health {
     disk: Arc<dyn Disk>,
     path: PathBuf,
     fault: OnceLock<Fault>,
-    /// Set if the file was renamed before it was opened.
-    is_set_aside: bool,
+    /// Set if a fault must neither be logged nor rename the file.
+    is_read_only: bool,
     needs_merge: AtomicBool,
     news: Arc<Notify>,
 }
@@ -202,13 +202,13 @@ impl Health {
         Arc::new(Self::intact(disk, path, news))
     }
 
-    pub(super) fn of_set_aside(disk: Arc<dyn Disk>, path: PathBuf) -> Arc<Self> {
-        Arc::new(Self { is_set_aside: true, ..Self::intact(disk, path, Arc::default()) })
+    pub(super) fn of_read_only(disk: Arc<dyn Disk>, path: PathBuf) -> Arc<Self> {
+        Arc::new(Self { is_read_only: true, ..Self::intact(disk, path, Arc::default()) })
     }
 
     fn intact(disk: Arc<dyn Disk>, path: PathBuf, news: Arc<Notify>) -> Self {
         let fault = OnceLock::new();
-        Self { disk, path, fault, is_set_aside: false, needs_merge: false.into(), news }
+        Self { disk, path, fault, is_read_only: false, needs_merge: false.into(), news }
     }
 
     #[cfg_attr(not(feature = "tables"), allow(dead_code))]
@@ -220,7 +220,7 @@ impl Health {
     /// Records a fault unless there is one. Returns the message of the first one.
     pub(super) fn fail(&self, fault: Fault) -> String {
         let first = self.fault.get_or_init(|| {
-            if self.is_set_aside {
+            if self.is_read_only {
                 return fault;
             }
             tracing::error!(file = %self.path.display(), %fault, "the file of the tables has failed");

@@ -7,19 +7,13 @@
 use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use kontiki_core::{Index, ReplicaId};
 use kontiki_driver::protocol::Database;
-use kontiki_storage::internal::read_full;
-use kontiki_storage::{Access, Disk, DiskFile};
+use kontiki_storage::Disk;
 
-use super::btree::Btree;
-use super::file::Health;
-use super::{FILE_NAME, Fault};
-use crate::sync::lock;
-
-const SECTOR_BYTES: usize = 512;
+use super::{FILE_NAME, read_only};
 
 /// The files that were set aside in a data directory.
 pub(crate) struct SetAside {
@@ -56,7 +50,10 @@ impl SetAside {
             let mut open = None;
             for log in logs.iter().filter(|log| database.saved_index(log.replica) < log.base) {
                 let group = log.replica.group;
-                let btree = match open.take().map_or_else(|| self.open(path), Ok) {
+                let btree = match open
+                    .take()
+                    .map_or_else(|| read_only::open(&self.disk, path, self.owner), Ok)
+                {
                     Ok(btree) => btree,
                     Err(fault) => {
                         tracing::warn!(%file, %fault, "cannot take states back");
@@ -76,56 +73,6 @@ impl SetAside {
                 open = Some(btree);
             }
         }
-        Ok(())
-    }
-
-    fn open(&self, path: &Path) -> Result<Btree, Fault> {
-        let file = self.disk.open(path, Access::Read)?;
-        let overlay = Overlay { len: Mutex::new(file.len()?), file, sectors: Mutex::default() };
-        let health = Health::of_set_aside(Arc::clone(&self.disk), path.to_owned());
-        Btree::open(Arc::new(overlay), self.owner, None, &health)
-    }
-}
-
-/// A file whose changes stay in memory, because redb writes when it opens and closes a database. The pages
-/// are read and written in whole sectors.
-#[derive(Debug)]
-struct Overlay {
-    file: Arc<dyn DiskFile>,
-    len: Mutex<u64>,
-    /// The written sectors by their offsets.
-    sectors: Mutex<BTreeMap<u64, Vec<u8>>>,
-}
-
-impl DiskFile for Overlay {
-    fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<usize> {
-        let count = self.len()?.saturating_sub(offset).min(buffer.len() as u64);
-        let buffer = &mut buffer[..count as usize];
-        let stored = read_full(&*self.file, buffer, offset)?;
-        buffer[stored..].fill(0);
-        for (start, sector) in lock(&self.sectors).range(offset..offset + count) {
-            let bytes = buffer[(start - offset) as usize..].iter_mut();
-            bytes.zip(sector).for_each(|(byte, written)| *byte = *written);
-        }
-        Ok(buffer.len())
-    }
-
-    fn write_at(&self, buffer: &[u8], offset: u64) -> io::Result<usize> {
-        let sectors = buffer.chunks(SECTOR_BYTES).map(<[u8]>::to_vec);
-        lock(&self.sectors).extend((offset..).step_by(SECTOR_BYTES).zip(sectors));
-        Ok(buffer.len())
-    }
-
-    fn sync_data(&self) -> io::Result<()> {
-        Ok(())
-    }
-
-    fn len(&self) -> io::Result<u64> {
-        Ok(*lock(&self.len))
-    }
-
-    fn set_len(&self, len: u64) -> io::Result<()> {
-        *lock(&self.len) = len;
         Ok(())
     }
 }

@@ -197,6 +197,9 @@ impl<R> OpenRuns<R> {
         run.missing -= 1;
         if run.missing == 0 {
             let OpenRun { results, caller, .. } = self.0.remove(seat.run as usize);
+            if self.0.is_empty() {
+                self.0 = Slab::new(); // Most replicas of a host stay idle.
+            }
             drop(caller.answer.send(results)); // Ignore the error: the caller has stopped waiting.
         }
     }

@@ -65,6 +65,7 @@ mod batches;
 mod chain;
 mod failure;
 mod route;
+mod spans;
 mod timekeeping;
 
 use std::fmt;

@@ -13,6 +13,7 @@ use kontiki_core::{GroupId, NodeId, ReplicaId, SavedReplica};
 use kontiki_driver::protocol::Database;
 use kontiki_storage::{Access, Disk, GroupFiles, list_or_empty};
 
+use crate::aborts::Aborts;
 use crate::sync::lock;
 
 /// The start of the names of backups that wait in the data directory to be sent to an operator.
@@ -48,6 +49,7 @@ pub(crate) struct StateFiles {
     disk: Arc<dyn Disk>,
     pub(super) data_dir: PathBuf,
     pub(super) database: Arc<Database>,
+    pub(super) aborts: Aborts,
     on_removed: OnRemoved,
     /// The replicas that have a directory.
     machines: Mutex<BTreeSet<ReplicaId>>,
@@ -58,6 +60,7 @@ impl StateFiles {
         disk: Arc<dyn Disk>,
         data_dir: &Path,
         database: Arc<Database>,
+        aborts: Aborts,
         on_removed: OnRemoved,
     ) -> Result<Self, FileError> {
         let names = list_or_empty(&*disk, data_dir).map_err(failed("list", data_dir))?;
@@ -67,7 +70,7 @@ impl StateFiles {
         let parent = data_dir.join(MACHINES);
         let names = list_or_empty(&*disk, &parent).map_err(failed("list", &parent))?;
         let machines = Mutex::new(names.iter().filter_map(|name| replica_of(name)).collect());
-        Ok(Self { disk, data_dir: data_dir.to_owned(), database, on_removed, machines })
+        Ok(Self { disk, data_dir: data_dir.to_owned(), database, aborts, on_removed, machines })
     }
 
     /// Lets a replica continue from the state that it had received into the database when it stopped.

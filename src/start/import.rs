@@ -54,7 +54,7 @@ impl<A: App> Import<A> {
     pub fn begin(path: impl AsRef<Path>, app: A) -> Result<Self, ImportError> {
         let path = path.as_ref();
         let machine = Runner::new(app).map_err(at(path))?;
-        let writer = writer(path, Index::ZERO)?;
+        let writer = writer(path, after(Index::ZERO))?;
         let scratch =
             Scratch { disk: Platform::current().log_options().disk, path: path.to_owned() };
         scratch.delete(); // An earlier import may have been killed.
@@ -91,16 +91,30 @@ impl<A: App> Import<A> {
 /// # Errors
 /// The machine takes no snapshot, or the file cannot be written.
 pub fn import(path: impl AsRef<Path>, machine: &impl StateMachine) -> Result<Backup, ImportError> {
-    write(path.as_ref(), machine, writer(path.as_ref(), machine.applied())?)
+    save_at(path.as_ref(), machine, after(machine.applied()))
 }
 
-fn writer(path: &Path, applied: Index) -> Result<BackupWriter, ImportError> {
+/// Writes the snapshot of a state machine as a backup that ends with the entry `last`.
+pub(crate) fn save_at(
+    path: &Path,
+    machine: &impl StateMachine,
+    last: LogPosition,
+) -> Result<Backup, ImportError> {
+    write(path, machine, writer(path, last)?)
+}
+
+/// Returns the last entry of a backup whose data had no log of Kontiki.
+fn after(applied: Index) -> LogPosition {
+    LogPosition { term: Term(1), index: applied.max(Index(1)) }
+}
+
+fn writer(path: &Path, last: LogPosition) -> Result<BackupWriter, ImportError> {
     let disk = Platform::current().log_options().disk;
     if disk.list(path).is_ok() {
         return Err(at(path)("it is a directory; name a file"));
     }
     let snapshot = Snapshot {
-        last: LogPosition { term: Term(1), index: applied.max(Index(1)) },
+        last,
         membership: Arc::new(Membership::founded([(founder(), "")]).expect("one founder")),
         membership_index: Index::ZERO,
     };

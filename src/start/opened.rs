@@ -207,6 +207,7 @@ impl Opened {
             Arc::clone(&self.options.disk),
             &self.dir,
             Arc::clone(database),
+            self.aborts().map_err(self.report)?,
             on_removed,
         );
         let states = states.map_err(storage_error).map_err(self.report)?;

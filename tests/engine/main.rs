@@ -10,6 +10,7 @@ mod crowds;
 #[cfg(unix)]
 mod directory;
 mod durable;
+mod events;
 mod exchanged;
 mod given_ids;
 mod hosts;
@@ -27,6 +28,7 @@ mod metrics;
 mod mounted;
 mod node;
 mod overload;
+mod past;
 mod progress;
 mod reacting;
 mod rejoin;

@@ -226,6 +226,7 @@ impl Membership {
         if after == *self {
             return Err(ChangeError::NothingChanges);
         }
+        after.members.shrink_to_fit();
         Ok(after)
     }
 

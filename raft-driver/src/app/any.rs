@@ -3,10 +3,15 @@
 //! A replica and the engine around it are compiled once, for `dyn AnyApp`. The functions in this file, and the
 //! serde code that they call, are compiled again for each `App`.
 
-use std::any::Any;
+use std::any::{Any, type_name};
 use std::io::{Read, Write};
 use std::mem;
 use std::sync::Arc;
+
+use serde::Serialize;
+use tracing::Level;
+use tracing::level_filters::LevelFilter;
+use tracing::span::EnteredSpan;
 
 use super::App;
 use super::command::{check_complete, encode_response};
@@ -36,6 +41,11 @@ pub trait AnyApp: Any + Send + Sync {
 
     /// Calls [`App::disk_tables`].
     fn tables(&mut self) -> Option<&mut Tables>;
+
+    /// Returns whether [`App::timers`] returns any.
+    fn has_timers(&mut self) -> bool {
+        false
+    }
 
     /// Returns the time of the next [timer](App::timers).
     fn first_timer_ms(&mut self) -> Option<u64>;
@@ -86,6 +96,8 @@ pub struct AppType {
     pub(super) has_standby: bool,
     /// Exchanges two states of this type.
     pub(super) exchange: fn(&mut dyn AnyApp, &mut dyn AnyApp),
+    /// Names the command of a call, or else that of the first timer of a state.
+    pub(super) kind_of: fn(Option<&mut dyn AnyApp>, Option<&Call<'_>>) -> Option<String>,
 }
 
 type Decoded = Result<Box<dyn AnyApp>, CodecError>;
@@ -149,6 +161,10 @@ impl AppType {
                 read: |encoding, from| Ok(Box::new(encoding.read::<A>(from)?)),
                 has_standby: A::STANDBY,
                 exchange: |one, other| mem::swap(one.typed_mut::<A>(), other.typed_mut()),
+                kind_of: |state, call| match call {
+                    Some(call) => kind_of::<A::Command>(&call.encoding.decode(call.command).ok()?),
+                    None => kind_of(state?.typed_mut::<A>().timers()?.for_replica().first()?),
+                },
             }
         }
     }
@@ -205,6 +221,10 @@ impl<A: App> AnyApp for A {
         self.timers().is_some_and(|it| it.for_replica().update_next(now_ms, count_max, times_ms))
     }
 
+    fn has_timers(&mut self) -> bool {
+        self.timers().is_some()
+    }
+
     fn first_timer_ms(&mut self) -> Option<u64> {
         self.timers()?.for_replica().first_ms()
     }
@@ -244,7 +264,7 @@ impl<A: App> AnyApp for A {
             }
             None => pop_timer(self, context).expect("the timer is due"),
         };
-        let response = self.apply(context, command);
+        let response = apply(self, context, command);
         if let Some(rows) = rows {
             attach(self, rows);
         }
@@ -277,8 +297,28 @@ impl<A: App> AnyApp for A {
             Step::Timer => pop_timer(self, context),
             Step::DroppedTimer => pop_timer(self, context).and(None),
         };
-        Ok(command.map(|command| self.apply(context, command)).is_some())
+        Ok(command.map(|command| apply(self, context, command)).is_some())
     }
+}
+
+#[inline(always)]
+fn apply<A: App>(state: &mut A, context: &Context, command: A::Command) -> A::Response {
+    let _span = (Level::DEBUG <= LevelFilter::current()).then(|| enter_span(context));
+    state.apply(context, command)
+}
+
+#[cold]
+fn enter_span(context: &Context) -> Box<EnteredSpan> {
+    Box::new(
+        tracing::debug_span!(target: "kontiki::apply", "apply", index = context.index.0).entered(),
+    )
+}
+
+/// Names a command by its type, and by its variant or else its fields. No value appears in the result.
+fn kind_of<C: Serialize>(command: &C) -> Option<String> {
+    let mut survey = Survey::new(Rules::Fields);
+    survey.add(0, command).ok()?;
+    Some(survey.kind(type_name::<C>()))
 }
 
 /// Connects a state with the rows of its replica. Panics if its tables have other contents.

@@ -19,12 +19,14 @@ mod place;
 mod serializer;
 mod walk;
 
+use std::collections::BTreeSet;
+
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use crate::codec::CodecError;
 use order::Order;
-use place::{Place, mix};
+use place::{Aspect, Place, mix};
 use walk::Walk;
 pub(super) use walk::{Identity, Summary};
 
@@ -116,6 +118,8 @@ pub(super) struct Survey {
     rules: Rules,
     /// True if the order of all sequences is ignored.
     is_unordered: bool,
+    /// The number of [`Timers`](super::Timers) in the values.
+    pub(super) timers: u8,
     /// The sum over all fields, including those beyond the limit.
     pub(super) total: u64,
     /// The hash of the values as a whole.
@@ -148,6 +152,7 @@ impl Survey {
     pub(super) fn clear(&mut self) {
         self.digest.fields.clear();
         self.paths.iter_mut().for_each(Vec::clear);
+        self.timers = 0;
         self.total = 0;
         self.whole = 0;
         self.structure = 0;
@@ -202,6 +207,19 @@ impl Survey {
     pub(super) fn path(&self, id: u64) -> &str {
         let at = self.digest.position(id).ok();
         at.and_then(|at| self.paths.as_ref()?.get(at)).map_or("?", String::as_str)
+    }
+
+    /// Returns the name of a value's type, with the name of its variant, or else with those of its fields.
+    pub(super) fn kind(&self, type_name: &str) -> String {
+        let outermost = self.paths.iter().flatten().filter_map(|path| path.split('.').next());
+        let names: BTreeSet<&str> = outermost.filter(|name| !["", "*"].contains(name)).collect();
+        let names = Vec::from_iter(names).join(", ");
+        let variant = Place::root(self.rules, 0).field.wrapping_add(Aspect::Variant as u64);
+        match self.digest.sum(variant) {
+            Some(_) => format!("{type_name}::{names}"),
+            None if names.is_empty() => type_name.to_owned(),
+            None => format!("{type_name} {{ {names} }}"),
+        }
     }
 
     #[inline]

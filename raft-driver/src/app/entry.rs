@@ -126,6 +126,11 @@ pub(crate) fn head_in(entry: &[u8]) -> Option<(usize, Head)> {
     Some((entry.len() - bytes.len() - Head::BYTES, head))
 }
 
+/// Returns whether an entry begins like those from format 2 on.
+pub(super) fn has_magic(entry: &[u8]) -> bool {
+    entry.starts_with(&MAGIC)
+}
+
 /// Returns whether an entry is a command of a session.
 pub fn is_command(entry: &[u8]) -> bool {
     Command::decode(entry).is_some()

@@ -60,6 +60,36 @@ struct Header {
     digest: Option<Digest>,
 }
 
+impl Header {
+    /// Reads a snapshot up to its state. Returns the bytes that it has read if the snapshot has no header.
+    fn read(from: &mut dyn Read) -> Result<Result<Self, Vec<u8>>, CodecError> {
+        let mut start = Vec::new();
+        from.take(3).read_to_end(&mut start).map_err(CodecError::decoding)?;
+        let (format, has_format_4) = match start.strip_prefix(&MAGIC) {
+            Some([2]) => (Format::Two, false),
+            Some([3]) => (Format::Three, false),
+            Some([FORMAT_4_TAG]) => (Format::Three, true),
+            _ if start.first() != Some(&MAGIC[0]) => return Ok(Err(start)),
+            _ => {
+                let reason = "the snapshot has a format that this release of Kontiki does not know";
+                return Err(CodecError(format!("{reason}; upgrade it")));
+            }
+        };
+        let mut len = [0; 8];
+        from.read_exact(&mut len).map_err(CodecError::decoding)?;
+        let mut header: Self =
+            Encoding::MessagePack.read(&mut from.take(u64::from_le_bytes(len)))?;
+        header.group.format = format;
+        header.group.has_format_4 = has_format_4;
+        Ok(Ok(header))
+    }
+}
+
+/// Reads a snapshot up to its state. Returns the encoding and the time of the state, except in format 1.
+pub(super) fn read_head(from: &mut dyn Read) -> Result<Option<(Encoding, u64)>, CodecError> {
+    Ok(Header::read(from)?.ok().map(|header| (header.encoding, header.sessions.clock_ms())))
+}
+
 /// The reason why a snapshot is not read.
 enum Unreadable {
     Snapshot(CodecError),
@@ -159,24 +189,11 @@ impl AppType {
     }
 
     fn try_read(&self, from: &mut dyn Read) -> Result<Image, Unreadable> {
-        let mut start = Vec::new();
-        from.take(3).read_to_end(&mut start).map_err(CodecError::decoding)?;
-        let (format, has_format_4) = match start.strip_prefix(&MAGIC) {
-            Some([2]) => (Format::Two, false),
-            Some([3]) => (Format::Three, false),
-            Some([FORMAT_4_TAG]) => (Format::Three, true),
-            _ if start.first() != Some(&MAGIC[0]) => {
-                return self.read_format_1(Cursor::new(start).chain(from));
-            }
-            _ => {
-                let reason = "the snapshot has a format that this release of Kontiki does not know";
-                return Err(CodecError(format!("{reason}; upgrade it")).into());
-            }
-        };
-        let mut len = [0; 8];
-        from.read_exact(&mut len).map_err(CodecError::decoding)?;
-        let Header { version, encoding, sessions, mut group, fields, digest } =
-            Encoding::MessagePack.read(&mut from.take(u64::from_le_bytes(len)))?;
+        let Header { version, encoding, sessions, group, fields, digest } =
+            match Header::read(from)? {
+                Ok(header) => header,
+                Err(start) => return self.read_format_1(Cursor::new(start).chain(from)),
+            };
         check_version(self.version, group.active_version)?;
         let refuse =
             |problem, advice| Unreadable::State { version: Some(version), problem, advice };
@@ -191,8 +208,6 @@ impl AppType {
             };
             refuse(error.0, format!("start the release that wrote it{advice}"))
         })?;
-        group.format = format;
-        group.has_format_4 = has_format_4;
         let image = Image::of(sessions, group, state)?;
         let survey = &image.survey;
         // Serde has given a default to a field that a later release has removed, with its data.

@@ -1,5 +1,6 @@
 //! One replica of an [`App`](super::App): applies entries, and tells the engine what to propose next.
 
+mod aborts;
 mod control;
 mod digests;
 mod execute;
@@ -8,6 +9,7 @@ mod repair;
 mod replay;
 mod saving;
 mod snapshots;
+mod stepping;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::mem;
@@ -29,10 +31,12 @@ use super::savepoint::Savepoint;
 use crate::codec::CodecError;
 use crate::sessions::{Admission, Answer, Head, Outcome, Sessions};
 use crate::threshold::Threshold;
+pub use aborts::AbortNote;
 pub(super) use digests::{DIGESTS_MAX, survey};
 use execute::Executor;
 use founding::{First, FirstState};
 use replay::Replay;
+pub use stepping::Executed;
 
 /// The most due timers that the engine fires at once.
 const FIRED_MAX: Threshold = Threshold { usual: 256, shrunk: 64 };
@@ -76,6 +80,7 @@ pub struct Replica<A: ?Sized> {
     starts: u64,
     repairs: u64,
     is_news: bool,
+    has_warned_of_timers: bool,
     /// True while the engine's own thread is about to apply entries, and must not wait for a reader.
     pub(super) is_reserved: bool,
     /// The last field, so that the type of its state can be erased.
@@ -224,6 +229,7 @@ impl<A: AnyApp> Replica<A> {
                 complete_shapes: BTreeSet::new(),
                 rejected: 0,
                 exceeded: BTreeMap::new(),
+                aborts: None,
             },
             sessions: Sessions::default(),
             group: Group::unfounded(),
@@ -245,6 +251,7 @@ impl<A: AnyApp> Replica<A> {
             repairs: 0,
             is_news: true,
             is_reserved: false,
+            has_warned_of_timers: false,
         })
     }
 }
@@ -330,9 +337,12 @@ impl<A: AnyApp + ?Sized> Replica<A> {
 
     pub(super) fn preview(&mut self, entries: &mut dyn Iterator<Item = Entry>) {
         let mut replay = Replay::default();
+        let mut last = Index::ZERO;
+        let entries = entries.inspect(|entry| last = entry.index);
         let controls = entries.filter_map(|entry| control_in(&entry));
         self.look_ahead(controls.inspect(|(index, control)| replay.preview(*index, control)));
         self.replay = replay;
+        self.begin_watch(last);
     }
 
     /// Notes the rejections and the reports among entries that are not applied yet.
@@ -364,6 +374,7 @@ impl<A: AnyApp + ?Sized> Replica<A> {
         let had_work = self.has_background_work();
         let start = self.app.savepoint.standby().map(|_| self.app.pauses.now());
         let applied = self.apply_entries(entries, answers, weight_max);
+        self.pause_watch();
         if let Some(start) = start {
             // Also after an error, the standby must get all steps that the state has.
             self.app.savepoint.hand_over(self.app.pauses.now().saturating_sub(start));
@@ -390,6 +401,9 @@ impl<A: AnyApp + ?Sized> Replica<A> {
             }
         }
         self.replay.on_applied(self.applied);
+        if self.last_reported.values().all(|check| *check <= self.applied) {
+            self.last_reported = BTreeMap::new(); // An emptied map would keep its memory.
+        }
         self.is_news |= before != (self.needs_check(), self.app.rejected, self.group.changed_at);
         self.note_timers();
         Ok(done)

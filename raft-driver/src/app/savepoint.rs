@@ -84,7 +84,7 @@ impl Savepoint {
             None => {
                 let bytes = state.encode()?;
                 let bytes_max = steps_bytes_max(bytes.len());
-                (Saved::Encoded(app, app.encoding, bytes.into()), bytes_max)
+                (Saved::Encoded(app, app.encoding, bytes.into_boxed_slice().into()), bytes_max)
             }
         };
         Ok(Self {

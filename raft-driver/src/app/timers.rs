@@ -22,6 +22,12 @@ pub struct Timers<C> {
     access: Access<C>,
 }
 
+/// Returns whether serde has met [`Timers`], from the names of a struct and of the type around it.
+#[inline]
+pub(super) fn is_timers(name: &str, type_name: &str) -> bool {
+    name == "Timers" && type_name.contains(concat!(module_path!(), "::Timers<"))
+}
+
 /// The name of a scheduled command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct TimerId {
@@ -79,6 +85,8 @@ impl<C> Default for Timers<C> {
 
 /// The methods of [`Timers`] that a replica calls. Times are in milliseconds.
 pub(super) trait DueTimers<C> {
+    fn first(&self) -> Option<&C>;
+
     fn first_ms(&self) -> Option<u64>;
 
     /// Implements [`AnyApp::update_next_timers`](super::any::AnyApp::update_next_timers).
@@ -88,6 +96,10 @@ pub(super) trait DueTimers<C> {
 }
 
 impl<C> DueTimers<C> for Timers<C> {
+    fn first(&self) -> Option<&C> {
+        self.due.values().flat_map(BTreeMap::values).next()
+    }
+
     fn first_ms(&self) -> Option<u64> {
         self.due.keys().next().copied()
     }

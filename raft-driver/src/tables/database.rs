@@ -13,14 +13,15 @@ mod received;
 mod store;
 
 use std::collections::BTreeMap;
-use std::io::Read;
+use std::io::{Cursor, Read};
 use std::mem;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
 use kontiki_core::{GroupId, Index, NodeId, ReplicaId};
 
-use super::rows::{Base, Contents, Frozen};
+use super::rows::{Base, Contents, Frozen, Rows};
+use super::stream;
 use crate::threshold::Threshold;
 use head::{HEADS, Head, is_received, key_of, replica_of};
 pub(crate) use pin::{Pin, RowsView};
@@ -245,6 +246,22 @@ impl Database {
         let mut state = lock(&self.state);
         state.is_closed = true;
         state.unsaved.clear();
+    }
+
+    /// Returns the saved state of a replica as a snapshot, with its index.
+    ///
+    /// # Errors
+    /// The store has failed.
+    pub fn saved_snapshot(
+        &self,
+        id: ReplicaId,
+    ) -> Result<Option<(Index, Box<dyn Read + Send>)>, String> {
+        let Some(Loaded { index, image, rows: contents }) = self.load(id, Use::Copy)? else {
+            return Ok(None);
+        };
+        let rows = Arc::new(Rows::default());
+        rows.replace(contents);
+        Ok(Some((index, stream::snapshot(Box::new(Cursor::new(image)), &rows))))
     }
 
     pub(crate) fn load(&self, id: ReplicaId, purpose: Use) -> Result<Option<Loaded>, String> {

@@ -3,9 +3,13 @@
 //! Integers are big-endian, with the sign inverted. Text and bytes end with `00 00`, and a zero
 //! within them becomes `00 ff`. A tuple is the sequence of its parts.
 
+mod untyped;
+
 use std::ops::{
     Bound, Range, RangeBounds, RangeFrom, RangeFull, RangeInclusive, RangeTo, RangeToInclusive,
 };
+
+pub(crate) use untyped::KeyType;
 
 /// The type of a table's keys: an integer of a fixed width, `String`, `Vec<u8>`, `[u8; N]`, or a
 /// tuple of up to four of them. Rows are in the order of `Ord`. Do not implement it yourself.
@@ -134,10 +138,21 @@ impl AsKey<Self> for String {
     }
 }
 
+const EMPTY_TUPLE: u64 = 13;
+
+/// Returns the type of a tuple with a further part.
+const fn with_part(tuple: u64, part: u64) -> u64 {
+    tuple.wrapping_mul(0x100_0000_01b3).wrapping_add(part).rotate_left(17)
+}
+
 macro_rules! tuple {
     ($($at:tt: $form:ident as $key:ident),*) => {
         impl<$($key: Key),*> Key for ($($key),*) {
-            const TYPE: u64 = 13_u64$(.wrapping_mul(0x100_0000_01b3).wrapping_add($key::TYPE).rotate_left(17))*;
+            const TYPE: u64 = {
+                let tuple = EMPTY_TUPLE;
+                $(let tuple = with_part(tuple, $key::TYPE);)*
+                tuple
+            };
 
             fn decode(bytes: &mut &[u8]) -> Option<Self> {
                 Some(($($key::decode(bytes)?),*))

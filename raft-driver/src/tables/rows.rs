@@ -11,6 +11,9 @@ use std::ops::Range;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::{mem, panic};
 
+use rustc_hash::FxHashSet;
+use xxhash_rust::xxh3::xxh3_64;
+
 use super::COMMAND_BYTES_MAX;
 use super::database::{Pin, RowsView, Space};
 use super::scan::Scan;
@@ -38,6 +41,9 @@ pub(crate) struct Rows {
 #[derive(Default)]
 struct State {
     contents: Contents,
+    /// The hashes of the keys that were written since the last saving, if that is known. Most reads are for
+    /// other keys, and need not search the writes.
+    unsaved: Option<FxHashSet<u64>>,
     /// `None` unless a replica executes commands on these rows.
     undo: Option<Undo>,
     /// The weight of the work that the database has not heard of.
@@ -89,7 +95,9 @@ impl Rows {
     pub(super) fn get(&self, key: &[u8]) -> Option<Blob> {
         let state = self.state();
         let Contents { recent, frozen, base, .. } = &state.contents;
-        if let Some(row) = recent.get(key).or_else(|| frozen.get(key)) {
+        if state.unsaved.as_ref().is_none_or(|unsaved| unsaved.contains(&xxh3_64(key)))
+            && let Some(row) = recent.get(key).or_else(|| frozen.get(key))
+        {
             return row.clone();
         }
         let view = base.as_ref()?.view();
@@ -115,7 +123,7 @@ impl Rows {
         state.unreported += weight;
         old.iter().for_each(|old| state.contents.size.subtract(&key, old));
         row.iter().for_each(|row| state.contents.size.add(&key, row));
-        state.contents.set(key, row.map(Blob::from));
+        state.set(key, row.map(Blob::from));
         old
     }
 
@@ -142,7 +150,9 @@ impl Rows {
     }
 
     pub(crate) fn replace(&self, contents: Contents) {
-        self.state().contents = contents;
+        let mut state = self.state();
+        state.contents = contents;
+        state.unsaved = None;
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
@@ -172,7 +182,7 @@ impl Rows {
     pub(crate) fn undo(&self) {
         let mut state = self.state();
         let Undo { old_rows, size, .. } = state.undo.take().expect("a savepoint was set");
-        old_rows.into_iter().rev().for_each(|(key, row)| state.contents.set(key, row));
+        old_rows.into_iter().rev().for_each(|(key, row)| state.set(key, row));
         state.contents.size = size;
         state.undo = Some(Undo { size, ..Undo::default() });
     }
@@ -200,7 +210,11 @@ impl Rows {
 
     /// Forgets the frozen writes. Contents that have replaced them meanwhile have none.
     pub(crate) fn on_saved(&self) {
-        self.state().contents.frozen = Arc::default();
+        let mut state = self.state();
+        let saved = mem::take(&mut state.contents.frozen);
+        state.unsaved = Some(state.contents.recent.keys().map(|key| xxh3_64(key)).collect());
+        drop(state);
+        drop(saved); // Freeing them takes long, and commands would wait for the lock.
     }
 }
 
@@ -236,6 +250,15 @@ impl Rows {
 
     pub(super) fn or_unwind<T>(&self, result: Result<T, String>) -> T {
         result.unwrap_or_else(|reason| self.unwind(reason))
+    }
+}
+
+impl State {
+    fn set(&mut self, key: Blob, row: Option<Blob>) {
+        if let Some(unsaved) = &mut self.unsaved {
+            unsaved.insert(xxh3_64(&key));
+        }
+        self.contents.set(key, row);
     }
 }
 

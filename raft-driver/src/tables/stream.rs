@@ -6,7 +6,7 @@
 //! The records with an empty key contain the *image*: the snapshot of the state in memory. The rows
 //! follow by ascending key. The image has their sum, so a missing row is noticed.
 
-use std::io::{self, Cursor, Read};
+use std::io::{self, BufRead, BufReader, Cursor, Read};
 use std::mem;
 use std::sync::Arc;
 
@@ -115,6 +115,74 @@ fn take_record<'a>(bytes: &mut &'a [u8]) -> Option<(&'a [u8], &'a [u8])> {
     let record = (rest.split_off(..key_bytes)?, rest.split_off(..row_bytes)?);
     *bytes = rest;
     Some(record)
+}
+
+/// Reads the records of a snapshot one by one.
+pub(crate) struct Records<'a> {
+    snapshot: BufReader<&'a mut dyn Read>,
+    key: Vec<u8>,
+    row: Vec<u8>,
+    /// True if that record was read, but not returned yet.
+    is_unread: bool,
+}
+
+/// A row of a table.
+pub(crate) struct Row<'a> {
+    pub(crate) table: &'a str,
+    pub(crate) key: &'a [u8],
+    pub(crate) value: &'a [u8],
+}
+
+impl<'a> Records<'a> {
+    /// Returns the image instead if the snapshot has no rows.
+    pub(crate) fn open(snapshot: &'a mut dyn Read) -> io::Result<Result<Self, impl Read>> {
+        let mut start = Vec::new();
+        snapshot.take(MAGIC.len() as u64).read_to_end(&mut start)?;
+        if start != MAGIC {
+            return Ok(Err(Read::chain(Cursor::new(start), snapshot)));
+        }
+        let snapshot = BufReader::new(snapshot);
+        Ok(Ok(Self { snapshot, key: Vec::new(), row: Vec::new(), is_unread: false }))
+    }
+
+    /// Returns the image. Call this first.
+    pub(crate) fn image(&mut self) -> io::Result<Vec<u8>> {
+        let mut image = Vec::new();
+        while self.advance()? && self.key.is_empty() {
+            image.extend_from_slice(&self.row);
+        }
+        self.is_unread = !self.key.is_empty();
+        Ok(image)
+    }
+
+    pub(crate) fn next_row(&mut self) -> io::Result<Option<Row<'_>>> {
+        if !mem::take(&mut self.is_unread) && !self.advance()? {
+            return Ok(None);
+        }
+        let row = self.key.split_first().and_then(|(name_bytes, rest)| {
+            let (table, key) = rest.split_at_checked((*name_bytes).into())?;
+            Some(Row {
+                table: str::from_utf8(table).ok()?,
+                key,
+                value: self.row.get(HASH_BYTES..)?,
+            })
+        });
+        row.map(Some).ok_or_else(|| io::Error::other("a row is malformed"))
+    }
+
+    /// Reads the next record. Returns false at the end.
+    fn advance(&mut self) -> io::Result<bool> {
+        if self.snapshot.fill_buf()?.is_empty() {
+            return Ok(false);
+        }
+        let mut lengths = [0; LENGTHS_BYTES];
+        self.snapshot.read_exact(&mut lengths)?;
+        let lengths = &mut &lengths[..];
+        self.key.resize(lengths.get_u16_le().into(), 0);
+        self.row.resize((lengths.get_u32_le() as usize).min(HASH_BYTES + VALUE_BYTES_MAX), 0);
+        self.snapshot.read_exact(&mut self.key)?;
+        self.snapshot.read_exact(&mut self.row).map(|()| true)
+    }
 }
 
 /// Takes the rows out of a snapshot of any format as it arrives, and leaves the image.

@@ -73,6 +73,13 @@ impl Archive {
         Some(if group == GroupId::ROOT { &self.root } else { other()? })
     }
 
+    /// Returns the states of all groups.
+    pub(crate) fn into_states(self) -> Vec<(GroupId, Arc<dyn SnapshotSource>)> {
+        let others = self.groups.into_iter().map(|(group, _, state)| (group, state));
+        let all = [(GroupId::ROOT, self.root)].into_iter().chain(others);
+        all.map(|(group, state)| (group, Arc::new(state) as _)).collect()
+    }
+
     /// Returns the number of groups besides the root.
     pub fn groups(&self) -> usize {
         self.groups.len()

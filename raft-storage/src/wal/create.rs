@@ -210,7 +210,7 @@ fn check_not_foreign(disk: &dyn Disk, dir: &Path, names: &[String]) -> Result<()
 }
 
 /// Returns whether any segment contains batches. A node with such a log may have voted.
-pub(super) fn holds_batches(disk: &dyn Disk, dir: &Path) -> Result<bool, DiskError> {
+pub(crate) fn holds_batches(disk: &dyn Disk, dir: &Path) -> Result<bool, DiskError> {
     let names = list_dir_or_empty(disk, dir)?;
     if holds_catalog(&names) {
         return Ok(true);

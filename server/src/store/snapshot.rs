@@ -24,6 +24,7 @@ mod incoming;
 mod load;
 mod outgoing;
 
+pub(crate) use foreign::read_changes;
 pub use foreign::{ForeignChange, ForeignState, LiveKeys, foreign_snapshot};
 pub use incoming::{SnapshotStatus, snapshot_status};
 pub use load::RevisionBump;

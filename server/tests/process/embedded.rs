@@ -2,6 +2,7 @@
 
 mod access;
 mod backups;
+mod debug;
 mod group;
 mod members;
 mod placement;

@@ -120,7 +120,7 @@ impl Source {
         loop {
             self.has_begun.notified().await;
             while lock(&self.transfer).is_some() {
-                sleep(STALL_TIMEOUT).await;
+                Box::pin(sleep(STALL_TIMEOUT)).await;
                 lock(&self.transfer).take_if(|it| it.expires_at <= Instant::now());
             }
         }

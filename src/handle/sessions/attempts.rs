@@ -7,12 +7,13 @@ use std::time::Duration;
 use bytes::Bytes;
 use kontiki_driver::sessions::Outcome;
 use kontiki_driver::sessions::client::{Call, Client, CommandId, Next, Turn};
-use tokio::sync::Notify;
+use tokio::sync::{Notify, oneshot};
 use tokio::time::{Instant, sleep, timeout_at};
 
 use super::chain::Place;
 use super::failure::Unanswered;
 use super::route::{Proposal, Route};
+use super::spans::Spans;
 use crate::error::ExecuteError;
 use crate::sync::lock;
 
@@ -42,6 +43,7 @@ pub(super) struct Attempts {
 struct Running<'a> {
     session: &'a Attempts,
     call: Call<Unanswered>,
+    spans: Spans,
     /// Held while the call opens the session.
     entrance: Option<tokio::sync::MutexGuard<'a, ()>>,
     /// The end of the time in which the call may wait for others.
@@ -70,11 +72,12 @@ impl Attempts {
     pub(super) async fn run(
         &self,
         call: Call<Unanswered>,
+        spans: Spans,
         place: Option<Place>,
         due_at: kontiki_core::Instant,
         deadline: Instant,
     ) -> Vec<End> {
-        let mut running = Running { session: self, call, entrance: None, due_at, deadline };
+        let mut running = Running { session: self, call, spans, entrance: None, due_at, deadline };
         let ends = loop {
             let next = match &place {
                 Some(place) => running.attempt_in_chain(place).await,
@@ -128,13 +131,16 @@ impl Running<'_> {
 
     /// Proposes the entries of the call. Tells its chain as soon as they have left.
     async fn propose(&mut self, chained: Option<(&Place, Turn, CommandId)>) -> Next<Unanswered> {
-        let Self { session, call, due_at, deadline, .. } = self;
+        let Self { session, call, spans, due_at, deadline, .. } = self;
         let route = &*session.route;
+        spans.on_attempt();
+        let (indexes, received) = (!spans.is_empty()).then(oneshot::channel).unzip();
         let proposal = Proposal {
             entries: call.entries(),
             has_commands: call.is_numbered(),
             patience: due_at.since(route.now()),
             deadline: *deadline,
+            indexes,
         };
         let leaving = async {
             if let Some((place, turn, last)) = chained {
@@ -142,6 +148,10 @@ impl Running<'_> {
             }
         };
         let (results, ()) = tokio::join!(biased; route.propose(proposal), leaving);
+        if let Some(mut received) = received {
+            let open = call.is_numbered().then(|| call.open_positions());
+            spans.on_results(open.as_deref(), &results, &received.try_recv().unwrap_or_default());
+        }
         lock(&session.client).on_attempt(call, route.now(), results, *deadline - Instant::now())
     }
 

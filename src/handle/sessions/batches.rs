@@ -24,6 +24,7 @@ use super::attempts::{Attempts, End, response_of};
 use super::chain::{self, Place};
 use super::failure::Unanswered;
 use super::route::Route;
+use super::spans::{Caller, Spans};
 use crate::engine::batching::{Batching, ENOUGH_BYTES, Size, WAIT_MAX};
 use crate::error::{ExecuteError, NotExecuted};
 use crate::sync::lock;
@@ -49,7 +50,8 @@ pub(crate) struct Ticket {
 
 /// Invariant: an open batch has a watcher.
 struct Gathering {
-    open: Option<Batch>,
+    /// Boxed, because most sessions of a host are idle.
+    open: Option<Box<Batch>>,
     batching: Batching,
     watcher: Watcher,
     /// The size of the last batch, within a limit. The next is probably as large.
@@ -75,6 +77,7 @@ enum Wait {
 
 struct Batch {
     commands: Commands,
+    spans: Spans,
     has_format_4: bool,
     /// Set for a piece of a list or a stream, which was not gathered.
     place: Option<Place>,
@@ -137,6 +140,7 @@ impl Batches {
         has_format_4: bool,
         deadline: Instant,
     ) -> Ticket {
+        let caller = Caller::queued(commands.len());
         let mut gathering = lock(&self.gathering);
         let is_displaced = gathering
             .open
@@ -144,9 +148,10 @@ impl Batches {
             .is_some_and(|open| !open.takes(commands, has_format_4, deadline));
         let displaced = if is_displaced { gathering.close() } else { None };
         let Gathering { open, batching, expected_bytes, .. } = &mut *gathering;
-        let open = open.get_or_insert_with(|| self.new_batch(has_format_4, deadline));
+        let open = open.get_or_insert_with(|| Box::new(self.new_batch(has_format_4, deadline)));
         batching.on_arrived(open.due_at, call_size(commands));
         let ticket = open.ticket();
+        open.spans.add(caller, ticket.first);
         open.add(commands, deadline, *expected_bytes);
         let full = if batching.is_full() { gathering.close() } else { None };
         let needs_watcher = gathering.open.is_some() && gathering.watcher == Watcher::Absent;
@@ -174,6 +179,7 @@ impl Batches {
     ) -> Ticket {
         let mut batch = self.new_batch(has_format_4, deadline);
         let ticket = batch.ticket();
+        batch.spans.add(Caller::queued(commands.len()), 0);
         batch.commands = commands;
         batch.place = Some(chain.next_place());
         self.attempts.route.spawn(Box::pin(Arc::clone(self).depart(batch)));
@@ -202,8 +208,14 @@ impl Batches {
     pub(crate) async fn propose(&self, entry: Bytes, deadline: Instant) -> End {
         let due_at = self.attempts.route.now() + WAIT_MAX;
         // Boxed, because every replica keeps a task that has many of these calls.
-        let mut ends =
-            Box::pin(self.attempts.run(Call::of_entry(entry), None, due_at, deadline)).await;
+        let mut ends = Box::pin(self.attempts.run(
+            Call::of_entry(entry),
+            Spans::default(),
+            None,
+            due_at,
+            deadline,
+        ))
+        .await;
         ends.pop().expect("the entry has an end")
     }
 
@@ -219,6 +231,7 @@ impl Batches {
         let due_at = self.attempts.route.now() + WAIT_MAX;
         Batch {
             commands: Commands::default(),
+            spans: Spans::default(),
             has_format_4,
             place: None,
             deadline,
@@ -261,7 +274,7 @@ impl Batches {
 
     /// Returns the future that runs a closed batch to its end.
     fn depart(self: Arc<Self>, batch: Batch) -> impl Future<Output = ()> + Send {
-        let Batch { commands, has_format_4, place, deadline, due_at, ends, gone } = batch;
+        let Batch { commands, spans, has_format_4, place, deadline, due_at, ends, gone } = batch;
         let mut departure = Departure {
             batches: self,
             callers: Arc::downgrade(&ends),
@@ -278,7 +291,7 @@ impl Batches {
             departure.ends = tokio::select! {
                 biased;
                 _ = gone => return,
-                ends = attempts.run(call, place, due_at, deadline) => Ok(ends),
+                ends = attempts.run(call, spans, place, due_at, deadline) => Ok(ends),
             };
         }
     }
@@ -326,7 +339,7 @@ impl Gathering {
     }
 
     fn close(&mut self) -> Option<Batch> {
-        let mut batch = self.open.take()?;
+        let mut batch = *self.open.take()?;
         self.expected_bytes = batch.commands.size_bytes().min(2 * ENOUGH_BYTES);
         if self.batching.is_full() {
             batch.due_at = kontiki_core::Instant(0);

@@ -3,8 +3,10 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use kontiki_core::Index;
 use kontiki_driver::sessions::Answer;
 use kontiki_platform::Boxed;
+use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use super::failure::Unanswered;
@@ -50,6 +52,8 @@ pub(crate) struct Proposal {
     /// The time for which the entries may wait for others.
     pub(crate) patience: Duration,
     pub(crate) deadline: Instant,
+    /// Receives the index of each entry that is applied, and zero for the others, if the route learns them.
+    pub(crate) indexes: Option<oneshot::Sender<Vec<Index>>>,
 }
 
 impl dyn Route {
@@ -82,7 +86,7 @@ impl Route for Link<Answer> {
     }
 
     fn propose(&self, proposal: Proposal) -> Boxed<'_, Vec<Result<Answer, Unanswered>>> {
-        let Proposal { entries, has_commands, patience, deadline } = proposal;
+        let Proposal { entries, has_commands, patience, deadline, indexes } = proposal;
         Box::pin(async move {
             let count = entries.len();
             let proposed = if has_commands {
@@ -90,6 +94,12 @@ impl Route for Link<Answer> {
             } else {
                 self.propose_run(entries, patience, deadline).await
             };
+            if let Some(indexes) = indexes {
+                let all = proposed
+                    .iter()
+                    .map(|result| result.as_ref().map_or(Index::ZERO, |applied| applied.index));
+                drop(indexes.send(all.collect())); // The attempt waits for this future.
+            }
             let mut results =
                 Vec::from_iter(proposed.into_iter().map(|result| Ok(result?.response)));
             if results.len() < count {

@@ -7,7 +7,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use kontiki_core::{GroupId, Index, ReplicaId, Snapshot};
-use kontiki_driver::protocol::Use;
+use kontiki_driver::protocol::{SourceReader, Use};
 use kontiki_driver::{App, Runner};
 use kontiki_platform::Platform;
 use kontiki_storage::{Archive, Backup, BackupError, Restore, SnapshotFile, copy_snapshot};
@@ -16,9 +16,7 @@ use super::Host;
 use crate::engine::reads::Consistency;
 use crate::error::ReadError;
 use crate::host::backup;
-use crate::host::backup::single::{
-    Failure, Replayed, checksum, first_snapshot, replay, save, state_of,
-};
+use crate::host::backup::single::{Failure, Replayed, checksum, first_snapshot, replay, save};
 use crate::host::error::HostError;
 use crate::host::groups::creating::{self, ChosenBy, Reserved, check, founding, presence};
 use crate::host::messages::Presence;
@@ -134,7 +132,8 @@ impl<R: App> Host<R> {
         let local = &self.service.local;
         let factory = local.call(|groups| Arc::clone(&groups.factory));
         let factory = local.in_time(group, factory).await?;
-        let trial = Trial { group, kind: kind.into(), state: Box::new(state_of(file)) };
+        let trial =
+            Trial { group, kind: kind.into(), state: Box::new(SourceReader::new(file.clone())) };
         let verdict = self.blocking(group, move || Ok(trial.call(&*factory)?)).await?;
         verdict.map_err(|error| HostError::UnfitBackup { group, reason: error.to_string() })
     }

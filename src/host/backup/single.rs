@@ -1,7 +1,7 @@
 //! Reads the backup of one group, and writes one from the log of a replica.
 
 use std::error::Error;
-use std::io::{self, BufReader, Read};
+use std::io::Read;
 use std::path::PathBuf;
 use std::sync::Arc;
 
@@ -29,24 +29,6 @@ pub(in crate::host) enum Replayed<A> {
     /// The log was compacted during the replay. Another replay can continue with this state machine: a
     /// newer snapshot replaces all entries that it has applied.
     Compacted(Runner<A>),
-}
-
-/// Returns a reader of the state in a backup.
-pub(in crate::host) fn state_of(file: &Arc<SnapshotFile>) -> impl Read + Send + Sync + use<> {
-    BufReader::with_capacity(CHUNK_BYTES, StateReader { file: Arc::clone(file), offset: 0 })
-}
-
-struct StateReader {
-    file: Arc<SnapshotFile>,
-    offset: u64,
-}
-
-impl Read for StateReader {
-    fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
-        let count = self.file.read_at(self.offset, into).map_err(io::Error::other)?;
-        self.offset += count as u64;
-        Ok(count)
-    }
 }
 
 /// Returns the number that tells the groups of different backups apart.

@@ -216,6 +216,7 @@ impl Launch {
         let view = machine.view();
         let unstarted = Service::prepare(app, view.clone(), deployment);
         view.load(&states.database, id, Use::Replica).map_err(|error| Kind::State.error(error))?;
+        states.aborts.watch(id, &view);
         if self.has_lost_state(machine.applied()) {
             let SavedReplica { saved, knowledge, .. } = &self.saved;
             let is_current = saved.repair_target.is_none() && !knowledge.is_restored;

@@ -9,6 +9,7 @@ use kontiki_storage::internal::{take_back_log, witnessed};
 use kontiki_storage::{Identity, SavedGroups, SnapshotError, StateKept, Wal};
 
 use super::Opened;
+use crate::aborts::Aborts;
 use crate::database::{FILE_NAME, LogStart, Loss, OpenDatabase, SetAside};
 use crate::error::{StartError, StartErrorKind as Kind};
 use crate::host::{StateFiles, lacks_snapshot};
@@ -67,6 +68,7 @@ impl Opened {
         let loaded = machine.view().load(open.database(), root, Use::Replica);
         loaded.map_err(|error| Kind::State.error(error))?;
         self.database = Some(open);
+        self.aborts().map_err(report)?.watch(root, &machine.view());
         self.has_tables = machine.view().look(Replica::has_tables);
 
         if self.has_tables && self.is_state_lost(machine.applied())? {
@@ -76,6 +78,11 @@ impl Opened {
                 .rebuild(&machine.view())?;
         }
         Ok(self)
+    }
+
+    pub(super) fn aborts(&self) -> Result<Aborts, StartError> {
+        Aborts::find(Arc::clone(&self.options.disk), &self.dir)
+            .map_err(|error| storage_error(format!("cannot list {}: {error}", self.dir.display())))
     }
 
     /// Looks in the files for the states of all replicas that have no snapshot.

@@ -41,6 +41,10 @@ async fn main() -> Result<(), Failure> {
             changes(Code::NoPanic);
             serve(Bank::<Deposits, 1>::default(), rest).await
         }
+        "abort" => {
+            changes(Code::Abort);
+            serve(Bank::<Deposits, 1>::default(), rest).await
+        }
         "careless" => {
             changes(Code::Careless);
             serve(Bank::<Deposits, 1>::default(), rest).await

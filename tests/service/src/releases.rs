@@ -17,6 +17,8 @@ pub(crate) enum Code {
     LowerCaseFrom(u32),
     /// A deposit of 13 does not panic.
     NoPanic,
+    /// A deposit of 13 ends the process.
+    Abort,
     /// Each deposit pays a bonus to an account that the order of a hash set chooses.
     Careless,
 }
@@ -32,6 +34,7 @@ fn deposit(balances: &mut Balances, context: &Context, mut name: String, amount:
             let lucky: HashSet<u64> = (0..100_000).step_by(97).collect();
             balances.extend(lucky.iter().take(3).map(|number| (format!("bonus {number}"), 1)));
         }
+        Some(Code::Abort) if amount == 13 => std::process::exit(13),
         _ => {}
     }
     let balance = balances.entry(name).or_default();

@@ -9,6 +9,7 @@ use super::Rules;
 use super::parts::{Entries, Fields, Sequence};
 use super::place::{Aspect, Place, hash_name, mix};
 use super::walk::{Kind, Shape, Walk, Whole};
+use crate::app::timers::is_timers;
 use crate::codec::{CodecError, read_ahead};
 
 pub(super) type Visited = Result<Whole, CodecError>;
@@ -270,6 +271,9 @@ impl<'a, 'w> ser::Serializer for Visitor<'a, 'w> {
 
     #[inline]
     fn serialize_struct(self, name: &'static str, _: usize) -> Result<Fields<'a, 'w>, CodecError> {
+        if is_timers(name, self.type_name) {
+            self.walk.note_timers();
+        }
         self.fields(name, Kind::Neutral)
     }
 

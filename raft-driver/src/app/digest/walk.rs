@@ -150,6 +150,12 @@ impl<'a> Walk<'a> {
         self.summary.identity.types = self.summary.identity.types.wrapping_add(hash);
     }
 
+    pub(super) fn note_timers(&mut self) {
+        if let Some(survey) = &mut self.survey {
+            survey.timers = survey.timers.saturating_add(1);
+        }
+    }
+
     #[inline]
     pub(super) fn add_to_structure(&mut self, place: &Place<'_>, shape: Shape) {
         if let Some(survey) = &mut self.survey {

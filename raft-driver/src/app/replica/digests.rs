@@ -1,5 +1,6 @@
 //! Takes the digest of the state at a check, and does the work on whole states that commands need not wait for.
 
+use std::mem;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -58,6 +59,13 @@ impl<A: AnyApp + ?Sized> Replica<A> {
     fn note_digest(&mut self, survey: Survey, time: Duration) -> Own {
         self.digest_time = time;
         self.app.state_bytes = survey.bytes;
+        let returned = u8::from(self.app.state.has_timers());
+        if survey.timers > returned && !mem::replace(&mut self.has_warned_of_timers, true) {
+            tracing::warn!(
+                "the state has Timers that App::timers does not return, so they never fire; keep \
+                 one Timers, and return it from that method"
+            );
+        }
         Own::Taken(survey)
     }
 

@@ -5,10 +5,11 @@ use std::panic::{self, AssertUnwindSafe};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use kontiki_core::Index;
+use kontiki_core::{Index, LogPosition};
 
+use super::aborts::Aborts;
 use crate::app::Rejected;
-use crate::app::any::{AnyApp, Call, Execution, Step};
+use crate::app::any::{AnyApp, AppType, Call, Execution, Step};
 use crate::app::command::panic_response;
 use crate::app::digest::{Rules, Survey};
 use crate::app::entry::{Command, Label};
@@ -46,6 +47,7 @@ pub(super) struct Executor<A: ?Sized> {
     /// The newest commands that have exceeded a limit of the tables. Their replicated response only says
     /// that they have panicked, as in every release.
     pub(super) exceeded: BTreeMap<Index, Rejected>,
+    pub(super) aborts: Option<Box<Aborts>>,
     /// The last field, so that its type can be erased.
     pub(super) state: A,
 }
@@ -145,6 +147,11 @@ impl<A: AnyApp + ?Sized> Executor<A> {
         if !self.doomed.is_empty() && self.doomed.remove(&index) {
             return Ok(Run::Panicked);
         }
+        if let Some(aborts) = &mut self.aborts
+            && !aborts.admit(LogPosition { term: context.term, index })
+        {
+            return Ok(Run::Panicked);
+        }
         let start = call.as_ref().map_or(0, |call| call.responses.len());
         // A panic that does not repeat has a local cause: the other nodes execute the command.
         for _ in 0..2 {
@@ -167,13 +174,15 @@ impl<A: AnyApp + ?Sized> Executor<A> {
                 Ok(Err(error)) => return Ok(Run::Undecodable(error)),
                 Err(panic) => {
                     let reason = describe(&*panic);
-                    tracing::error!(%index, reason, "a command panicked; rebuilding the state");
                     self.note_exceeded(index);
                     self.responses.take_if(|_| is_responding);
                     if let Some(call) = &mut call {
                         call.responses.truncate(start); // The response may be written halfway.
                     }
-                    self.state.replace(self.savepoint.rebuild()?);
+                    let mut rebuilt = self.savepoint.rebuild();
+                    let state = rebuilt.as_mut().ok().map(|state| &mut **state);
+                    report_panic(self.state.app_type(), state, call.as_ref(), index, &reason);
+                    self.state.replace(rebuilt?);
                 }
             }
         }
@@ -210,6 +219,30 @@ enum Run {
     Executed(u64),
     Panicked,
     Undecodable(CodecError),
+}
+
+/// Logs a panic without the values of its command. `state` is the one before the command.
+#[cold]
+fn report_panic(
+    app: &AppType,
+    state: Option<&mut dyn AnyApp>,
+    call: Option<&Call<'_>>,
+    index: Index,
+    reason: &str,
+) {
+    // Decoding may be the cause of the panic.
+    let find = AssertUnwindSafe(|| (app.kind_of)(state, call));
+    let kind = panic::catch_unwind(find).ok().flatten().unwrap_or_else(|| "unknown".into());
+    if call.is_some() {
+        tracing::error!(%index, kind, reason, "a command panicked; rebuilding the state");
+    } else {
+        tracing::error!(
+            %index,
+            kind,
+            reason,
+            "a command panicked; it is that of a timer, which is dropped unless a second attempt succeeds"
+        );
+    }
 }
 
 fn undecodable(own: u32, index: Index, label: Option<Label>, error: &CodecError) -> CodecError {

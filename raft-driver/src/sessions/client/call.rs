@@ -218,6 +218,11 @@ impl<F: Failure> Call<F> {
         }
     }
 
+    /// Returns the positions of the commands that have not ended, which the next attempt proposes.
+    pub fn open_positions(&self) -> Vec<usize> {
+        (0..self.len()).filter(|position| self.commands[*position].is_open()).collect()
+    }
+
     /// Handles an attempt that has failed as a whole, or could not begin.
     pub fn on_failure(&mut self, failure: F, time_left: Duration) -> Next<F> {
         self.on_results(vec![Err(failure); self.len()], time_left);

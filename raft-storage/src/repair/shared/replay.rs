@@ -34,8 +34,8 @@ const LOST_ENTRIES_MAX: u64 = 1 << 24;
 #[derive(Debug)]
 pub(crate) struct SharedReplay {
     pub(super) checkpoint: Checkpoint,
-    pub(super) catalog: Catalog,
-    pub(super) index: EntryIndex,
+    pub(crate) catalog: Catalog,
+    pub(crate) index: EntryIndex,
     /// The names of all files.
     pub(super) names: Vec<String>,
     /// The name and the state of each unusable copy of the catalog.

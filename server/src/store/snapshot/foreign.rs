@@ -1,4 +1,4 @@
-//! Converts the history of another store with etcd's data model into a snapshot.
+//! Converts the history of another store with etcd's data model into a snapshot, and back.
 
 use std::collections::HashMap;
 use std::io::{self, Read};
@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::Outgoing;
+use super::{Incoming, Outgoing};
 use crate::proto::kontiki::AuthState;
 use crate::proto::mvccpb::KeyValue;
 use crate::store::error::{SnapshotError, StoreError};
@@ -32,6 +32,22 @@ impl ForeignChange {
     fn at(&self) -> Revision {
         Revision { main: self.revision, sub: self.sub }
     }
+}
+
+/// Returns the changes in a snapshot, by revision. Stop at the first error.
+pub(crate) fn read_changes(
+    snapshot: &mut dyn Read,
+) -> Result<impl Iterator<Item = Result<ForeignChange, StoreError>>, StoreError> {
+    let mut incoming = Incoming::open(snapshot)?;
+    let convert = |(Change { key, at, put, .. }, _)| {
+        let is_deletion = put.is_none();
+        let mut kv = KeyValue { key, mod_revision: at.main, ..KeyValue::default() };
+        if let Some(Put { create, version, lease, value }) = put {
+            kv = KeyValue { create_revision: create, version, lease, value, ..kv };
+        }
+        ForeignChange { revision: at.main, sub: at.sub, kv, is_deletion }
+    };
+    Ok(std::iter::from_fn(move || Some(incoming.next().transpose()?.map(convert))))
 }
 
 /// The metadata of another store.

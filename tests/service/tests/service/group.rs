@@ -23,6 +23,13 @@ struct Node {
     answers: Receiver<String>,
 }
 
+impl Node {
+    fn tell(&mut self, line: &str) {
+        writeln!(self.process.child.stdin.as_mut().expect("piped"), "{line}")
+            .expect("the node reads");
+    }
+}
+
 impl Group {
     /// Returns a group whose nodes are not started yet.
     pub fn stopped() -> Self {
@@ -84,12 +91,22 @@ impl Group {
         String::from_utf8_lossy(&output.stderr).into_owned()
     }
 
+    pub fn has_ended(&self, id: usize) -> bool {
+        let mut node = self.nodes[id - 1].lock().expect("no panic");
+        node.as_mut().is_none_or(|node| node.process.status().is_some())
+    }
+
+    /// Sends a line to a node, and does not wait for its answer.
+    pub fn tell(&self, id: usize, line: &str) {
+        let mut node = self.nodes[id - 1].lock().expect("no panic");
+        node.as_mut().expect("the node runs").tell(line);
+    }
+
     /// Sends a line to a node, and returns its answer or its error.
     pub fn ask(&self, id: usize, line: &str) -> Result<Value, String> {
         let mut node = self.nodes[id - 1].lock().expect("no panic");
         let node = node.as_mut().expect("the node runs");
-        writeln!(node.process.child.stdin.as_mut().expect("piped"), "{line}")
-            .expect("the node reads");
+        node.tell(line);
         let answer = node.answers.recv_timeout(DEADLINE).expect("the node answers");
         match answer.strip_prefix("ok ") {
             Some(json) => Ok(serde_json::from_str(json).expect("JSON")),

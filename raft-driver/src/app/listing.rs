@@ -1,0 +1,130 @@
+//! Takes the entries and snapshots of an [`App`](super::App) apart without its types, for the command line.
+
+use std::collections::BTreeMap;
+use std::io::{self, Read};
+
+use bytes::Bytes;
+use kontiki_core::Index;
+use rmpv::Value;
+use xxhash_rust::xxh3::xxh3_64_with_seed;
+
+use super::entry::{Command, Contents, Control, has_magic};
+use super::image::read_head;
+use crate::codec::Encoding;
+use crate::sessions::Frame;
+use crate::tables::key::KeyType;
+use crate::tables::stream::{Records, Row};
+
+/// The meaning of an entry.
+#[derive(Debug)]
+pub enum Listed<'a> {
+    /// The command of a caller.
+    Command {
+        /// A number that the repetitions of one call share. The id of its session may be a secret.
+        call: u64,
+        /// The key for retries.
+        key: Option<&'a [u8]>,
+        /// `None` in format 1, and for a state machine of the application.
+        encoding: Option<Encoding>,
+        /// The encoded command.
+        bytes: &'a [u8],
+    },
+    /// The entry opens a session, or advances the clock.
+    Session,
+    /// An entry of the engine.
+    Control(Control),
+    /// Bytes that the application has proposed by itself, or an entry of a later format.
+    Other,
+}
+
+/// The receiver of the parts of a snapshot.
+pub trait StateSink {
+    /// Takes the state in memory at this replicated time. It is encoded in MessagePack.
+    ///
+    /// # Errors
+    /// Any error ends the listing.
+    fn state(&mut self, clock_ms: u64, state: &mut dyn Read) -> io::Result<()>;
+
+    /// Takes a row of a table. Its key and its value are encoded in MessagePack.
+    ///
+    /// # Errors
+    /// Any error ends the listing.
+    fn row(&mut self, table: &str, key: &[u8], value: &[u8]) -> io::Result<()>;
+}
+
+impl<'a> Listed<'a> {
+    /// Returns whether an entry shows that its group has sessions.
+    pub fn implies_sessions(entry: &[u8]) -> bool {
+        has_magic(entry)
+    }
+
+    /// Returns the meaning of an entry in a group with sessions, and the time that its leader gave it.
+    pub fn of(entry: &'a Bytes) -> (Self, Option<u64>) {
+        match Contents::decode(Index::ZERO, entry).unwrap_or(Contents::Foreign) {
+            Contents::Command(Command { key, label, head, bytes }) => {
+                let command = Self::Command {
+                    call: xxh3_64_with_seed(&head.number.to_le_bytes(), head.session),
+                    key: key.map(|key| key.name),
+                    encoding: label.map(|label| label.encoding),
+                    bytes,
+                };
+                (command, Some(head.clock_ms))
+            }
+            Contents::Request(Frame { clock_ms, .. }) => (Self::Session, Some(clock_ms)),
+            Contents::Opening(opening) => (Self::Session, Some(opening.clock_ms)),
+            Contents::Control(control @ Control::Fire { clock_ms }) => {
+                (Self::Control(control), Some(clock_ms))
+            }
+            Contents::Control(control) => (Self::Control(control), None),
+            Contents::Foreign => (Self::Other, None),
+        }
+    }
+}
+
+/// Passes the state in a snapshot to `sink`, and then its rows. Memory holds only one row, and the part of a
+/// state with rows that is outside its tables.
+///
+/// # Errors
+/// The snapshot cannot be read or is not in MessagePack, or the error of `sink`.
+pub fn list_state(snapshot: &mut dyn Read, sink: &mut dyn StateSink) -> io::Result<()> {
+    let mut records = match Records::open(snapshot)? {
+        Ok(records) => records,
+        Err(mut image) => return sink.state(skip_head(&mut image)?, &mut image),
+    };
+    let image = records.image()?;
+    let state = &mut &image[..];
+    let clock_ms = skip_head(state)?;
+    let mut key_types = BTreeMap::new();
+    find_key_types(&rmpv::decode::read_value(&mut &state[..])?, &mut key_types);
+    sink.state(clock_ms, state)?;
+    while let Some(Row { table, key, value }) = records.next_row()? {
+        let decoded = key_types.get(table).and_then(|key_type| key_type.decode(key));
+        let mut packed = Vec::new();
+        rmpv::encode::write_value(&mut packed, &decoded.unwrap_or_else(|| key.into()))?;
+        sink.row(table, &packed, value)?;
+    }
+    Ok(())
+}
+
+/// Reads an image up to its state, and returns its replicated time.
+fn skip_head(image: &mut dyn Read) -> io::Result<u64> {
+    match read_head(image).map_err(io::Error::other)? {
+        Some((Encoding::MessagePack, clock_ms)) => Ok(clock_ms),
+        Some(_) | None => Err(io::Error::other(
+            "it is in bincode, or in the format of your own state machine, so only your program \
+             can read it; for an App, use kontiki::replay",
+        )),
+    }
+}
+
+/// Looks for the totals of [`Tables`](crate::tables::Tables), wherever the state keeps them.
+fn find_key_types(value: &Value, found: &mut BTreeMap<String, KeyType>) {
+    for (name, total) in value["by_name"].as_map().into_iter().flatten() {
+        let key_type = total["key_type"].as_u64().and_then(KeyType::of);
+        found.extend(name.as_str().map(str::to_owned).zip(key_type));
+    }
+    let fields = value.as_map().into_iter().flatten().map(|(_, field)| field);
+    for part in fields.chain(value.as_array().into_iter().flatten()) {
+        find_key_types(part, found);
+    }
+}

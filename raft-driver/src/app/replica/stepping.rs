@@ -1,0 +1,80 @@
+//! Replays a log outside of a node, and returns each command that takes effect.
+
+use std::slice;
+use std::time::Duration;
+
+use kontiki_core::{Entry, Index, Payload, Term};
+
+use super::{Replica, control_in};
+use crate::app::comparison::Standing;
+use crate::app::entry::{Command, Control};
+use crate::app::{App, Runner};
+use crate::codec::{CodecError, Encoding};
+use crate::machine::StateMachine;
+
+/// A command that has taken effect.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Executed<C> {
+    /// The index of its entry.
+    pub index: Index,
+    /// The term of its entry.
+    pub term: Term,
+    /// The [replicated time](crate::sessions::Context::time) that `apply` has seen.
+    pub time: Duration,
+    /// True for the command of a [timer](crate::Timers), and false for that of a caller.
+    pub is_timer: bool,
+    /// The command.
+    pub command: C,
+}
+
+impl<A: App> Replica<A> {
+    /// Looks for the commands that later entries reject. Unlike the start of a node, this spares no digest.
+    pub fn look_for_rejections(&mut self, entries: &[Entry]) {
+        self.look_ahead(entries.iter().filter_map(control_in));
+        self.last_reported.clear();
+    }
+
+    /// Returns the way in which this state differs from the reports of the nodes, if it does.
+    pub fn difference(&self) -> Option<&str> {
+        let Standing::Diverged(divergence) = self.standing() else { return None };
+        Some(&divergence.finding)
+    }
+
+    /// Applies the next entry. Returns its command unless that is repeated, refused or rejected.
+    ///
+    /// # Errors
+    /// This release cannot execute the entry.
+    pub fn step(
+        runner: &mut Runner<A>,
+        entry: &Entry,
+    ) -> Result<Option<Executed<A::Command>>, CodecError> {
+        let view = runner.view();
+        let is_timer = matches!(control_in(entry), Some((_, Control::Fire { .. })));
+        let (rejected, timer) = view.change(|replica| {
+            let timer = replica
+                .app
+                .state
+                .timers()
+                .filter(|_| is_timer)
+                .and_then(|timers| timers.for_replica().first());
+            (replica.app.rejected, timer.map(|command| A::ENCODING.encode(command)))
+        });
+        runner.apply(slice::from_ref(entry), &mut Vec::new())?;
+        let (is_executed, time) = view.look(|Self { app, sessions, .. }| {
+            (app.changed_at == entry.index && app.rejected == rejected, sessions.time())
+        });
+        let called = match &entry.payload {
+            Payload::Command(bytes) => Command::decode(bytes),
+            Payload::Empty | Payload::Membership(_) => None,
+        };
+        let command = match (timer, called) {
+            (Some(bytes), _) if is_executed => A::ENCODING.decode(&bytes?)?,
+            (_, Some(Command { label, bytes, .. })) if is_executed => {
+                label.map_or(Encoding::Bincode, |label| label.encoding).decode(bytes)?
+            }
+            _ => return Ok(None),
+        };
+        Ok(Some(Executed { index: entry.index, term: entry.term, time, is_timer, command }))
+    }
+}

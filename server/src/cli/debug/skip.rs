@@ -1,0 +1,81 @@
+//! Marks a command that ends the process of its node, so that the next start skips it.
+//!
+//! Skipping a command that the group has acknowledged could lose it. So the index must be the one that the
+//! node has named itself.
+
+use std::io::Write;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use clap::Args;
+use kontiki::internal::{Aborts, Control, Listed};
+use kontiki::kontiki_storage::RealDisk;
+use kontiki::machine::Payload;
+use kontiki::{GroupId, Index};
+
+use super::entries::Printer;
+use super::{open, store};
+use crate::cli::Failure;
+use crate::output;
+
+#[derive(Args)]
+pub(in crate::cli) struct SkipArgs {
+    /// Data directory of a node
+    dir: PathBuf,
+    /// Index of the command, from the node's log messages or from: kontiki debug entries --aborted
+    index: u64,
+    /// Group of a host
+    #[arg(long, value_name = "ID", default_value_t = 0)]
+    group: u64,
+    /// Accept an index that only another node of the group has named
+    #[arg(long)]
+    named_elsewhere: bool,
+}
+
+pub(super) fn run(args: &SkipArgs, output: &mut dyn Write) -> Result<(), Failure> {
+    let (group, index) = (GroupId(args.group), Index(args.index));
+    let dir = args.dir.display();
+    if args.dir.is_file() || store::owns(&args.dir) {
+        return Err(Failure::new(format!(
+            "{dir} is not the data directory of an App; correct the path"
+        )));
+    }
+    let files = open(&args.dir)?;
+    let entries =
+        files.group(group).map_err(Failure::new)?.entries(index, index).map_err(Failure::new)?;
+    let Some(entry) = entries.first().filter(|entry| is_executable(&entry.payload)) else {
+        return Err(Failure::new(format!(
+            "{dir} has no command and no timer in entry {index}; correct the index or the group"
+        )));
+    };
+    let unusable = |error| Failure::new(format!("cannot use {dir}: {error}"));
+    let aborts = Aborts::find(Arc::new(RealDisk), &args.dir).map_err(unusable)?;
+    match aborts.named(group) {
+        Some(named) if named == index => {}
+        None if args.named_elsewhere => {}
+        Some(named) => {
+            return Err(Failure::new(format!(
+                "this node has ended in entry {named}, not in {index}; correct the index, and stop \
+                 the node if it is starting"
+            )));
+        }
+        None => {
+            return Err(Failure::new(format!(
+                "this node has not ended in entry {index}, and skipping an acknowledged command can \
+                 lose it; if another node has named that entry, pass --named-elsewhere"
+            )));
+        }
+    }
+    let file = aborts.skip(group, entry.position()).map_err(unusable)?;
+    Printer::new(&args.dir, &files, group)?.print(index, index, output)?;
+    output::print(format!(
+        "The next start skips this entry. To undo that, delete {}.",
+        file.display()
+    ));
+    Ok(())
+}
+
+fn is_executable(payload: &Payload) -> bool {
+    let Payload::Command(bytes) = payload else { return false };
+    matches!(Listed::of(bytes).0, Listed::Command { .. } | Listed::Control(Control::Fire { .. }))
+}

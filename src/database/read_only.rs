@@ -1,0 +1,104 @@
+//! Opens a file of tables without changing it, and without its lock.
+//!
+//! If a node writes the file meanwhile, the checksums and generations of the pages turn that into an error.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::path::Path;
+use std::sync::{Arc, Mutex};
+
+use kontiki_driver::protocol::{Change, Database, Store, StoreView};
+use kontiki_storage::internal::read_full;
+use kontiki_storage::{Access, Disk, DiskFile};
+
+use super::Fault;
+use super::btree::Btree;
+use super::file::Health;
+use crate::sync::lock;
+
+const SECTOR_BYTES: usize = 512;
+const REFUSAL: &str = "the tables are open only for reading";
+
+/// Returns the saved states in the file at `path`, or `None` if there is no such file. `owner` is the
+/// incarnation of its log.
+pub(crate) fn read_database(
+    disk: &Arc<dyn Disk>,
+    path: &Path,
+    owner: u64,
+) -> Result<Option<Database>, String> {
+    if disk.open(path, Access::Read).is_err_and(|error| error.kind() == io::ErrorKind::NotFound) {
+        return Ok(None);
+    }
+    let btree = open(disk, path, owner).map_err(|fault| format!("{} {fault}", path.display()))?;
+    Database::open(Arc::new(ReadOnly(Mutex::new(btree))), Box::new(|| ())).map(Some)
+}
+
+pub(super) fn open(disk: &Arc<dyn Disk>, path: &Path, owner: u64) -> Result<Btree, Fault> {
+    let file = disk.open(path, Access::Read)?;
+    let overlay = Overlay { len: Mutex::new(file.len()?), file, sectors: Mutex::default() };
+    let health = Health::of_read_only(Arc::clone(disk), path.to_owned());
+    Btree::open(Arc::new(overlay), owner, None, &health)
+}
+
+struct ReadOnly(Mutex<Btree>);
+
+impl Store for ReadOnly {
+    fn view(&self) -> Result<Arc<dyn StoreView>, String> {
+        Ok(lock(&self.0).view())
+    }
+
+    fn write(&self, _: &mut dyn Iterator<Item = Change<'_>>) -> Result<(), String> {
+        Err(REFUSAL.into())
+    }
+
+    fn append(&self, _: u64, _: &[(&[u8], &[u8])]) -> Result<(), String> {
+        Err(REFUSAL.into())
+    }
+
+    fn clear(&self, _: u64, _: usize) -> Result<bool, String> {
+        Err(REFUSAL.into())
+    }
+}
+
+/// A file whose changes stay in memory, because redb writes when it opens and closes a database. The pages
+/// are read and written in whole sectors.
+#[derive(Debug)]
+struct Overlay {
+    file: Arc<dyn DiskFile>,
+    len: Mutex<u64>,
+    /// The written sectors by their offsets.
+    sectors: Mutex<BTreeMap<u64, Vec<u8>>>,
+}
+
+impl DiskFile for Overlay {
+    fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<usize> {
+        let count = self.len()?.saturating_sub(offset).min(buffer.len() as u64);
+        let buffer = &mut buffer[..count as usize];
+        let stored = read_full(&*self.file, buffer, offset)?;
+        buffer[stored..].fill(0);
+        for (start, sector) in lock(&self.sectors).range(offset..offset + count) {
+            let bytes = buffer[(start - offset) as usize..].iter_mut();
+            bytes.zip(sector).for_each(|(byte, written)| *byte = *written);
+        }
+        Ok(buffer.len())
+    }
+
+    fn write_at(&self, buffer: &[u8], offset: u64) -> io::Result<usize> {
+        let sectors = buffer.chunks(SECTOR_BYTES).map(<[u8]>::to_vec);
+        lock(&self.sectors).extend((offset..).step_by(SECTOR_BYTES).zip(sectors));
+        Ok(buffer.len())
+    }
+
+    fn sync_data(&self) -> io::Result<()> {
+        Ok(())
+    }
+
+    fn len(&self) -> io::Result<u64> {
+        Ok(*lock(&self.len))
+    }
+
+    fn set_len(&self, len: u64) -> io::Result<()> {
+        *lock(&self.len) = len;
+        Ok(())
+    }
+}

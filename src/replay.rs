@@ -1,0 +1,356 @@
+//! Replays the history of an [`App`] from a data directory, to find out which command did what.
+//!
+//! ```no_run
+//! use kontiki::replay::Replay;
+//!
+//! # fn run<Shop: kontiki::App<Command: std::fmt::Debug> + Default>(
+//! #     is_sold_out: fn(&Shop) -> bool,
+//! # ) -> Result<(), kontiki::Error> {
+//! let mut replay = Replay::open("data/1", Shop::default)?;
+//! if let Some(found) = replay.find(is_sold_out)? {
+//!     println!("entry {}: {:?}", found.index, found.command);
+//!     replay.seek(found.index.prev())?;
+//!     replay.save("before.backup")?;
+//! }
+//! # Ok(())
+//! # }
+//! ```
+//! A replay takes no lock and changes no file, so the node may run meanwhile. Only [tables](crate::tables)
+//! cannot be read from a node that is writing them; begin with [a backup](Source::start_from) then.
+
+pub(crate) mod files;
+
+use std::collections::VecDeque;
+use std::fmt;
+use std::ops::RangeInclusive;
+use std::path::{Path, PathBuf};
+
+use kontiki_core::{Entry, GroupId, Index, LogPosition};
+pub use kontiki_driver::protocol::Executed;
+use kontiki_driver::protocol::{Phase, Replica, SourceReader, Use};
+use kontiki_driver::{App, Runner, StateMachine};
+use kontiki_storage::Backup;
+use kontiki_storage::internal::{Retained, RetainedError};
+
+use crate::error::error_from;
+use crate::start::import::{ImportError, save_at};
+use files::{Files, Saved, tables_error};
+
+/// The state of a group at one index, which can move through the retained entries. All methods block.
+///
+/// It executes the commands with your `apply`, so use the release that runs the group. Whenever it passes
+/// the digests that the nodes have recorded in the log, it compares its own state with them. Rows of tables
+/// that come from a backup, or that commands change, are kept in memory.
+pub struct Replay<A> {
+    first_state: Box<dyn Fn() -> A + Send>,
+    retained: Retained,
+    /// `None` if the log begins with the founding of the group.
+    start: Option<Saved>,
+    range: RangeInclusive<Index>,
+    machine: Runner<A>,
+    /// The entries after the applied one that were read already.
+    next: VecDeque<Entry>,
+}
+
+/// The files of a [`Replay`]. A path converts into it.
+#[derive(Clone, Debug)]
+pub struct Source {
+    path: PathBuf,
+    group: GroupId,
+    backup: Option<PathBuf>,
+}
+
+/// The reason why a [`Replay`] cannot answer.
+#[derive(Clone, Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum ReplayError {
+    /// The files are missing, damaged or not those of a node, or they lack the entries after a state.
+    #[error("{0}")]
+    Unreadable(String),
+    /// The index is outside the [range](Replay::range).
+    #[error(
+        "the state at entry {index} is not available, only those at entries {} to {}; for an earlier \
+         one, start from a backup", range.start(), range.end()
+    )]
+    NotRetained {
+        /// The index.
+        index: Index,
+        /// The range.
+        range: RangeInclusive<Index>,
+    },
+    /// The condition of [`find`](Replay::find) holds at this index, and after all later entries.
+    #[error(
+        "the condition holds from entry {0} on, where the search began; start from an earlier backup"
+    )]
+    HoldsAlready(Index),
+    /// This program cannot decode or execute the history, or does not get the state that the nodes had.
+    #[error("cannot replay: {0}")]
+    State(String),
+    /// The backup was not written.
+    #[error("cannot save the backup {}: {}", .0.file.display(), .0.reason)]
+    Save(ImportError),
+}
+
+error_from!(ReplayError);
+
+impl Source {
+    /// Names the data directory of a node or a host. A backup works too, but has only a single state.
+    pub fn new(path: impl Into<PathBuf>) -> Self {
+        Self { path: path.into(), group: GroupId::ROOT, backup: None }
+    }
+
+    /// Chooses a group of a host, instead of its root.
+    #[must_use]
+    pub fn group(self, group: GroupId) -> Self {
+        Self { group, ..self }
+    }
+
+    /// Begins with the state in a backup of the same group, instead of the state in the directory. The
+    /// directory must still have the entries that follow the backup.
+    #[must_use]
+    pub fn start_from(self, backup: impl Into<PathBuf>) -> Self {
+        Self { backup: Some(backup.into()), ..self }
+    }
+
+    /// Returns the earliest state that the log continues, or else the newest one.
+    fn start(&self, files: &Files) -> Result<Option<Saved>, ReplayError> {
+        let retained = files.group(self.group)?;
+        if let Some(backup) = &self.backup {
+            return self.start_in(backup, retained);
+        }
+        if retained.log.base().index == Index::ZERO {
+            return Ok(None);
+        }
+        let snapshot = files.snapshot(self.group)?;
+        if snapshot.as_ref().is_some_and(|snapshot| snapshot.is_continued_by(retained)) {
+            return Ok(snapshot);
+        }
+        let newest = snapshot.into_iter().chain(files.tables(self.group)?).max_by_key(Saved::index);
+        newest.map(Some).ok_or_else(|| {
+            ReplayError::Unreadable(format!(
+                "{} has no state from which its log continues; start from a backup",
+                self.path.display()
+            ))
+        })
+    }
+
+    fn start_in(&self, backup: &Path, retained: &Retained) -> Result<Option<Saved>, ReplayError> {
+        let files = Files::open(backup)?;
+        // The backup of a single group does not name it.
+        let group = if files.is_of_host() { self.group } else { GroupId::ROOT };
+        let (base, last) = (retained.log.base().index, retained.log.last_index());
+        match files.snapshot(group)? {
+            Some(state) if (base..=last).contains(&state.index()) => Ok(Some(state)),
+            other => Err(ReplayError::Unreadable(format!(
+                "{} ends at entry {}, but the log in {} continues only a state from entry {base} to \
+                 {last}; use such a backup, or replay this one alone",
+                backup.display(),
+                other.map_or(Index::ZERO, |state| state.index()),
+                self.path.display()
+            ))),
+        }
+    }
+}
+
+impl<P: AsRef<Path>> From<P> for Source {
+    fn from(path: P) -> Self {
+        Self::new(path.as_ref())
+    }
+}
+
+impl<A: App> Replay<A> {
+    /// Begins at the earliest state that is available. `first_state` returns the state that you pass to
+    /// [`Builder::start`](crate::Builder::start), for example `Shop::default`.
+    ///
+    /// # Errors
+    /// The files cannot be read, or do not belong to this `App`.
+    pub fn open(
+        source: impl Into<Source>,
+        first_state: impl Fn() -> A + Send + 'static,
+    ) -> Result<Self, ReplayError> {
+        let source = source.into();
+        let files = Files::open(&source.path)?;
+        let retained = files.group(source.group)?.clone();
+        if let Some(damage) = &retained.damage {
+            return Err(ReplayError::unreadable(RetainedError::Damaged(damage.clone())));
+        }
+        let start = source.start(&files)?;
+        let machine = load(first_state(), start.as_ref(), &retained)?;
+        let is_continued = source.backup.is_some()
+            || start.as_ref().is_none_or(|start| start.is_continued_by(&retained));
+        let last = if is_continued { retained.log.last_index() } else { machine.applied() };
+        let first_state = Box::new(first_state);
+        let range = machine.applied()..=last;
+        let mut replay =
+            Self { first_state, retained, start, range, machine, next: VecDeque::new() };
+        while replay.machine.view().look(Replica::phase) == Phase::New {
+            let unfounded =
+                "the log has no state of an App; it is empty, or that of another state machine";
+            let entry = replay.next_entry()?.ok_or_else(|| ReplayError::state(unfounded))?;
+            replay.apply(&[entry])?;
+        }
+        replay.range = replay.index()..=last;
+        Ok(replay)
+    }
+
+    /// Returns the indexes at which the state is available: from the saved state to the end of the log.
+    pub fn range(&self) -> RangeInclusive<Index> {
+        self.range.clone()
+    }
+
+    /// Returns the last index that the node has recorded as committed. Later entries are usually committed
+    /// too, but a new leader may have replaced those of a node that was cut off.
+    pub fn committed(&self) -> Index {
+        self.retained.committed.max(*self.range.start())
+    }
+
+    /// Returns the index of the present state.
+    pub fn index(&self) -> Index {
+        self.machine.applied()
+    }
+
+    /// Calls `read` with the present state.
+    ///
+    /// # Errors
+    /// The tables cannot be read.
+    pub fn read<T>(&self, read: impl FnOnce(&A) -> T) -> Result<T, ReplayError> {
+        let view = self.machine.view();
+        view.look(|replica| replica.guarded(|replica| read(replica.state()))).map_err(tables_error)
+    }
+
+    /// Executes the next command, and returns it. Returns `None` at the end of the log. Commands of timers
+    /// count too; repetitions and rejected commands do not.
+    ///
+    /// # Errors
+    /// See [`ReplayError`].
+    pub fn next_command(&mut self) -> Result<Option<Executed<A::Command>>, ReplayError> {
+        while let Some(entry) = self.next_entry()? {
+            let executed = Replica::step(&mut self.machine, &entry).map_err(ReplayError::state)?;
+            self.compare()?;
+            if executed.is_some() {
+                return Ok(executed);
+            }
+        }
+        Ok(None)
+    }
+
+    /// Moves to the state after the entry at `index`. Going back replays from the start of the range.
+    ///
+    /// # Errors
+    /// See [`ReplayError`].
+    pub fn seek(&mut self, index: Index) -> Result<(), ReplayError> {
+        if !self.range.contains(&index) {
+            return Err(ReplayError::NotRetained { index, range: self.range() });
+        }
+        if index < self.index() {
+            self.machine = load((self.first_state)(), self.start.as_ref(), &self.retained)?;
+        }
+        self.next.clear();
+        while self.index() < index {
+            self.apply(&entries(&self.retained, self.index().next(), index)?)?;
+        }
+        self.compare()
+    }
+
+    /// Executes commands until one makes `condition` true, and returns that command. The state is then the
+    /// one after it. Returns `None` if no command does.
+    ///
+    /// # Errors
+    /// [`HoldsAlready`](ReplayError::HoldsAlready) if the condition is never false.
+    pub fn find(
+        &mut self,
+        mut condition: impl FnMut(&A) -> bool,
+    ) -> Result<Option<Executed<A::Command>>, ReplayError> {
+        let first = self.index();
+        let mut was_false = !self.read(&mut condition)?;
+        while let Some(executed) = self.next_command()? {
+            let holds = self.read(&mut condition)?;
+            if holds && was_false {
+                return Ok(Some(executed));
+            }
+            was_false = !holds;
+        }
+        if was_false { Ok(None) } else { Err(ReplayError::HoldsAlready(first)) }
+    }
+
+    /// Writes the present state as a backup for [`Builder::found_from_backup`](crate::Builder::found_from_backup)
+    /// or [`Host::restore`](crate::Host::restore). It replaces an earlier file at `path`.
+    ///
+    /// # Errors
+    /// The state cannot be encoded, or the file cannot be written.
+    pub fn save(&self, path: impl AsRef<Path>) -> Result<Backup, ReplayError> {
+        // With the newest term, the restored group's fencing tokens exceed all that the old one has issued.
+        let last = LogPosition { term: self.retained.term, index: self.index() };
+        save_at(path.as_ref(), &self.machine, last).map_err(ReplayError::Save)
+    }
+
+    fn next_entry(&mut self) -> Result<Option<Entry>, ReplayError> {
+        // After an error, the entry that has failed comes again.
+        let next = self.index().next();
+        if self.next.front().is_none_or(|entry| entry.index != next) && self.range.contains(&next) {
+            self.next = entries(&self.retained, next, *self.range.end())?.into();
+        }
+        Ok(self.next.pop_front())
+    }
+
+    fn apply(&mut self, entries: &[Entry]) -> Result<(), ReplayError> {
+        self.machine.apply(entries, &mut Vec::new()).map_err(ReplayError::state)?;
+        self.compare()
+    }
+
+    fn compare(&self) -> Result<(), ReplayError> {
+        self.machine.view().look(|replica| match replica.difference() {
+            None => Ok(()),
+            Some(finding) => Err(ReplayError::State(format!(
+                "{finding}; use the release that has written the log, and a backup of the same group, \
+                 and check that `apply` is deterministic"
+            ))),
+        })
+    }
+}
+
+/// Returns a machine with the state `start`, which knows the commands that the log rejects.
+fn load<A: App>(
+    first_state: A,
+    start: Option<&Saved>,
+    retained: &Retained,
+) -> Result<Runner<A>, ReplayError> {
+    let mut machine = Runner::new(first_state).map_err(ReplayError::state)?;
+    match start {
+        None => {}
+        Some(saved @ Saved::Snapshot(source)) => {
+            let state = &mut SourceReader::new(source.clone());
+            machine.restore(saved.index(), state).map_err(ReplayError::state)?;
+        }
+        Some(Saved::Tables(database, id)) => {
+            machine.view().load(database, *id, Use::Copy).map_err(ReplayError::state)?;
+        }
+    }
+    let mut next = machine.applied().next().max(retained.log.base().index.next());
+    while next <= retained.log.last_index() {
+        let entries = entries(retained, next, retained.log.last_index())?;
+        machine.view().change(|replica| replica.look_for_rejections(&entries));
+        next = Index(next.0 + entries.len() as u64);
+    }
+    Ok(machine)
+}
+
+fn entries(retained: &Retained, first: Index, last: Index) -> Result<Vec<Entry>, ReplayError> {
+    retained.entries(first, last).map_err(ReplayError::unreadable)
+}
+
+impl ReplayError {
+    fn unreadable(reason: impl fmt::Display) -> Self {
+        Self::Unreadable(reason.to_string())
+    }
+
+    fn state(reason: impl fmt::Display) -> Self {
+        Self::State(reason.to_string())
+    }
+}
+
+impl<A> fmt::Debug for Replay<A> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Replay").field("range", &self.range).finish_non_exhaustive()
+    }
+}

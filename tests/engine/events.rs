@@ -1,0 +1,159 @@
+//! The log messages and the `tracing` events about commands.
+
+use std::io::Write;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use kontiki::{App, Context, Timers};
+use serde::{Deserialize, Serialize};
+use tracing::subscriber::DefaultGuard;
+use tracing::{Instrument, Level};
+
+use crate::kit::site::Site;
+use crate::kit::{eventually, simulate, world};
+
+/// `RETURNS` is true if the app returns its timers.
+#[derive(Default, Serialize, Deserialize)]
+struct Alarms<const RETURNS: bool> {
+    timers: Option<Box<Timers<Command>>>,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+enum Command {
+    Greet,
+    Spoil { password: String },
+    SpoilSoon,
+}
+
+impl<const RETURNS: bool> App for Alarms<RETURNS> {
+    type Command = Command;
+    type Response = u64;
+
+    fn apply(&mut self, context: &Context, command: Command) -> u64 {
+        match command {
+            Command::Greet => tracing::info!("greeting"),
+            Command::Spoil { .. } => panic!("spoilt"),
+            Command::SpoilSoon => {
+                _ = self.timers.get_or_insert_default().schedule(context.time, spoil())
+            }
+        }
+        context.index.0
+    }
+
+    fn timers(&mut self) -> Option<&mut Timers<Command>> {
+        self.timers.as_deref_mut().filter(|_| RETURNS)
+    }
+}
+
+fn spoil() -> Command {
+    Command::Spoil { password: "hunter2".into() }
+}
+
+/// The messages of this thread.
+#[derive(Clone, Default)]
+struct Log(Arc<Mutex<Vec<u8>>>);
+
+impl Log {
+    fn capture(level: Level) -> (Self, DefaultGuard) {
+        let log = Self::default();
+        let writer = log.clone();
+        let format =
+            tracing_subscriber::fmt().without_time().with_ansi(false).with_max_level(level);
+        (log, tracing::subscriber::set_default(format.with_writer(move || writer.clone()).finish()))
+    }
+
+    fn lines_with(&self, text: &str) -> Vec<String> {
+        let all = String::from_utf8_lossy(&self.0.lock().expect("not poisoned")).into_owned();
+        all.lines().filter(|line| line.contains(text)).map(str::to_owned).collect()
+    }
+}
+
+impl Write for Log {
+    fn write(&mut self, bytes: &[u8]) -> std::io::Result<usize> {
+        self.0.lock().expect("not poisoned").write(bytes)
+    }
+
+    fn flush(&mut self) -> std::io::Result<()> {
+        Ok(())
+    }
+}
+
+#[test]
+fn a_panic_names_the_kind_of_its_command_and_no_value() {
+    simulate(async {
+        let (log, _guard) = Log::capture(Level::WARN);
+        let node = Site::new(1).founder(1).start(Alarms::<true>::default()).await.expect("starts");
+        node.execute(spoil()).await.expect_err("rejected");
+        let line = log.lines_with("a command panicked").remove(0);
+        assert!(
+            line.contains(r#"kind="engine::events::Command::Spoil""#) && !line.contains("timer"),
+            "{line}"
+        );
+
+        node.execute(Command::SpoilSoon).await.expect("executed");
+        eventually("the timer panics", || {
+            !log.lines_with("that of a timer, which is dropped").is_empty()
+        })
+        .await;
+        assert!(log.lines_with("that of a timer")[0].contains("Command::Spoil\""));
+        assert_eq!(log.lines_with("hunter2"), [""; 0]);
+    });
+}
+
+#[test]
+fn timers_that_the_app_does_not_return_get_one_warning() {
+    async fn warnings<const RETURNS: bool>(number: u64) -> usize {
+        let (log, _guard) = Log::capture(Level::WARN);
+        let machine = world().machine(number);
+        let builder = machine.builder(1).members([(1, machine.address())]).data_dir("/data");
+        let node = builder.start(Alarms::<RETURNS>::default()).await.expect("starts");
+        for _ in 0..2 {
+            node.execute(Command::SpoilSoon).await.expect("executed");
+            tokio::time::sleep(Duration::from_secs(5)).await;
+        }
+        node.shutdown().await;
+        log.lines_with("App::timers does not return").len()
+    }
+    simulate(async { assert_eq!([warnings::<true>(1).await, warnings::<false>(2).await], [0, 1]) });
+}
+
+#[test]
+fn the_events_of_a_call_appear_in_the_span_of_its_caller() {
+    simulate(async {
+        let (log, _guard) = Log::capture(Level::DEBUG);
+        let site = Site::new(3);
+        let mut nodes = Vec::new();
+        for number in 1..=3 {
+            nodes
+                .push(site.founder(number).start(Alarms::<true>::default()).await.expect("starts"));
+        }
+        let leader = nodes[0].leader().await.expect("running").get();
+        let follower = &nodes[leader as usize % 3];
+        let call = |name: &str| {
+            follower.execute(Command::Greet).instrument(tracing::info_span!("request", name))
+        };
+        let events = |name: &str| {
+            let lines = log.lines_with(&format!("request{{name=\"{name}\"}}: kontiki::call: "));
+            Vec::from_iter(
+                lines.iter().filter_map(|line| Some(line.split_once("call: ")?.1.to_owned())),
+            )
+        };
+
+        let (one, other) = tokio::join!(call("one"), call("other"));
+        for (name, index) in [("one", one.expect("executed")), ("other", other.expect("executed"))]
+        {
+            assert_eq!(
+                events(name),
+                ["queued commands=1".to_owned(), format!("committed index={index} commands=1")]
+            );
+            let greetings = log.lines_with(&format!("apply{{index={index}}}"));
+            assert!(greetings[0].ends_with("greeting"), "{greetings:?}");
+        }
+
+        world().machine(leader).kill();
+        let index = call("late").await.expect("executed");
+        let events = events("late");
+        assert!(events[1].starts_with("retried reason="), "{events:?}");
+        assert_eq!(events.last(), Some(&format!("committed index={index} commands=1")));
+    });
+}
