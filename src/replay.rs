@@ -112,18 +112,18 @@ impl Source {
         Self { backup: Some(backup.into()), ..self }
     }
 
-    /// Returns the earliest state that the log continues, or else the newest one.
+    /// Returns the state to begin with. Tables come last, because they are the newest.
     fn start(&self, files: &Files) -> Result<Option<Saved>, ReplayError> {
         let retained = files.group(self.group)?;
         if let Some(backup) = &self.backup {
             return self.start_in(backup, retained);
         }
-        if retained.log.base().index == Index::ZERO {
-            return Ok(None);
-        }
         let snapshot = files.snapshot(self.group)?;
         if snapshot.as_ref().is_some_and(|snapshot| snapshot.is_continued_by(retained)) {
             return Ok(snapshot);
+        }
+        if retained.log.base().index == Index::ZERO {
+            return Ok(None);
         }
         let newest = snapshot.into_iter().chain(files.tables(self.group)?).max_by_key(Saved::index);
         newest.map(Some).ok_or_else(|| {
@@ -159,7 +159,7 @@ impl<P: AsRef<Path>> From<P> for Source {
 }
 
 impl<A: App> Replay<A> {
-    /// Begins at the earliest state that is available. `first_state` returns the state that you pass to
+    /// Begins with the last snapshot of the node, or else with its tables. `first_state` returns the state that you pass to
     /// [`Builder::start`](crate::Builder::start), for example `Shop::default`.
     ///
     /// # Errors
@@ -190,6 +190,9 @@ impl<A: App> Replay<A> {
             replay.apply(&[entry])?;
         }
         replay.range = replay.index()..=last;
+        if source.backup.is_some() {
+            replay.confirm()?;
+        }
         Ok(replay)
     }
 
@@ -284,6 +287,17 @@ impl<A: App> Replay<A> {
         save_at(path.as_ref(), &self.machine, last).map_err(ReplayError::Save)
     }
 
+    /// Replays up to the first digests in the log, and returns. A backup does not name its group, so only
+    /// they can tell that it belongs to this one.
+    fn confirm(&mut self) -> Result<(), ReplayError> {
+        while self.machine.view().look(Replica::overview).confirmed == Index::ZERO
+            && let Some(entry) = self.next_entry()?
+        {
+            self.apply(&[entry])?;
+        }
+        self.seek(*self.range.start())
+    }
+
     fn next_entry(&mut self) -> Result<Option<Entry>, ReplayError> {
         // After an error, the entry that has failed comes again.
         let next = self.index().next();
@@ -326,12 +340,14 @@ fn load<A: App>(
             machine.view().load(database, *id, Use::Copy).map_err(ReplayError::state)?;
         }
     }
-    let mut next = machine.applied().next().max(retained.log.base().index.next());
-    while next <= retained.log.last_index() {
-        let entries = entries(retained, next, retained.log.last_index())?;
-        machine.view().change(|replica| replica.look_for_rejections(&entries));
-        next = Index(next.0 + entries.len() as u64);
-    }
+    let mut next = machine.applied().next();
+    let batches = std::iter::from_fn(|| {
+        // Ignore the error: it is reported when the entry is applied.
+        let batch = retained.entries(next, retained.log.last_index()).ok()?;
+        next = batch.last()?.index.next();
+        Some(batch)
+    });
+    machine.view().change(|replica| replica.look_for_rejections(batches.flatten()));
     Ok(machine)
 }
 

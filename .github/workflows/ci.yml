@@ -15,7 +15,9 @@ jobs:
       - uses: actions/checkout@v4
         with:
           fetch-depth: 0 # Earlier releases are built from their commits.
-      - run: rustup toolchain install stable --profile minimal --component clippy,rustfmt
+      # Warnings are errors, and each release of Rust adds some. So this job uses our oldest one.
+      - run: rustup default "$(sed -n 's/^rust-version = "\(.*\)"/\1/p' Cargo.toml)"
+      - run: rustup component add clippy rustfmt
       - run: sudo --preserve-env=CI,PATH,HOME .ci/run
 
   # Mutation tests, fuzzers, the randomised tests with new seeds, and the crates as their users get them.
@@ -30,7 +32,8 @@ jobs:
       - uses: actions/checkout@v4
         with:
           fetch-depth: 0
-      - run: rustup toolchain install stable --profile minimal --component clippy
+      - run: rustup default "$(sed -n 's/^rust-version = "\(.*\)"/\1/p' Cargo.toml)"
+      - run: rustup component add clippy
       - run: sudo --preserve-env=CI,PATH,HOME .ci/fresh ${{ matrix.part }}
 
   # The library crates. Tests that start processes need Linux.
@@ -54,15 +57,13 @@ jobs:
       - run: cargo run --locked --example counter | grep 'reads 42'
       - run: cargo run --locked --example counter | grep 'reads 84'
 
-  minimum-rust-version:
+  newest-rust:
     runs-on: ubuntu-latest
     timeout-minutes: 30
     steps:
       - uses: actions/checkout@v4
-      - run: |
-          version=$(sed -n 's/^rust-version = "\(.*\)"/\1/p' Cargo.toml)
-          rustup toolchain install "$version" --profile minimal
-          cargo "+$version" check --workspace --all-targets --locked
+      - run: rustup toolchain install stable --profile minimal
+      - run: cargo +stable check --workspace --all-targets --locked
 
   # A separate job, because compiling Kubernetes takes half an hour of CPU time.
   kubernetes:

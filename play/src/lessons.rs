@@ -77,7 +77,7 @@ mod tests {
     use kontiki_testkit::trace::Role;
 
     use super::*;
-    use crate::film::Film;
+    use crate::film::{Film, Tone};
     use crate::run::run;
 
     fn right(question: &Question) -> Vec<usize> {
@@ -88,7 +88,7 @@ mod tests {
     #[test]
     fn the_engine_gives_the_explained_answers() {
         let answers: [&[usize]; 7] =
-            [&[1, 2], &[2, 2], &[0, 1], &[1, 2, 2], &[1, 0, 1, 2], &[1, 2], &[1, 0]];
+            [&[1, 2], &[2, 2], &[0, 1], &[1, 2, 2], &[1, 0, 1, 2], &[1, 0], &[1, 0]];
         for (lesson, answers) in (1..).zip(answers) {
             assert_eq!(answers.len(), LESSONS[lesson - 1].1.len());
             for (part, answer) in (1..).zip(answers) {
@@ -129,13 +129,41 @@ mod tests {
     }
 
     #[test]
+    fn lesson_4_asks_who_can_lead_only_when_all_links_work() {
+        for part in [1, 3] {
+            let Question { scene, ask, .. } = question(4, part, 1000).expect("a question");
+            let steps = scene.split("; ").skip(1).filter_map(|step| step.split_once(' '));
+            let before = steps.filter(|(at, _)| at.parse::<f64>().is_ok_and(|at| at <= ask));
+            let last = before.filter(|(_, step)| step.starts_with("cut") || *step == "heal").last();
+            assert_eq!(last.map(|(_, step)| step), Some("heal"), "{scene}");
+        }
+    }
+
+    #[test]
+    fn the_deposed_leader_of_lesson_5_has_a_successor() {
+        let Question { ask, .. } = question(5, 3, 1000).expect("a question");
+        let film = film(5, 3);
+        let [before, after] = [ask, film.end].map(|at| film.leaders(at));
+        assert!(before.len() == 1 && after.len() == 1 && before != after, "{before:?} {after:?}");
+    }
+
+    #[test]
+    fn lesson_7_shows_the_late_write_as_harm_and_its_rejection_as_good() {
+        let last =
+            |part| film(7, part).events.into_iter().rfind(|event| event.text.contains("database"));
+        let [taken, rejected] = [1, 2].map(|part| last(part).expect("a write"));
+        assert!(matches!(taken.tone, Tone::Bad), "{}", taken.text);
+        assert!(matches!(rejected.tone, Tone::Good), "{}", rejected.text);
+    }
+
+    #[test]
     fn the_window_is_between_its_computed_bounds() {
         for timeout_ms in (150..=300).step_by(10).chain([1000]) {
             let question = question(6, 1, timeout_ms).expect("a question");
             let [least, measured, most] = [0, 1, 2].map(|bar| question.bars[bar].1.end);
             assert!((least..=most).contains(&measured), "{timeout_ms}: {least} {measured} {most}");
             assert_eq!(right(&question), [1], "{timeout_ms}");
-            assert_eq!(right(&super::question(6, 2, timeout_ms).expect("a question")), [2]);
+            assert_eq!(right(&super::question(6, 2, timeout_ms).expect("a question")), [0]);
         }
     }
 }

@@ -32,6 +32,8 @@ pub struct Run {
     cluster: Stepper<Map>,
     records: Receiver<Record>,
     unsent: Vec<database::Write>,
+    /// The highest token of the writes that the database has taken.
+    newest_token: u64,
 }
 
 pub struct Call {
@@ -79,7 +81,15 @@ impl Run {
         let mut cluster = Stepper::new(founders, seed, config, latency_ms, sink, Map::default);
         cluster.lose_if(is_dropped(&scene));
         let film = Film::new((1..=nodes).collect());
-        Self { scene, cluster, records, film, calls: Vec::new(), unsent: Vec::new() }
+        Self {
+            scene,
+            cluster,
+            records,
+            film,
+            calls: Vec::new(),
+            unsent: Vec::new(),
+            newest_token: 0,
+        }
     }
 
     fn run_until(&mut self, ms: u64) -> Result<(), String> {

@@ -17,7 +17,7 @@ use bytes::Bytes;
 use kontiki_core::Index;
 use kontiki_driver::View;
 use kontiki_driver::codec::CodecError;
-use kontiki_driver::protocol::{Control, Format, Overview, Phase, Response, Standing};
+use kontiki_driver::protocol::{Control, Format, Overview, Phase, Replica, Response, Standing};
 use kontiki_driver::sessions::Outcome;
 use kontiki_platform::JoinSet;
 use tokio::task::JoinError;
@@ -27,8 +27,8 @@ use super::deployment::{Deployment, OldEntries};
 use super::service::{Facts, Service};
 use crate::engine::reads::Consistency;
 use crate::error::ExecuteError;
-use crate::peers::AnswerFn;
 use crate::peers::wire::ReplicaQuestion;
+use crate::peers::{AnswerFn, AskError};
 use source::Source;
 
 /// The pause after a proposal has failed.
@@ -392,6 +392,12 @@ impl Service {
         };
         loop {
             let mut commands = self.until(undecided).await;
+            let skipped = self.look(Replica::last_skipped).await;
+            tokio::select! {
+                biased;
+                () = self.wait(|it| it.undecided.iter().all(|index| *index > skipped)) => {}
+                () = Box::pin(self.wait_for_all_members()) => {}
+            }
             let mut remain = async |pause| {
                 sleep(pause).await;
                 let now = undecided(&self.facts.borrow()).unwrap_or_default();
@@ -406,6 +412,23 @@ impl Service {
                     // Ignore the error: the command is still undecided then.
                     let _ = self.propose(&Control::Reject { index }, self.link.deadline()).await;
                 }
+            }
+        }
+    }
+
+    /// Waits until each member has answered. A skipped command may have run on one that is unreachable.
+    async fn wait_for_all_members(&self) {
+        for peer in self.peers() {
+            let ask = || self.link.questions.ask_replica(peer, &ReplicaQuestion::Version);
+            while self.peers().contains(&peer)
+                && !matches!(
+                    timeout(PATIENCE, ask()).await,
+                    Ok(Ok(_) | Err(AskError::Unsupported(_)))
+                )
+            {
+                let member = self.deployment.process_of(peer).display();
+                tracing::warn!(%member, "a skipped command waits for a member; start it, or remove it");
+                sleep(PATIENCE).await;
             }
         }
     }

@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use cargo_metadata::{DependencyKind, Metadata, MetadataCommand};
+use cargo_metadata::{Dependency, DependencyKind, Metadata, MetadataCommand};
 
 /// The crates of this workspace, and the workspace crates that each may depend on.
 const DEPENDENCIES: &[(&str, &[&str])] = &[
@@ -182,6 +182,9 @@ fn all_crates_inherit_the_workspace_lints() {
         if package.name.as_str() == "kontiki-benchkit" {
             continue; // It counts allocations with its own allocator, which needs unsafe code.
         }
+        if package.name.as_str() == "kv" {
+            continue; // Users copy it out of the workspace.
+        }
         let text = fs::read_to_string(&package.manifest_path).expect("the manifest is readable");
         assert!(
             text.contains("[lints]\nworkspace = true"),
@@ -189,6 +192,26 @@ fn all_crates_inherit_the_workspace_lints() {
             package.name
         );
     }
+}
+
+/// The tests build the locked versions, so no manifest may promise that an earlier one works.
+#[test]
+fn the_published_crates_ask_for_the_locked_versions() {
+    let lock = fs::read_to_string(root().join("Cargo.lock")).expect("the lock file is readable");
+    let metadata = metadata();
+    let published = metadata.packages.iter().filter(|package| package.publish.is_none());
+    let mut wrong = BTreeSet::new();
+    for dependency in published.flat_map(|package| &package.dependencies) {
+        let Dependency { name, req, kind, .. } = dependency;
+        let least = req.to_string().replace(['^', '='], "");
+        let is_locked = ['"', '+']
+            .iter()
+            .any(|end| lock.contains(&format!("name = \"{name}\"\nversion = \"{least}{end}")));
+        if *kind != DependencyKind::Development && !is_locked {
+            wrong.insert(format!("{name} {req}"));
+        }
+    }
+    assert!(wrong.is_empty(), "give these the whole version of Cargo.lock: {wrong:?}");
 }
 
 /// Returns all Rust files in `dir` and its subdirectories.

@@ -178,6 +178,16 @@ async fn a_group_of_a_host_is_replayed_from_its_founding() {
     let mut replay = open(Source::new(site.path(1)).group(GroupId(8))).expect("opens");
     assert_eq!(replay.next_command().expect("replayed").expect("one").command, add("8"));
     assert_eq!(replay.next_command().expect("replayed"), None);
+    // The groups have commands at the same indexes.
+    let mut seven = open(Source::new(site.path(1)).group(GroupId(7))).expect("opens");
+    seven.next_command().expect("replayed");
+    seven.save(site.path("seven")).expect("saved");
+    execute(&host.open(GroupId(8)).await.expect("opens"), add("later")).await;
+    let mixed = Source::new(site.path(1)).group(GroupId(8)).start_from(site.path("seven"));
+    eventually("the digests of group 8 refute the backup of group 7", || {
+        matches!(open(mixed.clone()), Err(ReplayError::State(_)))
+    })
+    .await;
     let error = open(Source::new(site.path(1)).group(GroupId(9))).expect_err("no such group");
     assert!(error.to_string().contains("has no group 9"), "{error}");
 }

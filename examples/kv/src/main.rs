@@ -1,5 +1,5 @@
 //! A replicated key-value store: three processes, each with a gRPC API. Copy this package to begin
-//! a service of your own.
+//! a service of your own, and correct the path of `kontiki` in its `Cargo.toml`.
 //!
 //! Start each node in a terminal of its own:
 //!
@@ -21,6 +21,7 @@ use std::error::Error;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::process::ExitCode;
+use std::time::{Duration, SystemTime};
 
 use clap::{Parser, Subcommand};
 use kontiki::{App, Context, ExecuteError, Node, ReadError};
@@ -39,6 +40,9 @@ mod api {
     #![allow(missing_docs, unused_qualifications, clippy::all)]
     tonic::include_proto!("kv");
 }
+
+/// The time for which the client waits for one node.
+const ATTEMPT_TIME: Duration = Duration::from_secs(3);
 
 /// The replicated state. Every node has a copy.
 #[derive(Default, Serialize, Deserialize)]
@@ -78,8 +82,13 @@ impl Kv for Api {
     }
 
     async fn set(&self, request: Request<SetRequest>) -> Result<Response<SetResponse>, Status> {
-        let SetRequest { key, value } = request.into_inner();
-        let previous = self.node.execute(Command::Set { key, value }).await;
+        let SetRequest { key, value, request_id } = request.into_inner();
+        let command = Command::Set { key, value };
+        let previous = if request_id.is_empty() {
+            self.node.execute(command).await
+        } else {
+            self.node.execute_with_key(request_id, command).await
+        };
         let previous = previous.map_err(|error| match error {
             // Nothing has changed, so the client may try again.
             ExecuteError::NotExecuted(_) => Status::unavailable(error.to_string()),
@@ -106,7 +115,7 @@ struct Arguments {
 
 #[derive(Subcommand)]
 enum Action {
-    /// Run a node until Ctrl-C
+    /// Run a node until Ctrl-C or SIGTERM
     Serve {
         /// The id of the node: 1, 2 or 3
         id: usize,
@@ -137,16 +146,13 @@ async fn run(arguments: Arguments) -> Result<(), Box<dyn Error>> {
     let nodes = &arguments.nodes;
     match arguments.action {
         Action::Serve { id, data } => serve(id, &arguments.peers, nodes, data).await?,
-        Action::Put { key, value } => {
-            connect(nodes).await?.set(SetRequest { key, value: Some(value) }).await?;
-        }
+        Action::Put { key, value } => set(nodes, key, Some(value)).await?,
         Action::Get { key } => {
-            let found = connect(nodes).await?.get(GetRequest { key }).await?.into_inner();
+            let request = GetRequest { key };
+            let found = call(nodes, async |mut client| client.get(request.clone()).await).await?;
             println!("{}", found.value.ok_or("there is no such key")?);
         }
-        Action::Delete { key } => {
-            connect(nodes).await?.set(SetRequest { key, value: None }).await?;
-        }
+        Action::Delete { key } => set(nodes, key, None).await?,
     }
     Ok(())
 }
@@ -169,23 +175,60 @@ async fn serve(
     println!("node {id} is serving on {address}");
 
     let api = KvServer::new(Api { node: node.clone() });
-    let interrupted = async { drop(tokio::signal::ctrl_c().await) };
-    let server = Server::builder().add_service(api);
     tokio::select! {
-        served = server.serve_with_incoming_shutdown(incoming, interrupted) => served?,
+        served = Server::builder().add_service(api).serve_with_incoming(incoming) => served?,
         reason = node.stopped() => return Err(reason.into()),
+        signal = stop_requested() => signal?,
     }
     // A leader hands over first, so the other nodes need not wait for an election.
     node.shutdown().await;
     Ok(())
 }
 
-/// Connects to the first node that is up.
-async fn connect(nodes: &[SocketAddr]) -> Result<KvClient<Channel>, Box<dyn Error>> {
-    for node in nodes {
-        if let Ok(client) = KvClient::connect(format!("http://{node}")).await {
-            return Ok(client);
+/// Waits for Ctrl-C, or for the SIGTERM of a service manager.
+async fn stop_requested() -> std::io::Result<()> {
+    #[cfg(unix)]
+    {
+        use tokio::signal::unix::{SignalKind, signal};
+        let mut terminated = signal(SignalKind::terminate())?;
+        tokio::select! {
+            interrupted = tokio::signal::ctrl_c() => interrupted,
+            _ = terminated.recv() => Ok(()),
         }
     }
-    Err("no node can be reached; start one with `kv serve 1`".into())
+    #[cfg(not(unix))]
+    tokio::signal::ctrl_c().await
+}
+
+async fn set(
+    nodes: &[SocketAddr],
+    key: String,
+    value: Option<String>,
+) -> Result<(), Box<dyn Error>> {
+    // A node that does not answer may still execute the request, so a repetition needs the same id.
+    let request_id = format!("{} {:?}", std::process::id(), SystemTime::UNIX_EPOCH.elapsed()?);
+    let request = SetRequest { key, value, request_id };
+    call(nodes, async |mut client| client.set(request.clone()).await).await.map(drop)
+}
+
+/// Sends a request to one node after the other, until one answers.
+async fn call<T>(
+    nodes: &[SocketAddr],
+    request: impl AsyncFn(KvClient<Channel>) -> Result<Response<T>, Status>,
+) -> Result<T, Box<dyn Error>> {
+    let mut failures = BTreeMap::new();
+    // An election may end during the first round.
+    for node in nodes.iter().chain(nodes) {
+        let attempt = async {
+            let client = KvClient::connect(format!("http://{node}")).await;
+            let client = client.map_err(|_| "it cannot be reached".to_owned())?;
+            request(client).await.map_err(|status| status.message().to_owned())
+        };
+        let late = |_| Err("it does not answer".to_owned());
+        match tokio::time::timeout(ATTEMPT_TIME, attempt).await.unwrap_or_else(late) {
+            Ok(response) => return Ok(response.into_inner()),
+            Err(reason) => failures.insert(node, reason),
+        };
+    }
+    Err(format!("no node has answered: {failures:?}; start two of them with `kv serve ID`").into())
 }

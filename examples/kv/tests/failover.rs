@@ -1,31 +1,74 @@
-//! Three processes keep all values while each of them is killed and started again.
+//! Three processes keep all values while each of them is killed, frozen or stopped.
 
-use kontiki_harness::{Process, command, free_address, poll, run_to_end};
+use std::net::TcpListener;
+use std::process::{Child, Command};
+use std::time::{Duration, Instant};
+
+use tempfile::TempDir;
 
 const KV: &str = env!("CARGO_BIN_EXE_kv");
 
-/// Runs a command of the client against one node until it succeeds. Returns what it prints.
-fn run(node: &str, arguments: &[&str]) -> String {
-    let run = || run_to_end(command(KV).args(["--nodes", node]).args(arguments));
-    let ran = poll(|| Some(run()).filter(|ran| ran.code == Some(0))).unwrap_or_else(run);
-    ran.succeeded().trim_end().to_owned()
+/// The addresses and the directory of three nodes.
+struct Cluster {
+    peers: [String; 3],
+    nodes: [String; 3],
+    data: TempDir,
+}
+
+/// A node that is killed when it is dropped.
+struct Process(Child);
+
+impl Cluster {
+    /// Starts the nodes, and waits until each of them counts.
+    fn start() -> (Self, Vec<Process>) {
+        // Ports below the ephemeral range stay free while a node restarts.
+        static NEXT: std::sync::atomic::AtomicU16 = std::sync::atomic::AtomicU16::new(0);
+        let first = 8000 + (std::process::id() % 100) as u16 * 20;
+        let next = || first + NEXT.fetch_add(1, std::sync::atomic::Ordering::Relaxed);
+        let mut free = std::iter::repeat_with(|| format!("127.0.0.1:{}", next()))
+            .filter(|address| TcpListener::bind(address).is_ok());
+        let mut three = || [(); 3].map(|()| free.next().expect("a free port"));
+        let data = tempfile::tempdir().expect("a directory");
+        let cluster = Self { peers: three(), nodes: three(), data };
+        let processes = Vec::from([1, 2, 3].map(|id| cluster.serve(id)));
+        // A founder counts once the group has recorded its disk, which the second round makes known to all.
+        for node in cluster.nodes.iter().chain(&cluster.nodes) {
+            run(node, &["put", "ready", "yes"]);
+        }
+        (cluster, processes)
+    }
+
+    fn serve(&self, id: usize) -> Process {
+        let mut serve = Command::new(KV);
+        serve.args(["--peers", &self.peers.join(","), "--nodes", &self.nodes.join(",")]);
+        serve.args(["serve", &id.to_string(), "--data"]).arg(self.data.path());
+        Process(serve.spawn().expect("starts"))
+    }
+}
+
+impl Drop for Process {
+    fn drop(&mut self) {
+        drop(self.0.kill().and_then(|()| self.0.wait())); // It may have ended already.
+    }
+}
+
+/// Runs a command of the client until it succeeds. Returns what it prints.
+fn run(nodes: &str, arguments: &[&str]) -> String {
+    let deadline = Instant::now() + Duration::from_secs(60);
+    loop {
+        let ran = Command::new(KV).args(["--nodes", nodes]).args(arguments).output().expect("runs");
+        if ran.status.success() {
+            return String::from_utf8_lossy(&ran.stdout).trim_end().to_owned();
+        }
+        assert!(Instant::now() < deadline, "{ran:?}");
+        std::thread::sleep(Duration::from_millis(50));
+    }
 }
 
 #[test]
 fn no_value_is_lost_when_nodes_are_killed() {
-    let data = tempfile::tempdir().expect("a directory");
-    let peers = [(); 3].map(|()| free_address());
-    let nodes = [(); 3].map(|()| free_address());
-    let start = |id: usize| {
-        let mut serve = command(KV);
-        serve.args(["--peers", &peers.join(","), "--nodes", &nodes.join(",")]);
-        Process::spawn(serve.args(["serve", &id.to_string(), "--data"]).arg(data.path()))
-    };
-    let mut processes = vec![start(1), start(2), start(3)];
-    // A founder counts once the group has recorded its disk, which the second round makes known to all.
-    for node in nodes.iter().chain(&nodes) {
-        run(node, &["put", "ready", "yes"]);
-    }
+    let (cluster, mut processes) = Cluster::start();
+    let nodes = &cluster.nodes;
 
     // One of them is the leader.
     for killed in 0..3 {
@@ -33,15 +76,31 @@ fn no_value_is_lost_when_nodes_are_killed() {
         drop(processes.remove(killed));
         run(&nodes[(killed + 1) % 3], &["put", &key, &value]);
         assert_eq!(run(&nodes[(killed + 2) % 3], &["get", &key]), value);
-        processes.insert(killed, start(killed + 1));
+        processes.insert(killed, cluster.serve(killed + 1));
     }
 
     processes.clear();
-    let _processes = [1, 2, 3].map(start);
-    for (id, node) in (1..).zip(&nodes) {
+    let _processes = [1, 2, 3].map(|id| cluster.serve(id));
+    for (id, node) in (1..).zip(nodes) {
         for key in 0..3 {
             let value = format!("written without node {}", key + 1);
             assert_eq!(run(node, &["get", &key.to_string()]), value, "on node {id}");
         }
     }
+}
+
+#[cfg(unix)]
+#[test]
+fn the_client_passes_a_frozen_node_and_sigterm_stops_a_node_in_order() {
+    let signal = |name: &str, process: &Process| {
+        let script = format!("kill -{name} {}", process.0.id());
+        assert!(Command::new("sh").args(["-c", &script]).status().expect("runs").success());
+    };
+    let (cluster, mut processes) = Cluster::start();
+    signal("STOP", &processes[0]);
+    run(&cluster.nodes.join(","), &["put", "colour", "blue"]);
+    assert_eq!(run(&cluster.nodes[2], &["get", "colour"]), "blue");
+
+    signal("TERM", &processes[1]);
+    assert_eq!(processes[1].0.wait().expect("ends").code(), Some(0));
 }

@@ -11,14 +11,14 @@ use crate::run::{Run, run};
 /// reason to reject a candidate.
 const START: &str = "nodes=3 prevote=off checkquorum=off; 20 campaign N1; 100 write N1 x=1; \
     130 cut N3; 140 write N1 y=2; 160 campaign N3; 170 restart N1; 180 campaign N1; 188 cut N1>N2; \
-    280 write N1 z=3; 300 power N1";
+    280 write N1 z=3; 300 power N1; 310 heal";
 /// Lets N2 win term 3, and die when only N3 has its first entry.
-const THIRD_TERM: &str = "320 restart N1; 330 heal; 330 campaign N2; 338 cut N1; 400 power N2";
+const THIRD_TERM: &str = "320 restart N1; 330 campaign N2; 338 cut N1; 400 power N2; 410 heal";
 
 /// Runs the scene with a head start for each of two nodes at the time `at`. Returns the winners, and
 /// the run for the second node.
 fn head_starts(start: &str, at: u64, nodes: [&str; 2]) -> Result<(Vec<usize>, Run), String> {
-    let run = |node| run(&format!("{start}; {at} heal; {at} campaign {node}; 2100 end"));
+    let run = |node| run(&format!("{start}; {at} campaign {node}; 2100 end"));
     let [first, second] = [run(nodes[0])?, run(nodes[1])?];
     let winner = |run: &Run| Some(run.film.elected(at as f64)?.0);
     let mut winners: Vec<_> = [&first, &second].into_iter().filter_map(winner).collect();
@@ -64,7 +64,7 @@ pub fn winner(_: u64) -> Result<Question, String> {
 }
 
 pub fn lost_entry(_: u64) -> Result<Question, String> {
-    let run = run(&format!("{START}; 330 heal; 330 campaign N2; 450 restart N1; 650 end"))?;
+    let run = run(&format!("{START}; 330 campaign N2; 450 restart N1; 650 end"))?;
     let film = &run.film;
     film.index_of(&film.state(N1, 460.0), "z=3").ok_or_else(|| missing("z=3 on N1"))?;
     let has_z = |node: &usize| film.index_of(&film.state(*node, film.end), "z=3").is_some();
@@ -95,8 +95,8 @@ pub fn shorter_log(_: u64) -> Result<Question, String> {
     }
     Ok(Question {
         setup: "In this run N1 is back sooner, but is then isolated and keeps z=3. N2 wins term 3, \
-                copies its first entry to N3, and dies. Now N1 has the longest log. The engine gives \
-                each survivor a head start. You see the run for N1.",
+                copies its first entry to N3, and dies. N1 is connected again, with the longest log. \
+                The engine gives each survivor a head start. You see the run for N1.",
         question: "Who can become the leader now?",
         choices: vec![
             ("Whichever campaigns first", winners == [N3, N1]),

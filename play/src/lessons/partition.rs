@@ -6,7 +6,7 @@ use crate::run::{Outcome, run};
 
 pub const PARTS: [Part; 4] = [two_leaders, with_pre_vote, without_pre_vote, without_check_quorum];
 const SPLIT: f64 = 300.0;
-const HEALED: f64 = 6000.0;
+const HEALED: f64 = 5500.0;
 
 fn scene(settings: &str, rest: &str) -> String {
     format!("nodes=5 seed=2 {settings}; 20 campaign N1; {SPLIT} split N1 N2 | N3 N4 N5; {rest}")
@@ -52,7 +52,7 @@ fn without_pre_vote(_: u64) -> Result<Question, String> {
 }
 
 fn healing(settings: &str, setup: &'static str, reason: &str) -> Result<Question, String> {
-    let run = run(&scene(settings, &format!("{HEALED} heal; 8200 end")))?;
+    let run = run(&scene(settings, &format!("{HEALED} heal; 7700 end")))?;
     let film = &run.film;
     let [leader] = film.leaders(HEALED)[..] else { return Err(missing("single leader")) };
     let (before, after) = (film.state(leader, HEALED).term, film.state(leader, film.end).term);

@@ -74,31 +74,37 @@ pub fn calls(timeout_ms: u64) -> Result<Question, String> {
     let [early, late] = [10, 35].map(|percent| DIES + timeout_ms.min(1000) * percent / 100);
     let calls =
         format!("{early} read N2 x; {early} write N2 y=2; {late} read N3 x; {late} write N3 z=3; ");
-    let (run, window) = measure(timeout_ms, &calls)?;
+    let (unretried, _) = measure(timeout_ms, &calls)?;
+    let doubtful = unretried.calls.iter().filter(|call| call.outcome == Outcome::Unknown);
+    let again = doubtful.map(|call| call.ended.ceil() as u64).max();
+    let again = again.ok_or_else(|| missing("write with an unknown outcome"))?;
+    let retries = format!("{again} write N2 y=2; {again} write N3 z=3; ");
+    let (run, window) = measure(timeout_ms, &format!("{calls}{retries}"))?;
     let [least, most] = bounds(timeout_ms as f64);
     let tried = &run.calls[1..];
     let closes = DIES as f64 + window;
     let has_waited =
         |call: &Call| matches!(call.outcome, Outcome::Executed(_)) && call.ended >= closes;
-    let (reads, writes) = ([&tried[0], &tried[2]], [&tried[1], &tried[3]]);
-    let have_waited = reads.into_iter().all(has_waited);
-    let are_unknown = writes.iter().all(|write| write.outcome == Outcome::Unknown);
+    let reads = [&tried[0], &tried[2]];
+    let reads_wait = reads.into_iter().all(has_waited);
+    let writes_succeed = tried[4..].iter().all(has_waited);
     let extent = |call: &Call| call.began - DIES as f64..call.ended - DIES as f64;
     let bar = |call: &Call| Bar(call.text.clone(), extent(call), call.outcome.text());
     let window = span(&format!("window, computed {least:.0} to {most:.0} ms"), window);
     Ok(Question {
         setup: "The leader is dead, and the followers do not know yet. Clients are about to read \
                 and to write on both of them. In the Raft paper a follower redirects its clients; in \
-                Kontiki it forwards their calls to the leader.",
+                Kontiki it forwards their calls to the leader, and Node::execute retries them.",
         question: "What do the clients see in Kontiki?",
         choices: vec![
-            ("All calls wait, and then succeed", tried.iter().all(has_waited)),
+            ("All calls wait, and then succeed", reads_wait && writes_succeed),
             ("Reads return at once, and writes wait", reads.iter().any(|it| it.ended < closes)),
-            ("Reads wait, and writes end as unknown", have_waited && are_unknown),
+            ("Reads wait, and writes fail", reads_wait && !writes_succeed),
         ],
         explanation: "A follower cannot know whether its state is current, so a read needs a leader \
                       too. The writes were forwarded to the dead leader, which might have taken them. \
-                      Node::execute retries such a write in a session, so that it counts once."
+                      So their first attempts had an unknown outcome, and the new leader got them \
+                      again. Node::execute does that in a session, so that a write counts once."
             .into(),
         bars: [window].into_iter().chain(tried.iter().map(bar)).collect(),
         ..about(&run, DIES as f64 - 5.0, early as f64 - 1.0)

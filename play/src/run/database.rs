@@ -37,15 +37,21 @@ impl Run {
         let (now, film) = (self.cluster.now(), &mut self.film);
         let is_due = |write: &mut Write| write.due <= now && self.cluster.is_up(write.node);
         for Write { node, token, text, .. } in self.unsent.extract_if(.., is_due) {
-            let newest = film.stored.last().and_then(|write| write.token);
-            if let Some(newest) = newest.filter(|newest| token < *newest) {
+            let newest = self.newest_token;
+            if token < newest && self.scene.fencing {
                 let note = format!("the database rejects {text}: token {token} is below {newest}");
-                film.tell(Tone::Bad, note);
-            } else {
-                film.tell(Tone::Good, format!("the database takes {text} from {node:?}"));
-                let token = self.scene.fencing.then_some(token);
-                film.stored.push(Stored { at: film.end, text, token });
+                film.tell(Tone::Good, note);
+                continue;
             }
+            let taken = format!("the database takes {text} from {node:?}");
+            if token < newest {
+                film.tell(Tone::Bad, format!("{taken}, over the write of a newer leader"));
+            } else {
+                film.tell(Tone::Good, taken);
+            }
+            self.newest_token = newest.max(token);
+            let token = self.scene.fencing.then_some(token);
+            film.stored.push(Stored { at: film.end, text, token });
         }
         self.unsent.iter().map(|write| write.due).filter(|due| *due > now).min()
     }

@@ -96,8 +96,10 @@ pub struct AppType {
     pub(super) has_standby: bool,
     /// Exchanges two states of this type.
     pub(super) exchange: fn(&mut dyn AnyApp, &mut dyn AnyApp),
-    /// Names the command of a call, or else that of the first timer of a state.
-    pub(super) kind_of: fn(Option<&mut dyn AnyApp>, Option<&Call<'_>>) -> Option<String>,
+    /// Names the command of a call.
+    pub(super) kind_of_call: fn(&Call<'_>) -> Option<String>,
+    /// Names the command of the first timer in a state.
+    pub(super) kind_of_timer: fn(&mut dyn AnyApp) -> Option<String>,
 }
 
 type Decoded = Result<Box<dyn AnyApp>, CodecError>;
@@ -161,9 +163,11 @@ impl AppType {
                 read: |encoding, from| Ok(Box::new(encoding.read::<A>(from)?)),
                 has_standby: A::STANDBY,
                 exchange: |one, other| mem::swap(one.typed_mut::<A>(), other.typed_mut()),
-                kind_of: |state, call| match call {
-                    Some(call) => kind_of::<A::Command>(&call.encoding.decode(call.command).ok()?),
-                    None => kind_of(state?.typed_mut::<A>().timers()?.for_replica().first()?),
+                kind_of_call: |call| {
+                    kind_of::<A::Command>(&call.encoding.decode(call.command).ok()?)
+                },
+                kind_of_timer: |state| {
+                    kind_of(state.typed_mut::<A>().timers()?.for_replica().first()?)
                 },
             }
         }

@@ -230,6 +230,7 @@ impl<A: AnyApp> Replica<A> {
                 rejected: 0,
                 exceeded: BTreeMap::new(),
                 aborts: None,
+                last_skipped: Index::ZERO,
             },
             sessions: Sessions::default(),
             group: Group::unfounded(),

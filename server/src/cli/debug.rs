@@ -39,8 +39,9 @@ pub(super) enum DebugCommand {
     State(Selection),
     /// Have a node skip the command that ends its process at each start
     ///
-    /// After a restart, the command counts as one that has panicked: the group rejects it, unless a running
-    /// node has executed it. Run this for each node that ends. It adds one empty file to the directory.
+    /// After a restart, the command counts as one that has panicked. Once all members run, the group
+    /// rejects it, unless one of them executes it. Run this for each node that ends. It adds one empty file
+    /// to the directory.
     Skip(skip::SkipArgs),
 }
 

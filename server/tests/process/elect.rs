@@ -14,12 +14,14 @@ mod terminal;
 use std::os::unix::process::{CommandExt, ExitStatusExt};
 use std::path::PathBuf;
 use std::process::Command;
+use std::sync::Once;
 use std::time::Duration;
 
 use kontiki_client::proto::etcdserverpb::DeleteRangeRequest;
 use kontiki_harness::Process;
 use kontiki_harness::proxy::Proxy;
 use rustix::process::{Pid, Signal, kill_process, kill_process_group, test_kill_process};
+use signal_hook::consts::{SIGHUP, SIGINT, SIGQUIT};
 use tempfile::TempDir;
 
 use crate::kit::{self, Client, Node, eventually, run_to_end, until, web};
@@ -41,8 +43,23 @@ struct Stage {
     dir: TempDir,
 }
 
+/// Under `nohup`, or in the background of a script, this process ignores some signals, and its children would
+/// inherit that. They do not inherit a handler, so one that does nothing takes its place.
+fn stop_passing_on_ignored_signals() {
+    let status = std::fs::read_to_string("/proc/self/status").expect("Linux has this file");
+    let mask = status.lines().find_map(|line| line.strip_prefix("SigIgn:")).expect("a mask");
+    let mask = u64::from_str_radix(mask.trim(), 16).expect("a number");
+    for signal in
+        [SIGHUP, SIGINT, SIGQUIT].into_iter().filter(|signal| mask >> (signal - 1) & 1 == 1)
+    {
+        signal_hook::flag::register(signal, Default::default()).expect("a handler");
+    }
+}
+
 impl Stage {
     async fn start() -> Self {
+        static RESET: Once = Once::new();
+        RESET.call_once(stop_passing_on_ignored_signals);
         let dir = tempfile::tempdir().expect("a directory");
         Self { node: start_with_key(single_node(&dir, "node")).await, dir }
     }

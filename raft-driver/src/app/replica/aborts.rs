@@ -9,34 +9,32 @@
 
 use std::ops::RangeInclusive;
 
-use kontiki_core::{Index, LogPosition};
+use kontiki_core::Index;
 
 use super::Replica;
 
 /// A note that outlives the process.
 pub trait AbortNote: Send + Sync {
-    /// Notes the entry that is executed next.
-    fn set(&mut self, index: Index);
+    /// Notes the entry whose command is executed next, or that none is.
+    fn set(&mut self, index: Option<Index>);
 
-    /// Notes that no entry is being executed.
-    fn clear(&mut self);
+    /// Frees the resources of the note until it is set again.
+    fn pause(&mut self);
+
+    /// Forgets the notes of earlier runs, because the replica has passed their entries.
+    fn end(&mut self);
 }
 
 pub(super) struct Aborts {
     member: u64,
     note: Box<dyn AbortNote>,
     watched: RangeInclusive<Index>,
-    skipped: Vec<LogPosition>,
+    skipped: Vec<Index>,
 }
 
 impl<A: ?Sized> Replica<A> {
     /// Watches the replay of this member, and skips these entries. Call this before the replica sees its log.
-    pub fn watch_aborts(
-        &mut self,
-        member: u64,
-        note: Box<dyn AbortNote>,
-        skipped: Vec<LogPosition>,
-    ) {
+    pub fn watch_aborts(&mut self, member: u64, note: Box<dyn AbortNote>, skipped: Vec<Index>) {
         let watched = Index::ZERO..=Index::ZERO;
         self.app.aborts = Some(Box::new(Aborts { member, note, watched, skipped }));
     }
@@ -47,34 +45,41 @@ impl<A: ?Sized> Replica<A> {
             let reported = self.last_reported.get(&aborts.member).copied().unwrap_or_default();
             aborts.watched = reported..=last;
         }
-        self.app.aborts.take_if(|aborts| aborts.end() <= self.applied);
+        self.pause_watch();
     }
 
-    /// Clears the note after a batch, and ends the watch after its last entry.
+    /// Returns the last entry that this run has skipped at the request of an operator, or zero.
+    pub fn last_skipped(&self) -> Index {
+        self.app.last_skipped
+    }
+
+    /// Pauses the watch between batches, and ends it after its last entry.
     pub(super) fn pause_watch(&mut self) {
-        self.app.aborts.take_if(|aborts| {
-            aborts.note.clear();
-            aborts.end() <= self.applied
-        });
+        let Some(aborts) = &mut self.app.aborts else { return };
+        aborts.note.pause();
+        let skipped = aborts.skipped.iter().copied();
+        if skipped.fold(*aborts.watched.end(), Index::max) <= self.applied {
+            aborts.note.end();
+            self.app.aborts = None;
+        }
     }
 }
 
 impl Aborts {
     /// Returns whether the command in this entry may run, and notes it if so.
-    pub(super) fn admit(&mut self, entry: LogPosition) -> bool {
-        if self.skipped.contains(&entry) {
-            tracing::warn!(index = %entry.index, "skipped a command at the request of an operator");
+    pub(super) fn admit(&mut self, index: Index) -> bool {
+        if self.skipped.contains(&index) {
+            tracing::warn!(%index, "skipped a command at the request of an operator");
             return false;
         }
-        if self.watched.contains(&entry.index) {
-            self.note.set(entry.index);
-        } else {
-            self.note.clear();
+        if self.watched.contains(&index) {
+            self.note.set(Some(index));
         }
         true
     }
 
-    fn end(&self) -> Index {
-        self.skipped.iter().map(|entry| entry.index).fold(*self.watched.end(), Index::max)
+    /// Clears the note at once, so that the work on the whole state is not blamed on a command.
+    pub(super) fn on_returned(&mut self) {
+        self.note.set(None);
     }
 }

@@ -5,11 +5,11 @@ use std::panic::{self, AssertUnwindSafe};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use kontiki_core::{Index, LogPosition};
+use kontiki_core::Index;
 
 use super::aborts::Aborts;
 use crate::app::Rejected;
-use crate::app::any::{AnyApp, AppType, Call, Execution, Step};
+use crate::app::any::{AnyApp, Call, Execution, Step};
 use crate::app::command::panic_response;
 use crate::app::digest::{Rules, Survey};
 use crate::app::entry::{Command, Label};
@@ -27,6 +27,8 @@ use crate::tables::rows::Rows;
 const SHAPES_MAX: usize = 1024;
 /// The most rejected commands whose exceeded limit is remembered.
 const EXCEEDED_MAX: usize = 4096;
+const TIMER_PANICKED: &str =
+    "a command panicked; it is that of a timer, which is dropped unless a second attempt succeeds";
 
 /// The state of the app, and the records of its execution.
 pub(super) struct Executor<A: ?Sized> {
@@ -48,6 +50,7 @@ pub(super) struct Executor<A: ?Sized> {
     /// that they have panicked, as in every release.
     pub(super) exceeded: BTreeMap<Index, Rejected>,
     pub(super) aborts: Option<Box<Aborts>>,
+    pub(super) last_skipped: Index,
     /// The last field, so that its type can be erased.
     pub(super) state: A,
 }
@@ -148,8 +151,9 @@ impl<A: AnyApp + ?Sized> Executor<A> {
             return Ok(Run::Panicked);
         }
         if let Some(aborts) = &mut self.aborts
-            && !aborts.admit(LogPosition { term: context.term, index })
+            && !aborts.admit(index)
         {
+            self.last_skipped = index;
             return Ok(Run::Panicked);
         }
         let start = call.as_ref().map_or(0, |call| call.responses.len());
@@ -167,6 +171,9 @@ impl<A: AnyApp + ?Sized> Executor<A> {
             let mut execution = Execution::new(context, attempt, self.rows.as_ref(), survey);
             let run = panic::catch_unwind(AssertUnwindSafe(|| self.state.execute(&mut execution)));
             let Execution { is_responding, response_hash, .. } = execution;
+            if let Some(aborts) = &mut self.aborts {
+                aborts.on_returned();
+            }
             // A failure of the tables is one of this node, and says nothing about the command.
             self.rows.as_deref().map_or(Ok(()), Rows::check)?;
             match run {
@@ -174,15 +181,22 @@ impl<A: AnyApp + ?Sized> Executor<A> {
                 Ok(Err(error)) => return Ok(Run::Undecodable(error)),
                 Err(panic) => {
                     let reason = describe(&*panic);
+                    let app = self.state.app_type();
+                    if let Some(call) = &call {
+                        let kind = kind(|| (app.kind_of_call)(call));
+                        tracing::error!(%index, kind, reason, "a command panicked; rebuilding the state");
+                    }
                     self.note_exceeded(index);
                     self.responses.take_if(|_| is_responding);
                     if let Some(call) = &mut call {
                         call.responses.truncate(start); // The response may be written halfway.
                     }
-                    let mut rebuilt = self.savepoint.rebuild();
-                    let state = rebuilt.as_mut().ok().map(|state| &mut **state);
-                    report_panic(self.state.app_type(), state, call.as_ref(), index, &reason);
-                    self.state.replace(rebuilt?);
+                    let mut rebuilt = self.savepoint.rebuild()?;
+                    if call.is_none() {
+                        let kind = kind(|| (app.kind_of_timer)(&mut *rebuilt));
+                        tracing::error!(%index, kind, reason, "{TIMER_PANICKED}");
+                    }
+                    self.state.replace(rebuilt);
                 }
             }
         }
@@ -221,28 +235,9 @@ enum Run {
     Undecodable(CodecError),
 }
 
-/// Logs a panic without the values of its command. `state` is the one before the command.
-#[cold]
-fn report_panic(
-    app: &AppType,
-    state: Option<&mut dyn AnyApp>,
-    call: Option<&Call<'_>>,
-    index: Index,
-    reason: &str,
-) {
-    // Decoding may be the cause of the panic.
-    let find = AssertUnwindSafe(|| (app.kind_of)(state, call));
-    let kind = panic::catch_unwind(find).ok().flatten().unwrap_or_else(|| "unknown".into());
-    if call.is_some() {
-        tracing::error!(%index, kind, reason, "a command panicked; rebuilding the state");
-    } else {
-        tracing::error!(
-            %index,
-            kind,
-            reason,
-            "a command panicked; it is that of a timer, which is dropped unless a second attempt succeeds"
-        );
-    }
+/// Returns the name of a command that has panicked. Decoding it may panic again.
+fn kind(find: impl FnOnce() -> Option<String>) -> String {
+    panic::catch_unwind(AssertUnwindSafe(find)).ok().flatten().unwrap_or_else(|| "unknown".into())
 }
 
 fn undecodable(own: u32, index: Index, label: Option<Label>, error: &CodecError) -> CodecError {

@@ -30,8 +30,8 @@ pub struct Executed<C> {
 
 impl<A: App> Replica<A> {
     /// Looks for the commands that later entries reject. Unlike the start of a node, this spares no digest.
-    pub fn look_for_rejections(&mut self, entries: &[Entry]) {
-        self.look_ahead(entries.iter().filter_map(control_in));
+    pub fn look_for_rejections(&mut self, entries: impl Iterator<Item = Entry>) {
+        self.look_ahead(entries.filter_map(|entry| control_in(&entry)));
         self.last_reported.clear();
     }
 

@@ -95,8 +95,9 @@ fn print_aborted(
     output: &mut dyn Write,
 ) -> Result<(), Failure> {
     let aborts = Aborts::find(Arc::new(RealDisk), dir).map_err(Failure::new)?;
-    let named =
-        Vec::from_iter(groups.iter().filter_map(|group| Some((*group, aborts.named(*group)?))));
+    let named = Vec::from_iter(
+        groups.iter().filter_map(|group| Some((*group, aborts.named(*group)?.index))),
+    );
     if named.is_empty() {
         return Err(Failure::new(format!(
             "{} names no entry; a node names a command only when that ends its process again after a restart",
@@ -152,9 +153,10 @@ impl<'a> Printer<'a> {
         match (&entry.payload, self.contents) {
             (Payload::Empty, _) => fields.kind("new_leader"),
             (Payload::Membership(members), _) => fields.members(members, self.contents),
-            (Payload::Command(bytes), Contents::Store) => {
-                fields.kind("command");
-                fields.add("command", store::command(bytes));
+            (Payload::Command(bytes), Contents::Store) => fields.of_store(bytes),
+            // The log of a store may have been copied alone.
+            (Payload::Command(bytes), Contents::Unknown) if store::changes_users(bytes) => {
+                fields.of_store(bytes)
             }
             (Payload::Command(bytes), Contents::Sessions) => fields.in_session(bytes),
             (Payload::Command(bytes), Contents::Unknown) => fields.opaque(bytes),
@@ -176,6 +178,11 @@ impl Fields {
 
     fn kind(&mut self, kind: &str) {
         self.add("kind", format_args!(r#""{kind}""#));
+    }
+
+    fn of_store(&mut self, entry: &Bytes) {
+        self.kind("command");
+        self.add("command", store::command(entry));
     }
 
     fn opaque(&mut self, bytes: &[u8]) {

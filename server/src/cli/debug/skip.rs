@@ -1,7 +1,7 @@
 //! Marks a command that ends the process of its node, so that the next start skips it.
 //!
 //! Skipping a command that the group has acknowledged could lose it. So the index must be the one that the
-//! node has named itself.
+//! node has named itself, twice.
 
 use std::io::Write;
 use std::path::PathBuf;
@@ -41,32 +41,34 @@ pub(super) fn run(args: &SkipArgs, output: &mut dyn Write) -> Result<(), Failure
         )));
     }
     let files = open(&args.dir)?;
-    let entries =
-        files.group(group).map_err(Failure::new)?.entries(index, index).map_err(Failure::new)?;
-    let Some(entry) = entries.first().filter(|entry| is_executable(&entry.payload)) else {
+    let retained = files.group(group).map_err(Failure::new)?;
+    let entries = retained.entries(index, index).map_err(Failure::new)?;
+    // A follower may execute an entry, and end, before it has written that entry.
+    let is_missing = args.named_elsewhere && index > retained.log.last_index();
+    if !is_missing && !entries.iter().any(|entry| is_executable(&entry.payload)) {
         return Err(Failure::new(format!(
             "{dir} has no command and no timer in entry {index}; correct the index or the group"
         )));
-    };
+    }
     let unusable = |error| Failure::new(format!("cannot use {dir}: {error}"));
     let aborts = Aborts::find(Arc::new(RealDisk), &args.dir).map_err(unusable)?;
-    match aborts.named(group) {
+    match aborts.named(group).filter(|named| named.is_repeated()).map(|named| named.index) {
         Some(named) if named == index => {}
         None if args.named_elsewhere => {}
         Some(named) => {
             return Err(Failure::new(format!(
-                "this node has ended in entry {named}, not in {index}; correct the index, and stop \
-                 the node if it is starting"
+                "this node keeps ending in entry {named}, not in {index}; correct the index"
             )));
         }
         None => {
             return Err(Failure::new(format!(
-                "this node has not ended in entry {index}, and skipping an acknowledged command can \
-                 lose it; if another node has named that entry, pass --named-elsewhere"
+                "this node has not ended twice while it replayed entry {index}, and skipping an \
+                 acknowledged command can lose it; start the node again, or, if another node has \
+                 accepted this index, pass --named-elsewhere"
             )));
         }
     }
-    let file = aborts.skip(group, entry.position()).map_err(unusable)?;
+    let file = aborts.skip(group, index).map_err(unusable)?;
     Printer::new(&args.dir, &files, group)?.print(index, index, output)?;
     output::print(format!(
         "The next start skips this entry. To undo that, delete {}.",

@@ -54,8 +54,12 @@ fn print_group(files: &Files, group: GroupId, output: &mut dyn Write) -> Result<
     let line_start = format!(r#"{}"index":{index}"#, line_start(files, group));
     list_state(&mut snapshot, &mut Printer { line_start, output })
         .map_err(|error| Failure::new(format!("cannot print the state: {error}")))?;
-    if index < last && !files.is_of_host() {
-        print_warning(format!("this state lacks the entries {} to {last}; {ADVICE}", index.next()));
+    if index < last {
+        print_warning(format!(
+            "the state of group {} lacks the entries {} to {last}; {ADVICE}",
+            group.0,
+            index.next()
+        ));
     }
     Ok(())
 }

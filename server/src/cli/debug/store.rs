@@ -6,6 +6,7 @@ use std::sync::LazyLock;
 
 use bytes::Bytes;
 use kontiki::kontiki_storage::{self, BackupError};
+use prost::Message;
 use prost_reflect::{DescriptorPool, DynamicMessage, Kind, MessageDescriptor, Value as Field};
 use serde_json::{Value, json};
 
@@ -14,6 +15,8 @@ use crate::backup::Backup;
 use crate::cli::Failure;
 use crate::cli::wal::log_dir;
 use crate::proto::OWN_DESCRIPTORS;
+use crate::proto::kontiki::Command;
+use crate::proto::kontiki::command::Action;
 use crate::store::{ForeignChange, read_changes};
 
 /// The fields whose values are never printed.
@@ -26,9 +29,17 @@ static COMMAND: LazyLock<MessageDescriptor> = LazyLock::new(|| {
 
 /// Returns whether a path is the data directory of a node of the store, or its log directory.
 pub(super) fn owns(path: &Path) -> bool {
-    let log = log_dir(path).canonicalize().unwrap_or_default();
-    let has = |name| log.with_file_name(name).exists();
-    log.ends_with("raft") && (has("store") || has("store.rebuilding"))
+    let is_beside_store = |log: &Path| {
+        let has = |name| log.with_file_name(name).exists();
+        log.ends_with("raft") && (has("store") || has("store.rebuilding"))
+    };
+    let log = log_dir(path);
+    is_beside_store(&log) || log.canonicalize().is_ok_and(|log| is_beside_store(&log))
+}
+
+/// Returns whether an entry is a change of the store's users, which may contain credentials.
+pub(super) fn changes_users(entry: &Bytes) -> bool {
+    matches!(Command::decode(entry.clone()), Ok(Command { action: Some(Action::Auth(_)), .. }))
 }
 
 pub(super) fn is_backup(path: &Path) -> bool {

@@ -146,15 +146,22 @@ async fn skips_only_the_command_that_a_node_has_named() {
 
     debug("entries", dir, &["--aborted"]).await.failed(1, "names no entry");
     debug("skip", dir, &[&second]).await.failed(1, "pass --named-elsewhere");
-    debug("skip", dir, &["999999", "--named-elsewhere"]).await.failed(1, "has no command");
+    debug("skip", dir, &["1", "--named-elsewhere"]).await.failed(1, "has no command");
     std::fs::write(dir.join("executing-0"), format!("{second:0>20}\n")).expect("written");
+    debug("skip", dir, &[&second]).await.failed(1, "has not ended twice");
+    std::fs::write(dir.join("aborted-0"), format!("{second} 1\n")).expect("written");
     debug("skip", dir, &[&first, "--named-elsewhere"])
         .await
-        .failed(1, &format!("ended in entry {second}"));
+        .failed(1, &format!("ending in entry {second}"));
     assert_eq!(marks(), 0);
     assert_eq!(lines(&debug("entries", dir, &["--aborted"]).await.succeeded()), all[1..]);
     assert_eq!(lines(&debug("skip", dir, &[&second]).await.succeeded()), all[1..]);
     assert_eq!(marks(), 1);
+
+    std::fs::remove_file(dir.join("aborted-0")).expect("removed");
+    debug("skip", dir, &["999999"]).await.failed(1, "has no command");
+    debug("skip", dir, &["999999", "--named-elsewhere"]).await.succeeded();
+    assert_eq!(marks(), 2);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -187,6 +194,20 @@ async fn prints_the_requests_of_the_store_without_credentials() {
         );
         assert_eq!(find("/auth/token_secret"), Some(json!("hidden")));
     }
+    let copy = &dir.path().join("copy");
+    std::fs::create_dir(copy).expect("created");
+    for file in node
+        .serve
+        .data_dir
+        .join("raft")
+        .read_dir()
+        .expect("listed")
+        .map(|file| file.expect("listed"))
+    {
+        drop(std::fs::hard_link(file.path(), copy.join(file.file_name()))); // It may be gone.
+    }
+    let text = debug("entries", copy, &[]).await.succeeded();
+    assert!(text.contains(r#""token_secret":"hidden""#), "{text}");
     debug("state", &node.serve.data_dir, &[]).await.failed(1, "kontiki snapshot save");
     let versions = lines(&debug("state", &backup, &[]).await.succeeded());
     assert_eq!((&versions[0]["key"], &versions[0]["value"]), (&json!("colour"), &json!("blue")));

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use kontiki::internal::{Aborts, Files};
+use kontiki::internal::Aborts;
 use kontiki::kontiki_storage::RealDisk;
 use kontiki::{GroupId, Index};
 use kontiki_harness::poll;
@@ -14,30 +14,21 @@ fn aborts(group: &Group, id: usize) -> Aborts {
     Aborts::find(Arc::new(RealDisk), &group.data_dir(id)).expect("a directory")
 }
 
-/// Restarts the nodes that end, like a supervisor, until each has named an entry. Returns that entry.
+/// Restarts the nodes that end, like a supervisor, until one has named an entry twice. Returns that entry.
 fn named_by(group: &Group, ids: &[usize]) -> Index {
-    let mut named = [None; 4];
-    let all_have_named = || {
-        for &id in ids.iter().filter(|id| group.has_ended(**id)) {
-            named[id] = named[id].or(aborts(group, id).named(GroupId::ROOT));
-            group.restart(id, "abort");
-        }
-        ids.iter().all(|id| named[*id].is_some()).then_some(())
-    };
-    poll(all_have_named).expect("each node names an entry");
+    let named = poll(|| {
+        ids.iter().filter(|id| group.has_ended(**id)).for_each(|id| group.restart(*id, "abort"));
+        let mut all = ids.iter().filter_map(|id| aborts(group, *id).named(GroupId::ROOT));
+        all.find(|named| named.is_repeated())
+    });
     ids.iter().for_each(|id| group.kill(*id));
-    assert!(ids.iter().all(|id| named[*id] == named[ids[0]]), "{named:?}");
-    named[ids[0]].expect("named")
+    named.expect("a node names an entry").index
 }
 
 /// Does the work of `kontiki debug skip`, and starts the nodes.
 fn skip(group: &Group, ids: &[usize], index: Index) {
     for &id in ids {
-        let files = Files::open(&group.data_dir(id)).expect("readable");
-        let entries = files.group(GroupId::ROOT).expect("the root").entries(index, index);
-        aborts(group, id)
-            .skip(GroupId::ROOT, entries.expect("read")[0].position())
-            .expect("written");
+        aborts(group, id).skip(GroupId::ROOT, index).expect("written");
         group.restart(id, "abort");
     }
 }
@@ -45,6 +36,7 @@ fn skip(group: &Group, ids: &[usize], index: Index) {
 #[test]
 fn the_nodes_name_the_command_and_lose_no_other_one_when_they_skip_it() {
     let group = Group::new("abort");
+    group.settle();
     group.ok(1, "deposit anna 1");
     group.ok(2, "deposit bob 2");
     group.tell(1, "deposit anna 13");
@@ -73,7 +65,13 @@ fn a_command_that_one_node_has_acknowledged_survives_the_skip() {
     group.restart(1, "no-panic");
     ALL.into_iter().for_each(|id| drop(group.ok(id, "read")));
     group.tell(1, "deposit anna 13");
-    skip(&group, &[2, 3], named_by(&group, &[2, 3]));
+    let index = named_by(&group, &[2, 3]);
+
+    // No timeout may decide in the absence of that node.
+    group.kill(1);
+    skip(&group, &[2, 3], index);
+    group.ask(2, "read").expect_err("the command is undecided");
+    group.restart(1, "no-panic");
     for id in [2, 3] {
         group.until(id, "read", |answer| {
             answer
