@@ -75,3 +75,33 @@ fn figure_8_a_majority_does_not_commit_an_entry_of_an_older_term() {
     cores.settle();
     assert!((2..=5).all(|node| cores.commands(node).is_empty()));
 }
+
+#[test]
+fn figure_7_a_leader_repairs_every_log() -> Result<(), Box<dyn std::error::Error>> {
+    let mut cores = Cores::setup(7)
+        .log(1, &[1, 1, 1, 4, 4, 5, 5, 6, 6, 6]) // The leader for term 8.
+        .log(2, &[1, 1, 1, 4, 4, 5, 5, 6, 6]) // (a)
+        .log(3, &[1, 1, 1, 4]) // (b)
+        .log(4, &[1, 1, 1, 4, 4, 5, 5, 6, 6, 6, 6]) // (c)
+        .log(5, &[1, 1, 1, 4, 4, 5, 5, 6, 6, 6, 7, 7]) // (d)
+        .log(6, &[1, 1, 1, 4, 4, 4, 4]) // (e)
+        .log(7, &[1, 1, 1, 2, 2, 2, 3, 3, 3, 3, 3]) // (f)
+        .configure(|config| config.pre_vote = false)
+        .start()?;
+    cores.elect(1);
+    let refused = cores.ballots().iter().filter(|ballot| ballot.refusal.is_some());
+    assert_eq!(
+        refused.map(ToString::to_string).collect::<Vec<_>>(),
+        [
+            "N4 refuses N1 its vote in t8: its log ends at 11:t6, and the candidate's at 10:t6",
+            "N5 refuses N1 its vote in t8: its log ends at 12:t7, and the candidate's at 10:t6",
+        ]
+    );
+
+    cores.settle();
+    for node in 1..=7 {
+        let terms: Vec<_> = cores.log(node).iter().map(|entry| entry.term.0).collect();
+        assert_eq!(terms, [1, 1, 1, 4, 4, 5, 5, 6, 6, 6, 8]);
+    }
+    Ok(())
+}

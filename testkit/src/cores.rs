@@ -19,6 +19,9 @@
 //! | writes | are durable at once | [`hold_writes`], [`sync`], [`crash`], [`restart`] |
 //! | timers | do not fire | [`time_out`], [`elect`], [`run_for`] |
 //!
+//! [`Cores::setup`] starts from given terms and logs, and takes a seed. [`Cores::ballots`] lists the votes,
+//! with the reason for each refusal.
+//!
 //! The invariants of Raft are checked after every event, and a violation panics: one leader per
 //! term, matching logs, committed entries on a majority of the disks and in every later leader,
 //! durable votes and acknowledgements, true outcomes of proposals, and linearizable reads.
@@ -56,6 +59,7 @@
 
 mod messages;
 mod pattern;
+mod setup;
 #[cfg(test)]
 mod tests;
 mod text;
@@ -67,9 +71,11 @@ use std::time::Duration;
 use bytes::Bytes;
 use kontiki_core::{Config, Effect, Entry, NodeId, Payload, Raft, RequestId, Saved};
 
+pub use crate::cluster::ballots::{Ballot, VoteRefusal};
+pub use setup::{InvalidSetup, Setup};
 pub use text::describe;
 
-use crate::cluster::{CoreCluster, DiskMode, Member, Options, node as id_of};
+use crate::cluster::{CoreCluster, DiskMode, Member, node as id_of};
 
 /// The number of campaigns after which [`Cores::elect`] gives up. A node may lose the first ones
 /// because its term is behind.
@@ -99,14 +105,15 @@ impl Cores {
     /// Panics if `nodes` is zero, or the settings are invalid.
     #[track_caller]
     pub fn with_config(nodes: u64, configure: impl FnOnce(&mut Config)) -> Self {
-        assert!(nodes > 0, "a group needs at least one node");
-        let mut config = Config { check_invariants: true, ..Config::new(id_of(1)) };
-        configure(&mut config);
-        if let Err(error) = config.validate() {
-            panic!("invalid settings: {error}");
+        match Self::setup(nodes).configure(configure).start() {
+            Ok(cores) => cores,
+            Err(error) => panic!("{error}"),
         }
-        let cluster = CoreCluster::new(Options { nodes, config, ..Options::default() });
-        Self { cluster, proposed: BTreeSet::new() }
+    }
+
+    /// Prepares this many voters, to start them from given terms and logs, or with a seed.
+    pub fn setup(nodes: u64) -> Setup {
+        Setup::new(nodes)
     }
 
     /// Lets the timer of a node expire: a leader sends heartbeats, and any other node campaigns.
@@ -220,6 +227,12 @@ impl Cores {
     /// Returns the running node that believes that it leads. Of several, it returns the newest.
     pub fn leader(&self) -> Option<u64> {
         self.cluster.leader().map(NodeId::get)
+    }
+
+    /// Returns the answers to all requests for votes and pre-votes so far, oldest first. A granted vote is
+    /// listed before it is durable. A candidate's vote for itself is not listed.
+    pub fn ballots(&self) -> &[Ballot] {
+        self.cluster.ballots()
     }
 
     /// Returns the log of a node, with its pending writes. Each leader begins with an empty entry.

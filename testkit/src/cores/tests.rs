@@ -3,6 +3,7 @@
 use kontiki_core::{Index, Message, Outcome, Requests, Term};
 
 use super::*;
+use crate::conformance::writes::at;
 use crate::panics;
 
 /// Returns three nodes that N1 leads, with nothing in flight.
@@ -124,4 +125,79 @@ fn a_violated_invariant_panics() {
     forged.message = Message::VoteReply { granted: true };
     let text = panics::catch(|| cores.receive(forged)).expect_err("two leaders in one term");
     assert!(text.contains("lead"), "{text}");
+}
+
+fn refusals(cores: &Cores, candidate: u64) -> Vec<Option<VoteRefusal>> {
+    let ballots = cores.ballots().iter().filter(|ballot| ballot.candidate == candidate);
+    ballots.map(|ballot| ballot.refusal).collect()
+}
+
+#[test]
+fn each_refusal_of_a_vote_has_its_reason() {
+    let setup = Cores::setup(5).configure(|config| config.pre_vote = false);
+    let setup = setup.log(1, &[1]).log(2, &[1, 1]).term(3, 2).vote(3, 5).term(4, 9);
+    let mut cores = setup.start().expect("valid");
+    cores.hold_writes(5);
+    cores.time_out(1);
+    cores.deliver("vote");
+    let expected = [
+        Some(VoteRefusal::LogBehind { candidate: at(1, 1), voter: at(2, 1) }),
+        Some(VoteRefusal::VotedFor(5)),
+        Some(VoteRefusal::LaterTerm(Term(9))),
+        None,
+    ];
+    assert_eq!(refusals(&cores, 1), expected);
+    let text = cores.to_string();
+    assert!(text.contains("\n  N3 refuses N1 its vote in t2: it has voted for N5\n"), "{text}");
+    assert!(text.ends_with("\n  N5 grants N1 its vote in t2"), "{text}");
+
+    let mut cores = led();
+    cores.cluster().campaign(id_of(3));
+    cores.deliver("pre-vote");
+    assert_eq!(refusals(&cores, 3), [Some(VoteRefusal::HasLeader(1)); 2]);
+}
+
+#[test]
+fn a_term_with_entries_gets_no_second_leader() {
+    let setup = Cores::setup(3).configure(|config| config.pre_vote = false);
+    let mut cores = setup.log(1, &[2]).term(3, 1).start().expect("valid");
+    cores.time_out(3);
+    cores.settle();
+    assert_eq!(refusals(&cores, 3), [Some(VoteRefusal::VotedFor(1)); 2]);
+}
+
+#[test]
+fn the_seed_decides_who_campaigns_first() {
+    let leader = |seed| {
+        let mut cores = Cores::setup(3).seed(seed).start().expect("valid");
+        cores.run_for(Duration::from_secs(10));
+        cores.leader().expect("elected")
+    };
+    let leaders: Vec<_> = (0..20).map(leader).collect();
+    assert_eq!(leaders, (0..20).map(leader).collect::<Vec<_>>());
+    assert_eq!(BTreeSet::from_iter(leaders), [1, 2, 3].into());
+}
+
+#[test]
+fn a_setup_that_raft_cannot_reach_is_refused() {
+    let three = || Cores::setup(3);
+    let cases = [
+        (Cores::setup(0), "at least one node"),
+        (three().configure(|config| config.election_timeout = Duration::ZERO), "invalid settings"),
+        (three().log(4, &[1]), "there is no node 4"),
+        (three().term(1, 1).vote(1, 0), "there is no node 0"),
+        (three().log(1, &[0]), "the log of N1 is [0]"),
+        (three().log(2, &[2, 1]), "the log of N2 is [2, 1]"),
+        (three().log(1, &[3]).term(1, 2), "N1 is in term 2, but has an entry of term 3"),
+        (three().term(1, u64::MAX), "give terms up to"),
+        (three().vote(1, 2), "a vote in term 0"),
+        (three().log(1, &[1, 3]).log(2, &[2, 3]), "N1 and N2 have entries of term 3"),
+        (three().log(1, &[1, 2]).log(2, &[1, 1, 2]), "differ before them: [1] and [1, 1]"),
+        (three().log(1, &[2]).term(2, 1).term(3, 1), "no majority"),
+        (three().log(1, &[2]).vote(2, 2).vote(3, 3), "no majority"),
+    ];
+    for (setup, problem) in cases {
+        let error = setup.start().expect_err(problem).to_string();
+        assert!(error.contains(problem), "{error}");
+    }
 }

@@ -4,7 +4,7 @@ use std::fmt;
 
 use kontiki_core::{AppendReply, Envelope, Index, Message, RoleKind};
 
-use super::Cores;
+use super::{Ballot, Cores};
 
 /// All results of [`kind`].
 pub(super) const KINDS: [&str; 16] = [
@@ -54,7 +54,8 @@ impl Cores {
     }
 }
 
-/// Lists the nodes with their pending writes, and the messages in flight.
+/// Lists the nodes with their pending writes, the messages in flight, and the votes for the last
+/// candidate's term.
 impl fmt::Display for Cores {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         for (id, member) in self.cluster.members() {
@@ -68,7 +69,12 @@ impl fmt::Display for Cores {
         network.waiting().try_for_each(|(_, envelope)| {
             let held = if network.is_held((envelope.from, envelope.to)) { " (held)" } else { "" };
             write!(f, "\n  {}{held}", describe(envelope))
-        })
+        })?;
+        let Some(last) = self.ballots().last() else { return Ok(()) };
+        f.write_str("\nvotes:")?;
+        let election = |ballot: &Ballot| (ballot.term, ballot.is_pre_vote);
+        let mut latest = self.ballots().iter().filter(|ballot| election(ballot) == election(last));
+        latest.try_for_each(|ballot| write!(f, "\n  {ballot}"))
     }
 }
 

@@ -21,6 +21,7 @@
 //! assert!(cluster.members().all(|(_, member)| member.applied().0 == 2)); // "x" and a no-op
 //! ```
 
+pub(crate) mod ballots;
 pub mod faults;
 mod member;
 pub mod minorities;
@@ -49,6 +50,7 @@ pub use member::{DiskMode, Member};
 pub use network::{Link, Network, Slot};
 pub use store::{Image, SnapshotFile, Store};
 
+use ballots::Ballot;
 use snapshots::Transfer;
 
 use crate::oracles::NodeView as _;
@@ -191,6 +193,8 @@ pub struct CoreCluster {
     /// Disks may go back in time; see [`Self::allow_restored_disks`].
     has_restored_disks: bool,
     news: Vec<(NodeId, Effect)>,
+    /// The answers to requests for votes, if they are recorded.
+    ballots: Option<Vec<Ballot>>,
     trace: bool,
     recording: Recording,
 }
@@ -220,6 +224,7 @@ impl CoreCluster {
             has_restored_disks: false,
             founders: founders.clone(),
             news: Vec::new(),
+            ballots: None,
             trace: options.trace,
             recording: Recording::default(),
         };
@@ -299,6 +304,14 @@ impl CoreCluster {
     pub fn term(&self) -> Term {
         let terms = self.members.values().filter_map(Member::raft).map(Raft::term);
         terms.max().unwrap_or_default()
+    }
+
+    pub(crate) fn record_ballots(&mut self) {
+        self.ballots.get_or_insert_default();
+    }
+
+    pub(crate) fn ballots(&self) -> &[Ballot] {
+        self.ballots.as_deref().unwrap_or_default()
     }
 
     /// Returns the role changes and request outcomes since the last call.

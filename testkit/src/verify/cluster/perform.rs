@@ -2,6 +2,7 @@
 
 use kontiki_core::{Effect, Event, NodeId, Ticket};
 
+use super::ballots::Request;
 use super::{CoreCluster, DiskMode, Load, Member, Task};
 use crate::oracles::{NodeView, Step};
 
@@ -31,7 +32,12 @@ impl CoreCluster {
         self.recording.on_event(id, self.clock, raft, &event);
         let mut effects = Vec::new();
         let applied = if let Event::Applied(index) = event { Some(index) } else { None };
+        let voting =
+            self.ballots.as_mut().and_then(|ballots| Some((ballots, Request::of(raft, &event)?)));
         raft.handle(now, event, &mut effects);
+        if let Some((ballots, request)) = voting {
+            ballots.push(request.answer(raft, &effects));
+        }
         self.end_step(id, effects);
         if let Some(applied) = applied {
             self.after_apply(id, applied);
