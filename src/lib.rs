@@ -161,7 +161,7 @@
 //!
 //! To keep the state in a database of your own, such as SQLite, implement
 //! [`machine::StateMachine`]. The module [`sessions`] adds exactly-once commands to a state machine.
-//! To bring your own log store or transport, use [`machine::start`].
+//! To bring your own log or transport, use [`Builder::log`] or [`Builder::transport`].
 //!
 //! # Features
 //!
@@ -259,6 +259,8 @@ pub mod membership {
 
 /// The interfaces for your own log store and snapshot store.
 pub mod storage {
+    #[cfg(all(feature = "wal", feature = "grpc-plaintext"))]
+    pub use crate::start::RecoverableLog;
     pub use kontiki_core::{
         Contradiction, Entries, HardState, Knowledge, LogPosition, LogReader, LogStore,
         RepairTarget, Saved, Snapshot, SnapshotOffer, SnapshotSink, SnapshotSource, SnapshotStore,
@@ -269,7 +271,8 @@ pub mod storage {
 /// The interface for your own transport.
 pub mod transport {
     pub use crate::peers::{
-        Answerer, AskError, Asking, Notice, OutgoingSnapshot, Peers, QUESTION_BYTES_MAX,
+        AdmittedPeer, Answerer, AskError, Asking, Endpoint, Notice, OutgoingSnapshot, PeerRefused,
+        Peers, QUESTION_BYTES_MAX,
     };
     pub use kontiki_core::{Incarnation, Transport};
 }

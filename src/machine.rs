@@ -4,7 +4,8 @@
 //! Implement [`StateMachine`], and start it with
 //! [`Builder::start_machine`](crate::Builder::start_machine). Its [`Handle`] proposes commands as
 //! bytes. To have them executed exactly once, embed the table of [`sessions`](crate::sessions).
-//! [`start`] runs a node on a log store and a transport of your own.
+//! [`start`] runs a node without any built-in part, and without the checks of a
+//! [`Builder`](crate::Builder).
 
 pub use crate::engine::config::Config;
 #[cfg(all(feature = "wal", feature = "grpc-plaintext"))]

@@ -1,7 +1,11 @@
 //! The interface to a transport, and the questions that members ask each other through it.
 
+mod endpoint;
+mod greeting;
 #[cfg(feature = "grpc-plaintext")]
 mod grpc;
+#[cfg(all(feature = "wal", feature = "grpc-plaintext"))]
+mod own;
 mod questions;
 mod reports;
 pub(crate) mod transfer;
@@ -19,6 +23,11 @@ use kontiki_core::{
 };
 use tokio::sync::mpsc;
 
+pub use endpoint::{AdmittedPeer, Endpoint, PeerRefused};
+#[cfg(all(feature = "wal", feature = "grpc-plaintext"))]
+pub(crate) use greeting::Records;
+#[cfg(all(feature = "wal", feature = "grpc-plaintext"))]
+pub(crate) use own::OwnTransport;
 pub(crate) use questions::{AnswerFn, Questions};
 pub use questions::{Answerer, AskError, Asking, QUESTION_BYTES_MAX};
 pub(crate) use reports::{IncomingReport, ReportReceiver, ask_for_report};
@@ -53,8 +62,12 @@ pub trait Peers: Transport {
     }
 
     /// Sends a snapshot, and cancels any other transfer to the same peer. Must not block.
-    fn send_snapshot(&self, outgoing: OutgoingSnapshot) {
-        outgoing.end(None);
+    ///
+    /// The default sends nothing. A member then never catches up once the leader has compacted the entries
+    /// that it needs, and the leader reports that in its log and its
+    /// [status](crate::status::Status::snapshot_failure).
+    fn send_snapshot(&self, mut outgoing: OutgoingSnapshot) {
+        outgoing.tell(Sent::Unsupported);
     }
 
     /// Returns whether [`send_snapshot`](Self::send_snapshot) can send a
@@ -143,6 +156,8 @@ pub(crate) enum Sent {
     Ended(Option<LogPosition>),
     /// The peer has refused a stream.
     NeedsFile,
+    /// The transport carries no snapshots.
+    Unsupported,
 }
 
 impl OutgoingSnapshot {
@@ -156,7 +171,7 @@ impl OutgoingSnapshot {
     ) -> Self {
         Self::reporting(peer, term, source, |sent| match sent {
             Sent::Ended(last) => ended(last),
-            Sent::NeedsFile => ended(None),
+            Sent::NeedsFile | Sent::Unsupported => ended(None),
         })
     }
 
@@ -232,4 +247,14 @@ pub enum Notice {
     /// The log is damaged; the text names the position and the cause. The node transfers its
     /// leadership and stops.
     Damaged(String),
+}
+
+/// Returns whether a membership may be from the time before this node. A new member passes such ones while
+/// it catches up. It must not refuse a peer on their word, because a recovery frees ids for other disks.
+#[cfg(any(test, feature = "grpc-plaintext"))]
+fn predates(membership: &Membership, own: NodeId, own_disk: Incarnation) -> bool {
+    match membership.member(own) {
+        Some(member) => member.incarnation.is_some_and(|disk| disk != own_disk),
+        None => true,
+    }
 }

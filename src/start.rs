@@ -1,4 +1,4 @@
-//! Configures and starts a node on the write-ahead log and the gRPC transport of this project.
+//! Configures and starts a node on the built-in log and transport, or on those of the user.
 //!
 //! ```text
 //!   Builder ─▶ Settings ─validate─▶ Plan ─▶ open: decide, perform, repeat ─▶ Opened ─▶ running node
@@ -18,10 +18,13 @@ mod encryption;
 mod facts;
 pub(crate) mod import;
 mod listen;
+mod log;
 mod metadata;
 mod obstacles;
 mod open;
 mod opened;
+mod own_log;
+mod own_transport;
 mod plan;
 mod provisional;
 mod request;
@@ -30,4 +33,5 @@ mod settings;
 
 pub use builder::Builder;
 pub use opened::Opened;
+pub use own_log::RecoverableLog;
 pub use settings::JoinAs;

@@ -157,6 +157,7 @@ pub struct Status {
     /// The last index of the newest snapshot.
     pub snapshot: Index,
     /// The reason why the last attempt at a snapshot has failed. The log grows until one succeeds.
+    /// A leader also reports here that its transport carries no snapshots, while a peer needs one.
     /// The reason is also cleared once neither the log nor a peer needs a snapshot.
     pub snapshot_failure: Option<String>,
     /// The end that the log had before it was damaged, or restored from an old copy. Set until the
@@ -191,6 +192,8 @@ pub struct Status {
     pub plaintext: Vec<String>,
     /// The members of the root, if this is the status of another group of a host.
     pub(crate) hosts: Option<Arc<Membership>>,
+    /// The commit index that the leader has confirmed for a read, while this node's log ends before it.
+    pub(crate) missing: Option<Index>,
 }
 
 /// The state of a node's [`App`](crate::App).
@@ -305,6 +308,7 @@ impl Status {
             refusals: Vec::new(),
             plaintext: Vec::new(),
             hosts: None,
+            missing: None,
         };
         status.refresh(raft, transfers);
         status

@@ -1,27 +1,27 @@
 //! Runs the conformance suites of `kontiki-testkit` on the three parts.
 
 use std::error::Error;
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 use std::thread::sleep;
 use std::time::Duration;
 
+use kontiki::NodeId;
 use kontiki::machine::Inbox;
-use kontiki::storage::{Saved, SnapshotStore};
-use kontiki::transport::Transport;
-use kontiki::{Index, NodeId};
+use kontiki::storage::{RecoverableLog, Saved, SnapshotStore};
+use kontiki::transport::{Endpoint, Notice, Peers, Transport};
 use kontiki_core::Envelope;
 use kontiki_testkit::conformance::transport::{self, Who};
-use kontiki_testkit::conformance::{log_store, snapshot_store, writes};
+use kontiki_testkit::conformance::{log_store, peers, snapshot_store, writes};
 
-use crate::log::MemoryLog;
-use crate::network::{Link, Network};
-use crate::snapshots::MemorySnapshots;
+use super::log::MemoryLog;
+use super::network::{Link, Network};
+use super::snapshots::MemorySnapshots;
 
 /// Runs the suites, and prints the rules that they could not check.
 pub fn check() -> Result<(), Box<dyn Error>> {
     println!("log: {}", log_store::check(&InMemory, 0..5)?);
     println!("snapshots: {}", snapshot_store::check(&InMemory)?);
-    println!("transport: {}", transport::check(&Channels::default())?);
+    println!("transport: {}", peers::check(&Network::default())?);
     Ok(())
 }
 
@@ -32,11 +32,15 @@ impl log_store::Harness for InMemory {
     type Medium = MemoryLog;
 
     fn medium(&self) -> MemoryLog {
-        MemoryLog::new(writes::founders())
+        let mut log = MemoryLog::default();
+        let Ok(()) = log.create(b"node 1", &Saved::first_start(writes::founders()));
+        log
     }
 
     fn open(&self, log: &MemoryLog) -> Result<(MemoryLog, Saved), String> {
-        Ok((log.clone(), log.recover(Index::ZERO)))
+        let Ok(found) = log.clone().recover();
+        let (_, saved) = found.ok_or("the log was never created")?;
+        Ok((log.clone(), saved))
     }
 }
 
@@ -57,32 +61,46 @@ impl snapshot_store::Harness for InMemory {
     }
 }
 
-#[derive(Default)]
-struct Channels {
-    network: Network,
-    /// The cluster of the first node. A `Network` connects only one cluster.
-    cluster: OnceLock<u64>,
+pub struct End {
+    link: Arc<Link>,
+    inbox: Inbox,
+    snapshots: Arc<dyn SnapshotStore>,
 }
 
-impl transport::Harness for Channels {
-    type End = (Arc<Link>, Inbox);
+impl peers::Harness for Network {
+    fn peers(&self, end: &End) -> Arc<dyn Peers> {
+        end.link.clone()
+    }
 
-    fn start(&self, place: NodeId, who: Who) -> Option<Self::End> {
+    fn snapshots(&self, end: &End) -> Arc<dyn SnapshotStore> {
+        Arc::clone(&end.snapshots)
+    }
+
+    fn take_notices(&self, end: &mut End) -> Vec<Notice> {
+        std::iter::from_fn(|| end.inbox.notices.try_recv().ok()).collect()
+    }
+}
+
+impl transport::Harness for Network {
+    type End = End;
+
+    fn start(&self, place: NodeId, who: Who) -> Option<End> {
         // Without addresses, no node can take the place of another.
-        if who != (Who { cluster: *self.cluster.get_or_init(|| who.cluster), node: place }) {
+        if who.node != place {
             return None;
         }
-        let (link, inbox) = self.network.connect(place, MemorySnapshots::default());
-        Some((Arc::new(link), inbox))
+        let snapshots: Arc<dyn SnapshotStore> = Arc::new(MemorySnapshots::default());
+        let (endpoint, inbox) = Endpoint::for_test(who.cluster, who.node, &snapshots);
+        Some(End { link: Arc::new(self.connect(endpoint)), inbox, snapshots })
     }
 
-    fn stop(&self, _: Self::End) {} // Dropping the inbox closes its channels.
+    fn stop(&self, _: End) {} // Dropping the inbox closes the endpoint.
 
-    fn transport(&self, (link, _): &Self::End) -> Arc<dyn Transport> {
-        link.clone()
+    fn transport(&self, end: &End) -> Arc<dyn Transport> {
+        end.link.clone()
     }
 
-    fn take(&self, (_, inbox): &mut Self::End, _: usize) -> Vec<Envelope> {
+    fn take(&self, End { inbox, .. }: &mut End, _: usize) -> Vec<Envelope> {
         let next = || inbox.control.try_recv().or_else(|_| inbox.bulk.try_recv()).ok();
         std::iter::from_fn(next).flatten().collect()
     }

@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use kontiki::Index;
 use kontiki::machine::{Entry, Payload};
 use kontiki::membership::Membership;
-use kontiki::storage::{Knowledge, LogReader, LogStore, Saved, TermRuns, Write};
+use kontiki::storage::{Knowledge, LogReader, LogStore, RecoverableLog, Saved, TermRuns, Write};
 use kontiki_core::SnapshotMark;
 
 /// Clones share the log, so a clone serves as its reader.
@@ -14,6 +14,8 @@ use kontiki_core::SnapshotMark;
 pub struct MemoryLog(Arc<Mutex<Contents>>);
 
 struct Contents {
+    /// `None` until the log is created.
+    label: Option<Vec<u8>>,
     /// The summary of the log that a node needs at its start.
     saved: Saved,
     /// The entries after the base of the log.
@@ -21,21 +23,31 @@ struct Contents {
     knowledge: Knowledge,
 }
 
+impl Default for MemoryLog {
+    fn default() -> Self {
+        let saved = Saved::first_start(Membership::unknown());
+        let knowledge = Knowledge::default();
+        Self(Arc::new(Mutex::new(Contents { label: None, saved, entries: Vec::new(), knowledge })))
+    }
+}
+
 impl MemoryLog {
-    /// Creates the empty log of a founder.
-    pub fn new(founders: Membership) -> Self {
-        let saved = Saved::first_start(founders);
-        let contents = Contents { saved, entries: Vec::new(), knowledge: Knowledge::default() };
-        Self(Arc::new(Mutex::new(contents)))
-    }
-
-    /// Returns the state with which a node starts whose state machine has applied this index.
-    pub fn recover(&self, applied: Index) -> Saved {
-        Saved { applied, ..self.lock().saved.clone() }
-    }
-
     fn lock(&self) -> MutexGuard<'_, Contents> {
         self.0.lock().expect("not poisoned")
+    }
+}
+
+impl RecoverableLog for MemoryLog {
+    fn recover(&mut self) -> Result<Option<(Vec<u8>, Saved)>, Infallible> {
+        let log = self.lock();
+        Ok(log.label.clone().map(|label| (label, log.saved.clone())))
+    }
+
+    fn create(&mut self, label: &[u8], saved: &Saved) -> Result<(), Infallible> {
+        let mut log = self.lock();
+        log.label = Some(label.to_vec());
+        log.saved = saved.clone();
+        Ok(())
     }
 }
 

@@ -1,8 +1,8 @@
 //! cargo run --example parts
 //!
-//! Three nodes on a log, a snapshot store and a transport of their own, without files or sockets.
-//! The parts first pass the conformance suites. Then one node stops, misses some commands, and
-//! catches up from a snapshot.
+//! Three groups: on a log of their own, on a transport of their own, and on both. The parts first pass
+//! the conformance suites. In each group, one node stops, misses some commands, and catches up from a
+//! snapshot.
 
 mod conformance;
 mod log;
@@ -10,17 +10,16 @@ mod network;
 mod snapshots;
 
 use std::error::Error;
-use std::sync::Arc;
 use std::time::Duration;
 
-use kontiki::machine::{self, Config, Parts, StateMachine};
-use kontiki::membership::Membership;
-use kontiki::{App, Context, Node, NodeId, StartError};
+use kontiki::{App, Builder, Context, Node};
 use serde::{Deserialize, Serialize};
 
 use log::MemoryLog;
 use network::Network;
-use snapshots::MemorySnapshots;
+
+const MEMBERS: [(u64, &str); 3] =
+    [(1, "127.0.0.1:7461"), (2, "127.0.0.1:7462"), (3, "127.0.0.1:7463")];
 
 #[derive(Default, Serialize, Deserialize)]
 struct Sum(u64);
@@ -35,62 +34,48 @@ impl App for Sum {
     }
 }
 
-/// The storage of a node. It outlives the node, but not the process.
-struct Disk {
-    id: NodeId,
-    log: MemoryLog,
-    snapshots: MemorySnapshots,
-}
+#[tokio::main]
+async fn main() -> Result<(), Box<dyn Error>> {
+    tokio::task::block_in_place(conformance::check)?;
 
-fn main() -> Result<(), Box<dyn Error>> {
-    conformance::check()?;
-    tokio::runtime::Runtime::new()?.block_on(run_group())
-}
-
-async fn run_group() -> Result<(), Box<dyn Error>> {
-    let ids = [1, 2, 3].map(|id| NodeId::new(id).expect("not zero"));
-    let founders = Membership::new(ids).expect("three voters");
-    let disks = ids.map(|id| Disk {
-        id,
-        log: MemoryLog::new(founders.clone()),
-        snapshots: MemorySnapshots::default(),
-    });
+    run_group("own log", |builder| with_log(builder, MemoryLog::default())).await?;
     let network = Network::default();
-    let first = start(&disks[0], &network)?;
-    let second = start(&disks[1], &network)?;
-    let third = start(&disks[2], &network)?;
-    println!("node 3 adds 1: {}", third.execute(1).await?);
+    run_group("own transport", |builder| with_transport(builder, network.clone())).await?;
+    let network = Network::default();
+    let both = |builder| with_transport(with_log(builder, MemoryLog::default()), network.clone());
+    run_group("both", both).await
+}
+
+fn with_log(builder: Builder, log: MemoryLog) -> Builder {
+    builder.log(move || Ok(log.clone()))
+}
+
+fn with_transport(builder: Builder, network: Network) -> Builder {
+    builder.transport(move |endpoint| Ok(network.connect(endpoint)))
+}
+
+async fn run_group(name: &str, plug: impl Fn(Builder) -> Builder) -> Result<(), Box<dyn Error>> {
+    let dir = tempfile::tempdir()?;
+    let builders = MEMBERS.map(|(id, _)| {
+        let builder = Node::builder(id).members(MEMBERS).data_dir(dir.path().join(id.to_string()));
+        // Compact the log early, so that a node that was down needs a snapshot.
+        plug(builder).snapshot_entries(10).log_retention(Duration::ZERO)
+    });
+    let start = |number: usize| builders[number].clone().start(Sum::default());
+    let first = start(0).await?;
+    let second = start(1).await?;
+    let third = start(2).await?;
+    third.execute(1).await?;
 
     third.shutdown().await;
     for amount in 2..=100 {
         first.execute(amount).await?;
     }
-    let third = start(&disks[2], &network)?;
-    println!("node 3 reads after its restart: {}", third.read(|sum| sum.0).await?);
+    let third = start(2).await?;
+    println!("{name}: node 3 reads {} after its restart", third.read(|sum| sum.0).await?);
 
     for node in [first, second, third] {
         node.shutdown().await;
     }
     Ok(())
-}
-
-/// Starts or restarts the node that owns `disk`.
-fn start(disk: &Disk, network: &Network) -> Result<Node<Sum>, StartError> {
-    let mut config = Config::new(kontiki_core::Config::new(disk.id));
-    // Compact the log early, so that a node that was down needs a snapshot.
-    config.snapshot_entries = 10;
-    config.raft.log_retention = Duration::ZERO;
-
-    let (link, inbox) = network.connect(disk.id, disk.snapshots.clone());
-    Node::start_with(Sum::default(), |machine| {
-        let saved = disk.log.recover(machine.applied());
-        let parts = Parts {
-            store: disk.log.clone(),
-            snapshots: Arc::new(disk.snapshots.clone()),
-            transport: Arc::new(link),
-            inbox,
-            machine,
-        };
-        machine::start(config, saved, parts)
-    })
 }

@@ -1,133 +1,108 @@
-//! A transport of channels. It carries messages, questions and snapshots within one process.
+//! A transport within one process. It carries messages, questions and snapshots.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use bytes::Bytes;
 use kontiki::NodeId;
-use kontiki::machine::{AskError, Inbox};
-use kontiki::storage::{SnapshotOffer, SnapshotStore};
-use kontiki::transport::{Answerer, Asking, Notice, OutgoingSnapshot, Peers, Transport};
-use kontiki_core::{Envelope, Lane, LogPosition, SnapshotStoreError};
-use tokio::sync::mpsc;
+use kontiki::storage::SnapshotOffer;
+use kontiki::transport::{
+    AdmittedPeer, AskError, Asking, Endpoint, OutgoingSnapshot, Peers, Transport,
+};
+use kontiki_core::{Envelope, LogPosition, SnapshotStoreError};
 
-use crate::snapshots::MemorySnapshots;
-
-/// The capacity of each channel.
-const QUEUE_MAX: usize = 1024;
-
-/// The connections of one group.
+/// The endpoints of one group.
 #[derive(Clone, Default)]
-pub struct Network(Arc<Mutex<BTreeMap<NodeId, Port>>>);
+pub struct Network(Arc<Mutex<BTreeMap<NodeId, Endpoint>>>);
 
-/// The receiving side of a node.
-#[derive(Clone)]
-struct Port {
-    control: mpsc::Sender<Vec<Envelope>>,
-    bulk: mpsc::Sender<Vec<Envelope>>,
-    notices: mpsc::Sender<Notice>,
-    snapshots: MemorySnapshots,
-    answerer: Option<Answerer>,
-}
-
-/// The sending side of a node.
+/// The transport of one node.
 pub struct Link {
-    id: NodeId,
+    own: Endpoint,
     network: Network,
 }
 
 impl Network {
     /// Connects a node, in place of its previous run.
-    pub fn connect(&self, id: NodeId, snapshots: MemorySnapshots) -> (Link, Inbox) {
-        let (control, from_control) = mpsc::channel(QUEUE_MAX);
-        let (bulk, from_bulk) = mpsc::channel(QUEUE_MAX);
-        let (notices, from_notices) = mpsc::channel(QUEUE_MAX);
-        self.ports().insert(id, Port { control, bulk, notices, snapshots, answerer: None });
-        let inbox = Inbox { control: from_control, bulk: from_bulk, notices: from_notices };
-        (Link { id, network: self.clone() }, inbox)
+    pub fn connect(&self, endpoint: Endpoint) -> Link {
+        self.endpoints().insert(endpoint.id(), endpoint.clone());
+        Link { own: endpoint, network: self.clone() }
     }
 
-    /// Returns the port of a node that is running.
-    fn port(&self, id: NodeId) -> Option<Port> {
-        self.ports().get(&id).filter(|port| !port.control.is_closed()).cloned()
+    /// Returns the endpoint of a node that is running.
+    fn endpoint(&self, id: NodeId) -> Option<Endpoint> {
+        self.endpoints().get(&id).filter(|endpoint| !endpoint.is_closed()).cloned()
     }
 
-    fn ports(&self) -> MutexGuard<'_, BTreeMap<NodeId, Port>> {
+    fn endpoints(&self) -> MutexGuard<'_, BTreeMap<NodeId, Endpoint>> {
         self.0.lock().expect("not poisoned")
+    }
+}
+
+impl Link {
+    /// Exchanges greetings, as a transport between machines does once for each connection. Returns this
+    /// node as the peer has admitted it.
+    fn call(&self, peer: NodeId) -> Option<AdmittedPeer> {
+        let other = self.network.endpoint(peer)?;
+        let there = other.admit(&self.own.greeting(peer));
+        let here = self.own.admit(&other.greeting(self.own.id()));
+        here.and(there).ok()
     }
 }
 
 impl Transport for Link {
     fn send(&self, envelopes: &mut Vec<Envelope>) {
         for envelope in envelopes.drain(..) {
-            let Some(port) = self.network.port(envelope.to) else { continue };
-            let lane = match envelope.message.lane() {
-                Lane::Control => port.control,
-                Lane::Bulk => port.bulk,
-            };
-            // Ignore the error: Raft tolerates the loss of a message.
-            let _ = lane.try_send(vec![envelope]);
+            if let Some(connection) = self.call(envelope.to) {
+                // Ignore the error: Raft tolerates the loss of a message.
+                let _ = connection.deliver(vec![envelope]);
+            }
         }
     }
 
     fn is_reachable(&self, peer: NodeId) -> bool {
-        self.network.port(peer).is_some()
+        self.network.endpoint(peer).is_some()
     }
 }
 
 impl Peers for Link {
     fn send_snapshot(&self, outgoing: OutgoingSnapshot) {
         // Dropping `outgoing` reports a failed transfer.
-        let Some(port) = self.network.port(outgoing.peer) else { return };
-        let from = self.id;
+        let Some(connection) = self.call(outgoing.peer) else { return };
         tokio::task::spawn_blocking(move || {
-            let last = transfer(from, &outgoing, &port).ok();
+            let last = transfer(&outgoing, &connection).ok();
             outgoing.end(last);
         });
     }
 
     fn ask(&self, peer: NodeId, question: Bytes) -> Asking {
-        let from = self.id;
-        let answerer = self.network.port(peer).and_then(|port| port.answerer);
+        let connection = self.call(peer);
+        let unreachable = move |reason| AskError::Unreachable { leader: peer, reason };
         Box::pin(async move {
-            match answerer {
-                Some(answerer) => Ok(answerer.answer(from, question).await),
-                None => Err(AskError::Unreachable { leader: peer, reason: "it is down".into() }),
-            }
+            let connection = connection.ok_or_else(|| unreachable("no connection".into()))?;
+            connection.answer(question).await.map_err(|error| unreachable(error.to_string()))
         })
-    }
-
-    fn answer_with(&self, answerer: Answerer) {
-        if let Some(port) = self.network.ports().get_mut(&self.id) {
-            port.answerer = Some(answerer);
-        }
     }
 }
 
-/// Copies a snapshot into the store of a peer, and notifies the peer.
+/// Copies a snapshot to a peer.
 fn transfer(
-    from: NodeId,
     outgoing: &OutgoingSnapshot,
-    port: &Port,
+    connection: &AdmittedPeer,
 ) -> Result<LogPosition, SnapshotStoreError> {
     let OutgoingSnapshot { term, source, .. } = outgoing;
     let offer = SnapshotOffer {
-        from,
+        from: connection.id(),
         term: *term,
-        transfer: 0, // This transport never resumes a transfer.
+        transfer: term.0, // One leader sends the same bytes again, so its transfer can resume.
         snapshot: source.snapshot().clone(),
         len_bytes: source.len_bytes(),
         check: source.check(),
     };
-    let mut sink = port.snapshots.receive(&offer)?;
+    let mut sink = connection.receive_snapshot(&offer)?;
     let mut chunk = vec![0; 64 << 10];
     while let count @ 1.. = source.read_at(sink.offset(), &mut chunk)? {
         sink.write(&chunk[..count])?;
     }
     sink.publish()?;
-    let last = offer.snapshot.last;
-    let notice = Notice::SnapshotReceived { from, term: *term, snapshot: offer.snapshot };
-    port.notices.blocking_send(notice)?;
-    println!("node {} has received a snapshot up to index {}", outgoing.peer, last.index);
-    Ok(last)
+    Ok(offer.snapshot.last)
 }

@@ -1,4 +1,6 @@
 //! A snapshot store in memory. It keeps only the newest snapshot, and resumes no transfer.
+//!
+//! The test of the transport receives into it. A node needs one only with `kontiki::machine::start`.
 
 use std::sync::{Arc, Mutex, MutexGuard};
 

@@ -176,6 +176,23 @@ impl Snapshots {
     }
 }
 
+/// Opens the snapshots of a log that is stored elsewhere, and whose newest mark is at `marked`. Creates the
+/// directory if it is missing. Later snapshots are set aside, because the log may end before them.
+///
+/// # Errors
+/// Returns an error if the disk fails.
+pub fn open_snapshots(
+    disk: Arc<dyn Disk>,
+    dir: &Path,
+    cluster_id: u64,
+    marked: LogPosition,
+) -> Result<Snapshots, DiskError> {
+    disk.create_dir(dir).map_err(|error| DiskError::new("create", dir, 0, error))?;
+    let snapshots = Snapshots::new(disk, dir, cluster_id);
+    snapshots.set_aside_after(marked)?;
+    Ok(snapshots)
+}
+
 impl SnapshotStore for Snapshots {
     fn newest(&self) -> Result<Option<Arc<dyn SnapshotSource>>, SnapshotStoreError> {
         let newest = self.newest_complete()?;

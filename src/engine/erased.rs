@@ -90,6 +90,6 @@ impl LogReader for AnyReader {
     }
 }
 
-fn describe(error: impl Display) -> Described {
+pub(crate) fn describe(error: impl Display) -> Described {
     Described(error.to_string())
 }

@@ -209,7 +209,8 @@ impl<R: Send + 'static> Link<R> {
 
     /// Returns the reason why a command has waited in vain for this replica to catch up.
     pub(crate) fn lag(&self) -> NotExecuted {
-        let Status { applied, committed, .. } = *lock(&self.status);
+        let Status { applied, committed, missing, .. } = *lock(&self.status);
+        let committed = missing.unwrap_or(committed);
         match self.obstacle() {
             NotExecuted::Overloaded if applied < committed => {
                 NotExecuted::Behind { applied, committed }
@@ -218,10 +219,11 @@ impl<R: Send + 'static> Link<R> {
         }
     }
 
-    /// Returns the reason why a read has timed out. A node that has applied its log waits for the leader.
+    /// Returns the reason why a read has timed out. A node that has applied its log waits for the leader,
+    /// unless the leader has answered with an index beyond that log.
     fn read_delay(&self) -> ReadError {
-        let Status { applied, last, leadership, .. } = *lock(&self.status);
-        if applied < last || leadership.is_leader() {
+        let Status { applied, last, leadership, missing, .. } = *lock(&self.status);
+        if applied < last || missing.is_some() || leadership.is_leader() {
             return ReadError::TimedOut;
         }
         ReadError::NoLeader { leader: leadership.leader }

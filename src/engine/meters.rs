@@ -11,17 +11,19 @@ use kontiki_storage::{WriteCounts, WriteMeter};
 /// and a `Meters` does not keep it running.
 #[derive(Clone, Debug)]
 pub struct Meters {
-    pub(crate) log: Arc<WriteMeter>,
+    /// `None` for a log of the user's.
+    pub(crate) log: Option<Arc<WriteMeter>>,
     pub(crate) transport: Weak<GrpcTransport>,
 }
 
 impl Meters {
-    /// Returns the number and the duration of log syncs.
+    /// Returns the number and the duration of log syncs. All zero for [your own log](crate::Builder::log).
     pub fn log(&self) -> WriteCounts {
-        self.log.counts()
+        self.log.as_ref().map(|meter| meter.counts()).unwrap_or_default()
     }
 
-    /// Returns the state of the connection to each peer. Empty if the node has stopped.
+    /// Returns the state of the connection to each peer. Empty if the node has stopped, or has
+    /// [your own transport](crate::Builder::transport).
     pub fn peers(&self) -> BTreeMap<NodeId, PeerStats> {
         self.transport.upgrade().map(|transport| transport.stats()).unwrap_or_default()
     }

@@ -5,13 +5,16 @@ use std::sync::{Arc, OnceLock};
 use kontiki_core::GroupId;
 
 use super::commits::{CommitTimer, Commits};
+use crate::peers::Endpoint;
 
 /// The sources of the metrics that the status does not contain.
 pub(crate) struct Sources {
     pub(crate) commits: Arc<Commits>,
     /// Set for a group of a host, except the root.
     pub(crate) group: OnceLock<GroupId>,
-    /// Set if the node runs on the log and the transport of this crate.
+    /// Set if the builder has started the node on a transport of the user's.
+    pub(crate) endpoint: OnceLock<Endpoint>,
+    /// Set if the builder has started the node.
     #[cfg(all(feature = "wal", feature = "grpc-plaintext"))]
     pub(crate) meters: OnceLock<crate::engine::meters::Meters>,
 }
@@ -32,7 +35,7 @@ impl Sources {
         if let Some(transport) = self.meters.get().and_then(|meters| meters.transport.upgrade()) {
             return transport.refusals();
         }
-        Vec::new()
+        self.endpoint.get().map(Endpoint::refusals).unwrap_or_default()
     }
 
     /// Returns the addresses at which a node with certificates allows plaintext.
@@ -48,6 +51,7 @@ impl Sources {
         Self {
             commits: commits.histogram(),
             group: OnceLock::new(),
+            endpoint: OnceLock::new(),
             #[cfg(all(feature = "wal", feature = "grpc-plaintext"))]
             meters: OnceLock::new(),
         }

@@ -114,11 +114,6 @@ fn ask(
     })
 }
 
-/// Returns whether a membership may be from the time before this node. A new member passes such ones while
-/// it catches up. It must not refuse a peer on their word, because a recovery frees ids for other disks.
 fn predates(membership: &Membership, own: Identity) -> bool {
-    match membership.member(own.node) {
-        Some(member) => member.incarnation.is_some_and(|disk| disk != own.incarnation),
-        None => true,
-    }
+    super::predates(membership, own.node, own.incarnation)
 }

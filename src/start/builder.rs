@@ -4,6 +4,7 @@ mod group;
 mod host;
 mod limits;
 mod network;
+mod parts;
 
 use kontiki_driver::{App, Runner, StateMachine};
 use kontiki_platform::Boxed;

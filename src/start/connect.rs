@@ -1,8 +1,9 @@
 //! Starts the transport of a node, and passes its events on.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
-use kontiki_core::NodeId;
+use kontiki_core::{Index, Membership, NodeId};
 use kontiki_grpc::internal::Standing;
 use kontiki_grpc::{
     Config, GrpcTransport, HostInbound, Identity, Inbound, PeerEvent, PeerPort, Refused,
@@ -58,19 +59,35 @@ impl Network {
         }
         self.moved_to.iter().for_each(|address| transport.announce(address));
 
-        let commit = recovered.hard_state.commit.max(recovered.snapshot.index);
-        let mut known = recovered.memberships.iter().filter(|(_, it)| !it.members().is_empty());
-        if let Some((index, committed)) = known.clone().rfind(|(index, _)| *index <= commit) {
-            transport.on_membership_committed(*index, committed);
+        if let Some((index, committed)) = committed_membership(recovered) {
+            transport.on_membership_committed(index, committed);
         }
         for (id, address) in &self.others {
             transport.set_peer(*id, address).map_err(transport_error)?;
         }
-        if let Some((_, newest)) = known.next_back() {
+        if let Some(newest) = newest_membership(recovered) {
             transport.on_membership_changed(newest);
         }
         Ok(transport)
     }
+}
+
+/// Returns the newest membership with members that the log knows to be committed.
+pub(super) fn committed_membership(recovered: &Recovered) -> Option<(Index, &Arc<Membership>)> {
+    let commit = recovered.hard_state.commit.max(recovered.snapshot.index);
+    known_memberships(recovered).rfind(|(index, _)| *index <= commit)
+}
+
+/// Returns the newest membership with members.
+pub(super) fn newest_membership(recovered: &Recovered) -> Option<&Arc<Membership>> {
+    known_memberships(recovered).next_back().map(|(_, membership)| membership)
+}
+
+fn known_memberships(
+    recovered: &Recovered,
+) -> impl DoubleEndedIterator<Item = (Index, &Arc<Membership>)> {
+    let all = recovered.memberships.iter().map(|(index, membership)| (*index, membership));
+    all.filter(|(_, membership)| !membership.members().is_empty())
 }
 
 /// Forwards the events that concern the node, and logs the others. `judge` may find a reason to stop.

@@ -1,70 +1,176 @@
-//! Performs the steps of a start that read or change the data directory.
+//! Performs the steps of a start that read or change the log and the data directory.
+//!
+//! The snapshots and tables of a user's log are in a folder that is named after the incarnation of that log.
+//! So no other log ever uses them, and the folder shows that the node has had a log.
 
-use kontiki_core::{LogPosition, LogStore, Membership, NodeId, RepairTarget};
+use kontiki_core::{LogPosition, Membership, NodeId, RepairTarget};
 use kontiki_driver::life::OldLog;
-use kontiki_storage::internal::set_aside_log;
-use kontiki_storage::{Archive, Identity, Owner, Recovered, Wal};
+use kontiki_storage::internal::{open_snapshots, set_aside_log};
+use kontiki_storage::{Archive, Identity, Owner, Recovered, Wal, list_or_empty};
 
 use super::archive::restore_host;
 use super::causes::{create_error, open_error, storage_error};
 use super::disaster::restore_log;
+use super::log::Log;
+use super::own_log::OwnLog;
 use super::plan::{Plan, Program};
 use crate::database::{FILE_NAME, OpenDatabase};
-use crate::error::StartError;
+use crate::error::{StartError, StartErrorKind as Kind, advice};
+
+/// The start of the name of the folder for a user's log.
+const FOLDER_PREFIX: &str = "kontiki-log-";
 
 /// An open log and its content.
-pub(super) type OpenLog = (Wal, Recovered);
+pub(super) type OpenLog = (Log, Recovered);
 
+/// The storage of a node, until its log is open.
+#[derive(Default)]
+pub(super) struct Directory {
+    /// The user's log, and its content unless it was never created.
+    own: Option<(OwnLog, Option<Recovered>)>,
+    /// The error for a new group, if the user's log is empty although the node has had one.
+    pub(super) lost_log: Option<StartError>,
+}
+
+impl Directory {
+    /// Looks for a log, and returns its identity. Refuses the directory of the other kind of log.
+    pub(super) fn find(plan: &Plan) -> Result<(Self, Option<Identity>), StartError> {
+        let dir = plan.settings.data_dir.display();
+        let built_in = identity(plan)?;
+        let Some(own) = &plan.settings.own_log else {
+            if built_in.is_none()
+                && let Some(folder) = find_folder(plan)?
+            {
+                return Err(StartError::Settings(format!(
+                    "{dir} contains {folder}, so its node has a log of its own; pass that to \
+                     Builder::log, or choose another directory"
+                )));
+            }
+            return Ok((Self::default(), built_in));
+        };
+        if built_in.is_some() || plan.intent.has_backup {
+            return Err(StartError::Settings(format!(
+                "{dir} contains a built-in log or a restored backup, which Builder::log would ignore; \
+                 leave that setting out, or replace this member by one with an empty directory"
+            )));
+        }
+        let (log, recovered) = own.open()?;
+        let found = recovered.as_ref().map(|recovered| recovered.identity);
+        let lost_log = find_folder(plan)?.filter(|_| found.is_none()).map(|folder| {
+            Kind::NoLog.error(format!(
+                "the log of Builder::log is empty, but {dir} contains {folder} of an earlier one; to \
+                 give up its group, delete that folder; otherwise {}",
+                advice::NO_LOG
+            ))
+        });
+        Ok((Self { own: Some((log, recovered)), lost_log }, found))
+    }
+
+    pub(super) fn open(
+        &mut self,
+        plan: &Plan,
+        cluster_id: u64,
+        node_id: NodeId,
+    ) -> Result<OpenLog, StartError> {
+        let expected = Owner { cluster_id, node_id };
+        let Some((log, recovered)) = self.own.take() else {
+            let opened = Wal::open(&plan.settings.data_dir, expected, &plan.options);
+            return opened.map(built_in).map_err(open_error);
+        };
+        let recovered = recovered.expect("only an existing log is opened");
+        let found = recovered.identity.owner();
+        if found != expected {
+            return Err(Kind::WrongOwner.error(format!(
+                "the log of Builder::log belongs to {found}, not to {expected}; correct the ids, or \
+                 {}",
+                advice::OWN_LOG
+            )));
+        }
+        with_folder(plan, log, recovered)
+    }
+
+    /// Creates the log of a founder, from the backup if there is one.
+    pub(super) async fn found(&mut self, plan: &Plan) -> Result<OpenLog, StartError> {
+        let founders = plan.founders()?.clone();
+        let identity = new_identity(plan.intent.id, plan.intent.cluster_id.unwrap_or_default());
+        match &plan.settings.backup {
+            Some(backup)
+                if plan.program == Program::Host && Archive::is_at(&*plan.options.disk, backup) =>
+            {
+                restore_host(plan, backup, identity, founders).await.map(built_in)
+            }
+            Some(backup) => restore_log(plan, backup, identity, founders).await.map(built_in),
+            None => self.create(plan, identity, &founders),
+        }
+    }
+
+    /// Returns the log with which the member `id` joins a cluster.
+    pub(super) fn join(
+        &mut self,
+        plan: &Plan,
+        cluster_id: u64,
+        id: NodeId,
+        old: Option<(OldLog, OpenLog)>,
+    ) -> Result<OpenLog, StartError> {
+        let mut lacks = LogPosition::ZERO;
+        match old {
+            None => {}
+            Some((OldLog::Keep, log)) => return Ok(log),
+            Some((OldLog::Delete { shared }, (log, recovered))) => {
+                tracing::warn!(identity = %recovered.identity, "deleting a log that was begun in vain");
+                let tables = log.dir().join(FILE_NAME);
+                match log {
+                    Log::BuiltIn(log) => log.delete().map_err(storage_error)?,
+                    Log::Own { log, .. } => self.own = Some((log, None)),
+                }
+                OpenDatabase::delete(&*plan.options.disk, &tables);
+                lacks = shared;
+            }
+            Some((OldLog::SetAside, (log, _))) => {
+                let Log::BuiltIn(log) = log else { unreachable!("the settings were refused") };
+                set_aside_log(*log, &[FILE_NAME]).map_err(storage_error)?;
+            }
+        }
+        expecting(self.create(plan, new_identity(id, cluster_id), &Membership::unknown())?, lacks)
+    }
+
+    fn create(
+        &mut self,
+        plan: &Plan,
+        identity: Identity,
+        members: &Membership,
+    ) -> Result<OpenLog, StartError> {
+        let Some((mut log, _)) = self.own.take() else {
+            let created = Wal::create(&plan.settings.data_dir, identity, members, &plan.options);
+            return created.map(built_in).map_err(create_error);
+        };
+        let recovered = log.create(identity, members)?;
+        with_folder(plan, log, recovered)
+    }
+}
+
+/// Returns the identity of the built-in log.
 pub(super) fn identity(plan: &Plan) -> Result<Option<Identity>, StartError> {
     Wal::identity_in(&plan.settings.data_dir, &plan.options).map_err(open_error)
 }
 
-pub(super) fn open(plan: &Plan, cluster_id: u64, node_id: NodeId) -> Result<OpenLog, StartError> {
-    Wal::open(&plan.settings.data_dir, Owner { cluster_id, node_id }, &plan.options)
-        .map_err(open_error)
+fn built_in((log, recovered): (Wal, Recovered)) -> OpenLog {
+    (Log::BuiltIn(Box::new(log)), recovered)
 }
 
-/// Creates the log of a founder, from the backup if there is one.
-pub(super) async fn found(plan: &Plan) -> Result<OpenLog, StartError> {
-    let founders = plan.founders()?.clone();
-    let identity = new_identity(plan.intent.id, plan.intent.cluster_id.unwrap_or_default());
-    match &plan.settings.backup {
-        Some(backup)
-            if plan.program == Program::Host && Archive::is_at(&*plan.options.disk, backup) =>
-        {
-            restore_host(plan, backup, identity, founders).await
-        }
-        Some(backup) => restore_log(plan, backup, identity, founders).await,
-        None => create(plan, identity, &founders),
-    }
+fn with_folder(plan: &Plan, log: OwnLog, recovered: Recovered) -> Result<OpenLog, StartError> {
+    let Identity { cluster_id, incarnation, .. } = recovered.identity;
+    let dir = plan.settings.data_dir.join(format!("{FOLDER_PREFIX}{incarnation:016x}"));
+    let snapshots = open_snapshots(plan.options.disk.clone(), &dir, cluster_id, recovered.snapshot);
+    Ok((Log::Own { log, snapshots: snapshots.map_err(storage_error)?, dir }, recovered))
 }
 
-/// Returns the log with which the member `id` joins a cluster.
-pub(super) fn join(
-    plan: &Plan,
-    cluster_id: u64,
-    id: NodeId,
-    old: Option<(OldLog, OpenLog)>,
-) -> Result<OpenLog, StartError> {
-    let create = || create(plan, new_identity(id, cluster_id), &Membership::unknown());
-    match old {
-        None => create(),
-        Some((OldLog::Keep, log)) => Ok(log),
-        Some((OldLog::Delete { shared }, (log, _))) => {
-            tracing::warn!(identity = %log.identity(), "deleting a log that was begun in vain");
-            log.delete().map_err(storage_error)?;
-            OpenDatabase::delete(&*plan.options.disk, &plan.settings.data_dir.join(FILE_NAME));
-            expecting(create()?, shared)
-        }
-        Some((OldLog::SetAside, (log, _))) => {
-            set_aside_log(log, &[FILE_NAME]).map_err(storage_error)?;
-            create()
-        }
-    }
-}
-
-fn create(plan: &Plan, identity: Identity, members: &Membership) -> Result<OpenLog, StartError> {
-    Wal::create(&plan.settings.data_dir, identity, members, &plan.options).map_err(create_error)
+/// Returns the name of a folder for a user's log.
+fn find_folder(plan: &Plan) -> Result<Option<String>, StartError> {
+    let dir = &plan.settings.data_dir;
+    let names = list_or_empty(&*plan.options.disk, dir)
+        .map_err(|error| storage_error(format!("cannot list {}: {error}", dir.display())))?;
+    Ok(names.into_iter().filter(|name| name.starts_with(FOLDER_PREFIX)).min())
 }
 
 /// Notes that a new log lacks the entries up to `last`, so that its state machine may keep their effects.
@@ -72,7 +178,7 @@ fn expecting((mut log, mut recovered): OpenLog, last: LogPosition) -> Result<Ope
     if last > LogPosition::ZERO {
         let mut knowledge = log.knowledge();
         knowledge.repair_target = Some(RepairTarget { last });
-        log.remember(&knowledge).map_err(storage_error)?;
+        log.remember(&knowledge)?;
         recovered.repair_target = knowledge.repair_target;
     }
     Ok((log, recovered))

@@ -1,11 +1,13 @@
 //! Gathers the facts for the decisions of a start, from the log and from the other nodes.
 
-use kontiki_core::{Incarnation, Index, LogStore};
+use kontiki_core::{Incarnation, Index};
 use kontiki_driver::life::{Answer, Disk, Knows, Log, Provisional, is_known};
 use kontiki_grpc::internal::{Found, find_groups, mark};
 use kontiki_grpc::{Config, Discovered};
 use kontiki_storage::{Identity, Recovered, Wal};
 
+use super::log::Log as OpenLog;
+use super::own_log;
 use crate::host::was_admitted;
 
 /// The result of one question to the nodes in the settings.
@@ -41,7 +43,7 @@ pub(super) fn of_identity(found: Option<Identity>) -> Disk {
     found.map_or(Disk::Empty, |found| Disk::Closed { cluster: found.cluster_id, id: found.node_id })
 }
 
-pub(super) fn of_log(log: &Wal, recovered: &Recovered) -> Log {
+pub(super) fn of_log(log: &OpenLog, recovered: &Recovered) -> Log {
     let Identity { cluster_id, node_id: id, incarnation } = recovered.identity;
     let groups = || recovered.memberships.iter().map(|(_, group)| group);
     let knows = if groups().any(|group| is_known(group, id)) {
@@ -64,15 +66,17 @@ pub(super) fn of_log(log: &Wal, recovered: &Recovered) -> Log {
 
 /// Returns `None` unless the log still ends in the term with which it was created. A restore stores that
 /// term. Without it, every entry counts as a leader's.
-fn provisional(log: &Wal, recovered: &Recovered) -> Option<Provisional> {
+fn provisional(log: &OpenLog, recovered: &Recovered) -> Option<Provisional> {
     let last = recovered.log.last();
     let knowledge = log.knowledge();
     let has_lost_entries = recovered.repair_target.is_some() || knowledge.is_restored;
-    if has_lost_entries || was_admitted(&log.saved_groups().replicas) {
+    let built_in = log.built_in();
+    let is_unused = built_in.map_or_else(|| own_log::is_unused(recovered), Wal::is_unused);
+    if has_lost_entries || built_in.is_some_and(|log| was_admitted(&log.saved_groups().replicas)) {
         None
     } else if last.index > Index::ZERO {
         (last.term == knowledge.backup_term).then_some(Provisional::Restored(last))
-    } else if log.is_unused() && !recovered.founders.members().is_empty() {
+    } else if is_unused && !recovered.founders.members().is_empty() {
         Some(Provisional::Unused)
     } else {
         Some(Provisional::Empty)

@@ -6,15 +6,17 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use kontiki_core::{Incarnation, LogStore, NodeId};
-use kontiki_driver::life::{Disk, Heard, Intent, Need, OldLog, Policy, Standing, Step, decide};
+use kontiki_core::{Incarnation, Index, NodeId};
+use kontiki_driver::life::{
+    Disk, Heard, Intent, Need, Obstacle, OldLog, Policy, Standing, Step, decide,
+};
 use kontiki_grpc::internal::Standing as Claim;
 use kontiki_storage::Recovered;
 use tokio::time::{Instant, sleep};
 
 use super::causes::storage_error;
 use super::connect::Network;
-use super::directory::{self, OpenLog};
+use super::directory::{self, Directory, OpenLog};
 use super::facts::{self, Survey};
 use super::listen::{address_in, addresses, bind_as, bind_given, bind_newer, stored_address};
 use super::obstacles::explain;
@@ -35,6 +37,7 @@ const JOIN_PAUSE: Duration = Duration::from_millis(250);
 /// A start in progress.
 struct Start<'a> {
     plan: &'a Plan,
+    directory: Directory,
     disk: Disk,
     log: Option<OpenLog>,
     /// The listeners of `Builder::listen`, while they are bound.
@@ -59,13 +62,15 @@ pub(super) async fn open(settings: Settings, program: Program) -> Result<Opened,
     // A staged backup is gone when the node runs.
     let running = plan.intent.clone();
     archive::find_staged_backup(&mut plan);
-    let found = directory::identity(&plan)?;
+    let (directory, found) = Directory::find(&plan)?;
+    plan.intent.never_founds |= directory.lost_log.is_some();
     match found {
         Some(found) => archive::finish_restore(&plan, found).await?,
         None => _ = plan.founders()?,
     }
     let mut start = Start {
         plan: &plan,
+        directory,
         disk: facts::of_identity(found),
         log: None,
         listeners: None,
@@ -95,6 +100,7 @@ impl Start<'_> {
                 Step::Wait(obstacle) => {
                     self.retry(explain(obstacle, settings, &self.survey)).await?
                 }
+                Step::Refuse(Obstacle::NothingToJoin) => return self.await_leader(),
                 Step::Refuse(obstacle) => return Err(explain(obstacle, settings, &self.survey)),
                 Step::Found(standing) | Step::Restore(standing) => {
                     return self.found(standing).await;
@@ -107,7 +113,7 @@ impl Start<'_> {
 
     async fn open(&mut self, cluster: u64, id: NodeId) -> Result<Step, StartError> {
         self.listeners = Some(self.take_listeners().await?);
-        let (log, recovered) = self.log.insert(directory::open(self.plan, cluster, id)?);
+        let (log, recovered) = self.log.insert(self.directory.open(self.plan, cluster, id)?);
         self.disk = Disk::Open(facts::of_log(log, recovered));
         Ok(decide(&self.plan.intent, &self.disk, Heard::NotAsked))
     }
@@ -161,7 +167,7 @@ impl Start<'_> {
         }
         let listeners = bind_as(&plan.settings, plan.intent.id, plan.founders()?).await?;
         Ok(Begun {
-            log: directory::found(plan).await?,
+            log: self.directory.found(plan).await?,
             listeners,
             standing,
             others: BTreeMap::new(),
@@ -192,12 +198,33 @@ impl Start<'_> {
         let group = &self.survey.answers[answer];
         self.plan.transport(id)?;
         let listeners = bind_as(&self.plan.settings, id, &group.membership).await?;
-        let log = directory::join(self.plan, group.cluster, id, old.zip(self.log.take()))?;
+        let log = self.directory.join(self.plan, group.cluster, id, old.zip(self.log.take()))?;
         Ok(Begun {
             log,
             listeners,
             standing: Standing::Expected,
             others: addresses(&group.membership),
+        })
+    }
+
+    /// Handles an empty disk that may not found a group, and has nobody to ask. On a transport of the
+    /// user's, a new member waits for the leader instead, whose greeting stops it if it has lost a disk.
+    fn await_leader(&mut self) -> Result<Begun, StartError> {
+        let Plan { intent, settings, .. } = self.plan;
+        let refuse = |obstacle| explain(obstacle, settings, &self.survey);
+        if settings.own_transport.is_none() || settings.may_found {
+            let lost_log = self.directory.lost_log.take();
+            return Err(lost_log.unwrap_or_else(|| refuse(Obstacle::NothingToJoin)));
+        }
+        if intent.applied > Index::ZERO {
+            return Err(refuse(Obstacle::StateAhead));
+        }
+        let cluster = intent.cluster_id.unwrap_or_default();
+        Ok(Begun {
+            log: self.directory.join(self.plan, cluster, intent.id, None)?,
+            listeners: Vec::new(),
+            standing: Standing::Expected,
+            others: BTreeMap::new(),
         })
     }
 
@@ -220,7 +247,7 @@ fn finish(plan: &Plan, intent: Intent, begun: Begun) -> Result<Opened, StartErro
     if settings.is_restored {
         let mut knowledge = log.knowledge();
         knowledge.is_restored = true;
-        log.remember(&knowledge).map_err(storage_error)?;
+        log.remember(&knowledge)?;
     }
     let incarnation = Incarnation::new(recovered.identity.incarnation);
     let mut config = plan.config.clone();
@@ -273,7 +300,8 @@ fn finish(plan: &Plan, intent: Intent, begun: Begun) -> Result<Opened, StartErro
             .map(str::to_owned),
         newcomer: Newcomer::new(intent, facts, transport),
         callers: settings.caller_limits.map(CallerService::new),
-        dir: settings.data_dir.clone(),
+        own_transport: settings.own_transport.clone(),
+        dir: log.dir().to_owned(),
         report: settings.report,
         platform: settings.platform.clone(),
         options: plan.options.clone(),

@@ -1,6 +1,7 @@
 //! A node that has opened its log and bound its address, but does not take part in the group yet.
 
 mod lost_state;
+mod transport;
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -10,22 +11,20 @@ use kontiki_driver::life::Policy;
 use kontiki_driver::protocol::AnyApp;
 use kontiki_driver::sessions::Answer;
 use kontiki_driver::{Runner, StateMachine};
+use kontiki_grpc::HostInbound;
 use kontiki_grpc::internal::operator::Access;
-use kontiki_grpc::{ClusterId, GrpcTransport, HostInbound, Identity, Inbound};
 use kontiki_platform::Platform;
 use kontiki_storage::{Options, Recovered, Wal};
 use tokio::sync::mpsc;
 
 use self::lost_state::usable_groups;
-use super::addresses::Addresses;
+use self::transport::{Connected, Services};
 use super::causes::{Report, storage_error};
-use super::connect::{Network, pass_on};
-use super::listen::stored_address;
+use super::connect::Network;
+use super::log::Log;
 use super::metadata;
+use super::own_transport::StartOwnTransport;
 use super::provisional::Newcomer;
-use super::servers::Servers;
-use crate::admin::Admin;
-use crate::admission;
 use crate::app::typed::Typed;
 use crate::app::{Deployment, OldEntries, Service};
 use crate::database::OpenDatabase;
@@ -34,20 +33,13 @@ use crate::engine::erased::AnyMachine;
 use crate::engine::meters::Meters;
 use crate::error::StartError;
 use crate::handle::Handle;
-use crate::handle::launch::{Launch, OpenLog, StartGroups};
+use crate::handle::launch::{Launch, StartGroups};
 use crate::host::{
     CallerService, Factory, HostGroups, HostLimits, HostService, Hosting, OnRemoved, Placement,
     RootParts, StateFiles,
 };
-use crate::peers::{Inbox, Notice};
 use crate::scrub;
 
-/// The maximum numbers of received messages that wait for the driver, on each lane.
-const CONTROL_MESSAGES_MAX: usize = 256;
-const BULK_MESSAGES_MAX: usize = 64;
-
-/// The maximum number of waiting notices. The transport repeats notices that do not fit.
-const EVENTS_MAX: usize = 256;
 /// The capacity of the channels for other groups than the root. Pulses wait behind these batches.
 const GROUP_BATCHES_MAX: usize = 16;
 
@@ -76,6 +68,8 @@ pub struct Opened {
     pub(super) config: Config,
     pub(super) incarnation: Incarnation,
     pub(super) network: Network,
+    /// Takes the place of `network`.
+    pub(super) own_transport: Option<StartOwnTransport>,
     pub(super) has_open_admin: bool,
     pub(super) policy: Policy,
     /// The id in the settings.
@@ -88,7 +82,7 @@ pub struct Opened {
     pub(super) report: Report,
     pub(super) dir: PathBuf,
     pub(super) options: Options,
-    pub(super) log: Wal,
+    pub(super) log: Log,
     pub(super) recovered: Recovered,
     /// Set for an `App`.
     pub(super) database: Option<OpenDatabase>,
@@ -247,39 +241,35 @@ impl Opened {
         host: Option<Hosting>,
         snapshots: Option<Arc<dyn SnapshotStore>>,
     ) -> Result<Running<R>, StartError> {
-        if host.is_none() && self.log.has_groups() {
+        if host.is_none() && self.log.built_in().is_some_and(Wal::has_groups) {
             return Err(StartError::Settings(format!(
                 "{} belongs to a host with other groups; start it with start_host",
                 self.dir.display()
             )));
         }
-        let opened = self.with_snapshot_for(machine.applied(), machine.durable())?;
+        let mut opened = self.with_snapshot_for(machine.applied(), machine.durable())?;
         let snapshots = snapshots.unwrap_or_else(|| opened.root_snapshots());
-        let Self { config, incarnation, network, mut log, recovered, database, .. } = opened;
-        let raft = &config.raft;
-        let cluster = ClusterId(recovered.identity.cluster_id);
-        let identity = Identity { cluster, node: raft.id, incarnation };
-        let pause = raft.election_timeout;
+        let id = opened.config.raft.id;
+        let election_timeout = opened.config.raft.election_timeout;
 
-        let (control, urgent) = mpsc::channel(CONTROL_MESSAGES_MAX);
-        let (bulk, bulky) = mpsc::channel(BULK_MESSAGES_MAX);
-        let (events, happened) = mpsc::channel(EVENTS_MAX);
-        let (notices, told) = mpsc::channel(EVENTS_MAX);
-        let inbound = Inbound { control, bulk, events, snapshots: Some(snapshots.clone()) };
         let (groups_control, control) = mpsc::channel(GROUP_BATCHES_MAX);
         let (groups_bulk, bulk) = mpsc::channel(GROUP_BATCHES_MAX);
         let groups = host.is_some().then(|| HostInbound::new(groups_control, groups_bulk));
-        let transport = Arc::new(network.connect(identity, &recovered, inbound, groups)?);
-        let meters = Meters { log: log.meter(), transport: Arc::downgrade(&transport) };
+        let Connected { peers, inbox, notices, kind } =
+            opened.connect(snapshots.clone(), groups)?;
+        let meters =
+            Meters { log: opened.log.built_in().map(Wal::meter), transport: kind.built_in() };
         let hosted = host.map(|hosting| {
+            let cluster = opened.cluster_id();
+            let log = opened.log.built_in_mut().expect("a host has the built-in log");
             let root = RootParts {
-                cluster: cluster.0,
-                id: raft.id,
-                election_timeout: raft.election_timeout,
-                saved: usable_groups(&mut log, &hosting.states),
+                cluster,
+                id,
+                election_timeout,
+                saved: usable_groups(log, &hosting.states),
                 log: log.groups(),
                 is_restored: log.knowledge().is_restored,
-                transport: Arc::<GrpcTransport>::downgrade(&transport),
+                transport: kind.built_in(),
                 control,
                 bulk,
             };
@@ -287,25 +277,15 @@ impl Opened {
         });
         let (service, setup) = hosted.unzip();
         let weak_host = service.as_ref().map(Arc::downgrade).unwrap_or_default();
-        let scrubbing = scrub::run(log.scrubber(), notices.downgrade(), weak_host.clone());
+        let scrubber = opened.log.built_in().map(Wal::scrubber);
+        let scrubbing =
+            scrubber.map(|scrubber| scrub::run(scrubber, notices.downgrade(), weak_host.clone()));
+        let Services { close: closing, attach } = opened.serve(kind, notices, operators, weak_host);
+        let Self { config, log, recovered, database, first_id, metadata, .. } = opened;
         let maintaining = database.as_ref().map(OpenDatabase::maintain);
-        let address = network.moved_to.as_deref().or_else(|| stored_address(&recovered));
-        let address = address.map(str::to_owned);
-        let saved = recovered.into_saved(machine.applied());
-        let inbox = Inbox { control: urgent, bulk: bulky, notices: told };
-        let admin = Arc::new(Admin::new(cluster.0, weak_host));
-        if let Some(access) = operators {
-            transport.serve_operators(access, admin.clone());
-        }
-        if let Some(callers) = opened.callers {
-            callers.serve_on(&transport);
-        }
-        network.port.iter().for_each(|port| transport.mount(port));
-        let servers = Servers::start(&transport, network.listeners);
         let groups = setup.map(|setup| -> StartGroups {
             Box::new(|root| Ok(Box::new(HostGroups::start(setup, root)?)))
         });
-        let closing = servers.clone().close();
         let close = async move {
             closing.await;
             if let Some(database) = database {
@@ -314,10 +294,10 @@ impl Opened {
         };
         let launch = Launch {
             config,
-            saved,
-            log: OpenLog::new(log, Wal::persist_groups),
+            saved: recovered.into_saved(machine.applied()),
+            log: log.for_engine(),
             snapshots,
-            transport: transport.clone(),
+            transport: peers,
             inbox,
             machine,
             groups,
@@ -325,27 +305,14 @@ impl Opened {
         };
         let node = launch.start()?;
         node.link().metrics.meters.get_or_init(|| meters.clone());
-        node.link().first_id.get_or_init(|| opened.first_id);
-        admin.on_started(&node);
-        let admitting = admission::serve(&transport, node.link(), opened.policy, address);
-        let addresses = Addresses {
-            id: identity.node,
-            link: node.link(),
-            transport: Arc::downgrade(&transport),
-            moved_to: network.moved_to,
-            has_both: network.has_both,
-            servers: network.listens_as_member.then_some(servers),
-            encryption: network.encryption,
-            pause,
-        };
+        node.link().first_id.get_or_init(|| first_id);
+        let serving = attach(&node);
         let link = node.link();
-        let newcomer = opened.newcomer;
         let duties = async move {
-            let passing =
-                pass_on(happened, &notices, |event| newcomer.as_ref()?.judge(&link, event));
-            let watching = async {
-                let reason = newcomer.as_ref()?.watch(&link, pause).await?;
-                notices.send(Notice::WrongDisk(reason)).await.ok()
+            let scrubbing = async {
+                if let Some(scrubbing) = scrubbing {
+                    scrubbing.await;
+                }
             };
             let saving = async {
                 if let Some(maintaining) = maintaining {
@@ -353,19 +320,11 @@ impl Opened {
                 }
             };
             let publishing = async {
-                if let Some(text) = opened.metadata {
-                    metadata::publish(&link, identity.node, text, pause).await;
+                if let Some(text) = metadata {
+                    metadata::publish(&link, id, text, election_timeout).await;
                 }
             };
-            tokio::join!(
-                passing,
-                watching,
-                scrubbing,
-                saving,
-                publishing,
-                admitting,
-                addresses.run()
-            )
+            tokio::join!(serving, scrubbing, saving, publishing)
         };
         let stopped = node.stopped();
         kontiki_platform::spawn(async move {

@@ -38,6 +38,7 @@ impl Plan {
     pub(super) fn validate(mut settings: Settings, program: Program) -> Result<Self, StartError> {
         let id = node_id(settings.id).map_err(StartError::Settings)?;
         let config = settings.engine.config(id)?;
+        check_parts(&settings, program)?;
         join_unless_founder(&mut settings)?;
         let transport = transport(&settings, &config.raft)?;
         check_program(&settings, program, config.raft.election_timeout)?;
@@ -116,6 +117,45 @@ fn join_unless_founder(settings: &mut Settings) -> Result<(), StartError> {
     Ok(())
 }
 
+/// Refuses the settings that need the built-in log or transport, if the user has replaced it.
+fn check_parts(settings: &Settings, program: Program) -> Result<(), StartError> {
+    let of_log = [
+        ("start_host", program == Program::Host),
+        ("found_from_backup", settings.backup.is_some()),
+        ("recover", settings.recovery.is_some()),
+        ("return_after_removal", settings.returns),
+        ("segment_bytes", settings.segment_bytes.is_some()),
+    ];
+    let of_transport = [
+        ("start_host", program == Program::Host),
+        ("join", !settings.join.is_empty()),
+        ("rejoin", settings.rejoins),
+        ("auto_join", settings.joins_as.is_some()),
+        ("address", settings.address.is_some()),
+        ("listen", !settings.listen.is_empty()),
+        ("mount", settings.port.is_some()),
+        ("secret or tls", settings.tls.is_some() || settings.wrong_secret.is_some()),
+        ("admin_without_tls", settings.has_open_admin),
+        ("serve_callers", settings.caller_limits.is_some()),
+        ("snapshot_bytes_per_second", settings.snapshot_bytes_per_second.is_some()),
+    ];
+    let parts = [
+        ("log", settings.own_log.is_some(), &of_log[..]),
+        ("transport", settings.own_transport.is_some(), &of_transport[..]),
+    ];
+    for (part, is_replaced, needs) in parts {
+        let names: Vec<_> =
+            needs.iter().filter(|(_, is_set)| *is_set).map(|(name, _)| *name).collect();
+        if is_replaced && !names.is_empty() {
+            return Err(StartError::Settings(format!(
+                "only the built-in {part} supports {}; leave that out, or Builder::{part}",
+                names.join(", ")
+            )));
+        }
+    }
+    Ok(())
+}
+
 /// Checks the settings that only some programs may have.
 fn check_program(
     settings: &Settings,
@@ -166,10 +206,13 @@ fn check_joining(settings: &Settings, election_timeout: Duration) -> Result<(), 
 /// Returns the first configuration. Without a list of members, it has only this node.
 fn founders(settings: &Settings, id: NodeId) -> Result<Membership, String> {
     let mut addresses = BTreeMap::new();
+    // A transport of the user's has its own kind of address, or none.
+    let needs_addresses = settings.own_transport.is_none();
     for (member, address) in &settings.founders {
         let member = node_id(*member)?;
         if let Some((other, _)) = addresses.iter().find(|(_, known)| *known == address)
             && settings.founders.len() > 1
+            && (needs_addresses || !address.is_empty())
         {
             return Err(format!(
                 "members {other:#} and {member:#} have the same address, {address:?}; give each \
@@ -185,7 +228,7 @@ fn founders(settings: &Settings, id: NodeId) -> Result<Membership, String> {
                 "this node, {id:#}, has no address among the members; give it one"
             ));
         }
-        if member != id && !is_address(address, settings.tls.is_some()) {
+        if needs_addresses && member != id && !is_address(address, settings.tls.is_some()) {
             return Err(format!(
                 "member {member:#} has the invalid address {address:?}; write it as host:port, and \
                  use https only with certificates"

@@ -12,6 +12,8 @@ use kontiki_platform::Platform;
 
 use super::causes::Report;
 use super::encryption::Encryption;
+use super::own_log::OpenOwnLog;
+use super::own_transport::StartOwnTransport;
 use crate::engine::config::{Callers, Config};
 use crate::error::StartError;
 use crate::host::{HostLimits, OnRemoved, Placement};
@@ -67,6 +69,8 @@ pub(super) struct Settings {
     pub(super) on_removed: OnRemoved,
     pub(super) placement: Option<Placement>,
     pub(super) caller_limits: Option<CallerLimits>,
+    pub(super) own_log: Option<OpenOwnLog>,
+    pub(super) own_transport: Option<StartOwnTransport>,
     pub(super) report: Report,
 }
 
@@ -121,6 +125,8 @@ impl Settings {
             on_removed: OnRemoved::default(),
             placement: None,
             caller_limits: None,
+            own_log: None,
+            own_transport: None,
             report: StartError::into_textual,
         }
     }
@@ -132,8 +138,12 @@ impl Settings {
         self.address.as_ref().or(listed).map(String::as_str).filter(|it| !it.is_empty())
     }
 
-    /// Returns the addresses at which to find the group, separated by commas.
+    /// Returns the addresses at which to find the group, separated by commas. Only the built-in transport
+    /// can ask for a group.
     pub(super) fn seeds(&self) -> String {
+        if self.own_transport.is_some() {
+            return String::new();
+        }
         let others =
             self.founders.iter().filter(|(id, _)| *id != self.id).map(|(_, address)| address);
         let others = others.filter(|address| is_address(address, self.tls.is_some()));
@@ -142,7 +152,7 @@ impl Settings {
 
     /// Returns whether the node listens on its address among the members.
     pub(super) fn listens_as_member(&self) -> bool {
-        self.listen.is_empty() && self.port.is_none()
+        self.listen.is_empty() && self.port.is_none() && self.own_transport.is_none()
     }
 
     pub(super) fn encryption(&self) -> Encryption {

@@ -2,13 +2,14 @@
 //! needs only a small harness to run them:
 //!
 //! ```text
-//!   trait of kontiki-core   suite                   provided by the harness
-//!   LogStore                log_store::check        a medium; optionally power cuts and faults
-//!   SnapshotStore           snapshot_store::check   the same; optionally damage
-//!   Transport               transport::check        starting, stopping and waiting
+//!   trait of kontiki-core   suite                       provided by the harness
+//!   LogStore                log_store::check            a medium; optionally power cuts and faults
+//!   SnapshotStore           snapshot_store::check       the same; optionally damage
+//!   Transport               transport::check_messages   starting, stopping and waiting
+//!   Peers, of kontiki       peers::check                the same; the receiver's snapshots and notices
 //! ```
 //!
-//! Each module contains an example. The suites themselves use no files, sockets or clocks; the
+//! Each module contains or names an example. The suites themselves use no files, sockets or clocks; the
 //! harness provides them. Checks that a harness does not support are skipped and listed in the
 //! figures. A [`Nonconformance`] names the violated rule, the seed, and the difference between the
 //! actual and the expected result.
@@ -39,6 +40,8 @@ macro_rules! rules {
 
 pub mod log_store;
 mod model;
+#[cfg(feature = "nodes")]
+pub mod peers;
 pub mod snapshot_store;
 pub mod transport;
 pub mod wal;

@@ -28,6 +28,7 @@ mod metrics;
 mod mounted;
 mod node;
 mod overload;
+mod own_parts;
 mod past;
 mod progress;
 mod reacting;

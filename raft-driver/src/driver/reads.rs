@@ -37,6 +37,11 @@ impl<W> Driver<W> {
         self.submit_reads(now, kind, readers.drain(..).map(call), work);
     }
 
+    /// Returns the highest index for which a read waits that the leader has confirmed.
+    pub fn confirmed_read_index(&self) -> Option<Index> {
+        self.confirmed.back().map(|read| read.index)
+    }
+
     pub(super) fn submit_reads(
         &mut self,
         now: Instant,

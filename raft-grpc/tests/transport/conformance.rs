@@ -138,7 +138,7 @@ impl transport::Harness for Loopback {
 
 #[test]
 fn grpc_transport_passes_the_conformance_suite() {
-    let checked = transport::check(&Loopback::new());
+    let checked = transport::check_messages(&Loopback::new());
     let figures = checked.unwrap_or_else(|violation| panic!("{violation}"));
     assert!(figures.skipped.is_empty(), "{figures}");
     println!("{figures}");

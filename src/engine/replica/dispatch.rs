@@ -62,6 +62,7 @@ impl<R: Send + 'static> Replica<R> {
         let Status { leadership, applied, is_storage_stalled: was_stalled, .. } = *status;
         let members = (status.members.index, Arc::as_ptr(&status.members.membership));
         status.refresh(self.driver.raft(), &self.transfers);
+        status.missing = self.driver.confirmed_read_index().filter(|index| *index > status.last);
         if status.is_storage_stalled && !was_stalled {
             self.facilities.warn_of_stall();
         }

@@ -125,6 +125,28 @@ impl<R: Send + 'static> Replica<R> {
                 self.driver.handle(now, Input::SnapshotSent { peer, last }, &mut self.work);
             }
             Sent::NeedsFile => self.driver.send_file(now, peer, term, &mut self.work),
+            Sent::Unsupported => {
+                self.report_unsupported();
+                self.driver.handle(now, Input::SnapshotSent { peer, last: None }, &mut self.work);
+            }
+        }
+    }
+
+    /// Names the members that cannot catch up, once for all attempts.
+    fn report_unsupported(&self) {
+        let raft = self.driver.raft();
+        let stuck = raft.peers().filter(|peer| peer.is_live && peer.matched < raft.base().index);
+        let stuck: Vec<_> = stuck.map(|peer| format!("node {:#}", peer.id)).collect();
+        if stuck.is_empty() {
+            return;
+        }
+        let reason = format!(
+            "the transport carries no snapshots, so {} cannot catch up with the compacted log; implement \
+             Peers::send_snapshot",
+            stuck.join(" and ")
+        );
+        if self.status().snapshot_failure.replace(reason.clone()).as_ref() != Some(&reason) {
+            tracing::error!(reason, "a member stays behind");
         }
     }
 

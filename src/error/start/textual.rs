@@ -12,6 +12,7 @@ pub(crate) mod advice {
     pub(crate) const ADDRESS_IN_USE: &str = "stop the process that uses it, or choose another port";
     pub(crate) const UNREACHABLE: &str = "pass the addresses of running members";
     pub(crate) const WRONG_CLUSTER: &str = "correct the addresses or the cluster id";
+    pub(crate) const OWN_LOG: &str = "give this node a log of its own";
     pub(crate) const NOT_MEMBER: &str = "add it first";
     pub(crate) const NOT_ADDED: &str = "then let this node ask again";
     pub(crate) const NOT_REPLACED: &str = "then start this node again with its empty directory";
@@ -30,6 +31,7 @@ const ENDINGS: &[(&str, StartErrorKind)] = {
         (advice::ADDRESS_IN_USE, Kind::AddressInUse),
         (advice::UNREACHABLE, Kind::Unreachable),
         (advice::WRONG_CLUSTER, Kind::WrongCluster),
+        (advice::OWN_LOG, Kind::WrongOwner),
         (advice::NOT_MEMBER, Kind::NotMember),
         (advice::NOT_ADDED, Kind::NotMember),
         (advice::NOT_REPLACED, Kind::DiskLost),

@@ -10,8 +10,8 @@ use crate::engine::meters::Meters;
 use crate::status::Status;
 
 pub(super) fn families(meters: &Meters, status: &Status) -> Vec<MetricFamily> {
-    let mut families: Vec<_> =
-        log(&meters.log()).into_iter().chain(peers(meters, status)).collect();
+    let of_log = meters.log.iter().flat_map(|meter| log(&meter.counts()));
+    let mut families: Vec<_> = of_log.chain(peers(meters, status)).collect();
     if let Some(transport) = meters.transport.upgrade() {
         families.push(gauge(
             "kontiki_conflicts",

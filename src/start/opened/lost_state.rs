@@ -14,6 +14,7 @@ use crate::database::{FILE_NAME, LogStart, Loss, OpenDatabase, SetAside};
 use crate::error::{StartError, StartErrorKind as Kind};
 use crate::host::{StateFiles, lacks_snapshot};
 use crate::start::causes::{open_error, storage_error};
+use crate::start::log::Log;
 
 impl Opened {
     /// Returns true if a state machine that has applied this index cannot catch up from the files of
@@ -43,7 +44,8 @@ impl Opened {
     /// [`Builder::join`](crate::Builder::join) in the next start.
     ///
     /// # Errors
-    /// Fails if the log cannot be read or written.
+    /// Fails if the log cannot be read or written, or the state is lost and the log is
+    /// [your own](crate::Builder::log).
     pub fn repair_lost_state(self, applied: Index) -> Result<Self, StartError> {
         let report = self.report;
         self.with_snapshot_for(applied, None).map_err(report)
@@ -97,8 +99,11 @@ impl Opened {
             let base = self.recovered.log.base().index;
             logs.push(LogStart { replica: root, base, snapshot: self.recovered.snapshot.index });
         }
-        for replica in self.log.saved_groups().replicas {
-            if lacks_snapshot(&self.log.groups(), &replica) {
+        let Some(log) = self.log.built_in() else {
+            return files.take_back(database, &logs).map_err(storage_error);
+        };
+        for replica in log.saved_groups().replicas {
+            if lacks_snapshot(&log.groups(), &replica) {
                 let base = replica.saved.log.base().index;
                 logs.push(LogStart {
                     replica: replica.id,
@@ -123,7 +128,8 @@ impl Opened {
     ) -> Result<Self, StartError> {
         // The state may have returned since the log was given up.
         if applied > self.recovered.log.last_index()
-            && let Some(recovered) = take_back_log(&mut self.log, applied).map_err(open_error)?
+            && let Some(log) = self.log.built_in_mut()
+            && let Some(recovered) = take_back_log(log, applied).map_err(open_error)?
         {
             tracing::warn!(repairs = ?recovered.repairs, "repaired the log");
             self.recovered = recovered;
@@ -140,11 +146,16 @@ impl Opened {
         if let (SnapshotError::Missing { .. }, Some(_)) = (&error, kept) {
             return Err(StartError::StateLost { applied, base });
         }
+        let Self { dir, mut options, log, recovered, mut network, .. } = self;
+        // Only the built-in log can give up its entries and keep its vote.
+        let Log::BuiltIn(log) = log else {
+            let reason = format!("that cannot be used ({error})");
+            return Err(StartError::Snapshot { applied, base, reason });
+        };
         tracing::error!(%error, %applied, %base, "cannot use the snapshot for the state machine");
         if let SnapshotError::Damaged(_) = error {
             snapshots.set_aside(last).map_err(storage_error)?;
         }
-        let Self { dir, mut options, log, recovered, mut network, .. } = self;
         // The new log may not name the current members, who must be able to vouch for each other.
         let members = recovered.memberships.last().map_or(&[][..], |(_, newest)| newest.members());
         let others = members.iter().filter(|member| member.id != recovered.identity.node_id);
@@ -157,6 +168,7 @@ impl Opened {
         let opened =
             Wal::open_for(&dir, recovered.identity.owner(), &options, |it| it == GroupId::ROOT);
         let (log, recovered) = opened.map_err(open_error)?;
+        let log = Log::BuiltIn(Box::new(log));
         Ok(Self { dir, options, log, recovered, network, ..self })
     }
 }

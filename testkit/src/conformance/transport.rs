@@ -1,5 +1,6 @@
 //! The conformance suite for [`Transport`]. It checks delivery, order, limits, that `send` never
-//! blocks, and that connections recover.
+//! blocks, and that connections recover. That suffices for an event loop of your own. The transport of a node
+//! must also carry snapshots, so check it with `peers::check`, which includes this suite.
 //!
 //! A complete example:
 //!
@@ -86,7 +87,7 @@
 //!     }
 //! }
 //!
-//! let figures = transport::check(&Network::default())?;
+//! let figures = transport::check_messages(&Network::default())?;
 //! println!("{figures}");
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```
@@ -99,7 +100,7 @@ use kontiki_core::{Envelope, NodeId, Transport};
 
 use super::Nonconformance;
 
-mod fixture;
+pub(super) mod fixture;
 mod flood;
 mod messages;
 mod rules;
@@ -185,11 +186,22 @@ impl fmt::Display for Figures {
     }
 }
 
-/// Checks every rule.
+/// Works like [`check_messages`].
 ///
 /// # Errors
 /// Returns the first violation.
+#[deprecated(
+    note = "this passes a transport without snapshots; use `peers::check`, or `check_messages`"
+)]
 pub fn check<H: Harness>(harness: &H) -> Result<Figures, Nonconformance<Rule>> {
+    check_messages(harness)
+}
+
+/// Checks every rule for messages. Snapshots are not checked.
+///
+/// # Errors
+/// Returns the first violation.
+pub fn check_messages<H: Harness>(harness: &H) -> Result<Figures, Nonconformance<Rule>> {
     let mut figures = Figures::default();
     rules::check(harness, &mut figures)?;
     Ok(figures)

@@ -8,10 +8,10 @@ use crate::conformance::writes::node;
 
 pub(super) const CLUSTER: u64 = 7;
 
-pub(super) struct Fixture<'a, H: Harness> {
-    pub(super) harness: &'a H,
-    pub(super) figures: &'a mut Figures,
-    pub(super) rule: Rule,
+pub(in crate::conformance) struct Fixture<'a, H: Harness> {
+    pub(in crate::conformance) harness: &'a H,
+    pub(in crate::conformance) figures: &'a mut Figures,
+    pub(in crate::conformance) rule: Rule,
 }
 
 impl<H: Harness> Fixture<'_, H> {
@@ -26,7 +26,7 @@ impl<H: Harness> Fixture<'_, H> {
         end.ok_or_else(|| self.violation(self.rule, format!("node {id} cannot be started")))
     }
 
-    pub(super) fn stop(&self, ends: impl IntoIterator<Item = H::End>) {
+    pub(in crate::conformance) fn stop(&self, ends: impl IntoIterator<Item = H::End>) {
         ends.into_iter().for_each(|end| self.harness.stop(end));
     }
 
@@ -103,7 +103,9 @@ impl<H: Harness> Fixture<'_, H> {
     }
 
     /// Starts two nodes and connects them in both directions.
-    pub(super) fn pair(&mut self) -> Result<(H::End, H::End), Nonconformance<Rule>> {
+    pub(in crate::conformance) fn pair(
+        &mut self,
+    ) -> Result<(H::End, H::End), Nonconformance<Rule>> {
         let (mut first, mut second) = (self.start(1)?, self.start(2)?);
         self.connect(Rule::Arrives, (1, &first), (2, &mut second))?;
         self.connect(Rule::Arrives, (2, &second), (1, &mut first))?;

@@ -6,7 +6,7 @@ use crate::conformance::faulty::network::{Fault, Faulty, VIOLATIONS};
 
 fn check(fault: Fault) -> Result<(), String> {
     let network = Faulty::new(fault);
-    let checked = transport::check(&network);
+    let checked = transport::check_messages(&network);
     network.end();
     checked.map(drop).map_err(|violation| violation.to_string())
 }

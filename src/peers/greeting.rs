@@ -1,0 +1,285 @@
+//! The greeting between two nodes on a transport of the user's, and the rules for admitting its sender.
+//!
+//! ```text
+//!   0        1       2         10     18     26     34            42
+//!   | format | flags | cluster | from | disk | to   | their disk  |    little-endian; zero: no record
+//! ```
+//!
+//! A greeting stops its receiver only if it comes from a disk that the receiver knows, or if the receiver
+//! has no place in any group yet. So a node of another group cannot stop a member.
+
+use std::collections::BTreeMap;
+
+use bytes::{Buf, Bytes};
+use kontiki_core::{Incarnation, Membership, NodeId};
+
+use super::Notice;
+
+const FORMAT: u8 = 1;
+const IS_RECORDED: u8 = 1;
+const REMOVES_RECEIVER: u8 = 2;
+/// The most peers whose disks a node remembers, besides those of members.
+const SEEN_MAX: usize = 1024;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Greeting {
+    cluster: u64,
+    pub(super) from: NodeId,
+    pub(super) disk: Incarnation,
+    /// True if the sender knows the record of its own disk to be committed.
+    is_recorded: bool,
+    to: NodeId,
+    /// The disk of the receiver in the sender's membership.
+    their_disk: Option<Incarnation>,
+    /// True if the sender knows the removal of the receiver to be committed.
+    removes_receiver: bool,
+}
+
+/// The identity of a node, and its knowledge of the disks in its group.
+pub(crate) struct Records {
+    cluster: u64,
+    id: NodeId,
+    disk: Incarnation,
+    newest: Membership,
+    committed: Membership,
+    /// The disk of each peer that was admitted in this run.
+    seen: BTreeMap<NodeId, Incarnation>,
+}
+
+/// The reason why a greeting is refused.
+#[derive(Debug)]
+pub(super) struct Rejection {
+    pub(super) reason: String,
+    /// Set if the receiver of the greeting must stop.
+    pub(super) stop: Option<Notice>,
+}
+
+impl Records {
+    pub(crate) fn new(cluster: u64, id: NodeId, disk: Incarnation) -> Self {
+        let newest = Membership::unknown();
+        Self { cluster, id, disk, committed: newest.clone(), newest, seen: BTreeMap::new() }
+    }
+
+    #[cfg(any(test, all(feature = "wal", feature = "grpc-plaintext")))]
+    pub(crate) fn on_changed(&mut self, membership: &Membership) {
+        if !super::predates(membership, self.id, self.disk) {
+            self.newest = membership.clone();
+        }
+    }
+
+    #[cfg(any(test, all(feature = "wal", feature = "grpc-plaintext")))]
+    pub(crate) fn on_committed(&mut self, membership: &Membership) {
+        if !super::predates(membership, self.id, self.disk) {
+            self.committed = membership.clone();
+        }
+    }
+
+    pub(super) fn id(&self) -> NodeId {
+        self.id
+    }
+
+    pub(super) fn is_member(&self, peer: NodeId) -> bool {
+        self.newest.member(peer).is_some()
+    }
+
+    pub(super) fn greeting(&self, to: NodeId) -> Greeting {
+        Greeting {
+            cluster: self.cluster,
+            from: self.id,
+            disk: self.disk,
+            is_recorded: self.is_recorded(),
+            to,
+            their_disk: self.recorded_disk(to),
+            removes_receiver: self.committed.was_removed(to),
+        }
+    }
+
+    /// Admits the sender of a greeting. `identify` reports a new disk to the core, and returns false if it
+    /// cannot.
+    pub(super) fn admit(
+        &mut self,
+        greeting: &Greeting,
+        identify: impl FnOnce() -> bool,
+    ) -> Result<(), Rejection> {
+        let Greeting { from, disk, .. } = *greeting;
+        self.check_receiver(greeting)?;
+        self.check_sender(greeting)?;
+        if self.seen.get(&from) != Some(&disk) {
+            let has_room = self.seen.len() < SEEN_MAX || self.is_member(from);
+            if !(has_room && identify()) {
+                return refuse(format!("node {:#} is busy or has stopped; retry", self.id));
+            }
+            self.seen.insert(from, disk);
+        }
+        Ok(())
+    }
+
+    /// Checks what a greeting says about this node.
+    fn check_receiver(&self, greeting: &Greeting) -> Result<(), Rejection> {
+        let Greeting { cluster, from, to, .. } = *greeting;
+        let id = self.id;
+        if cluster != self.cluster {
+            return refuse(format!(
+                "node {from:#} belongs to cluster {cluster:x}, and node {id:#} to cluster {:x}; correct \
+                 the addresses or the cluster id",
+                self.cluster
+            ));
+        }
+        if to != id || from == id {
+            return refuse(format!(
+                "node {from:#} has called node {to:#}, and reached node {id:#}; correct the addresses"
+            ));
+        }
+        let (reason, notice) = if greeting.removes_receiver {
+            (format!("node {id:#} was removed, says node {from:#}"), Notice::Removed)
+        } else if greeting.their_disk.is_some_and(|disk| disk != self.disk) {
+            let reason = lost_disk(id, from);
+            (reason.clone(), Notice::WrongDisk(reason))
+        } else {
+            return Ok(());
+        };
+        if self.is_recorded() && self.recorded_disk(from) != Some(greeting.disk) {
+            return refuse(foreign(from, id));
+        }
+        Err(Rejection { reason, stop: Some(notice) })
+    }
+
+    /// Checks the disk of the sender.
+    fn check_sender(&self, greeting: &Greeting) -> Result<(), Rejection> {
+        let Greeting { from, disk, is_recorded, their_disk, .. } = *greeting;
+        match self.recorded_disk(from) {
+            Some(recorded) if recorded == disk => Ok(()),
+            Some(_) => refuse(lost_disk(from, self.id)),
+            // Of two recorded members, the one with the newer membership knows the other's disk.
+            None if is_recorded && self.is_recorded() && their_disk.is_none() => {
+                refuse(foreign(from, self.id))
+            }
+            // The disk that was seen first may have voted, unless the group has recorded this one.
+            None if !is_recorded && self.seen.get(&from).is_some_and(|seen| *seen != disk) => {
+                refuse(lost_disk(from, self.id))
+            }
+            None => Ok(()),
+        }
+    }
+
+    fn is_recorded(&self) -> bool {
+        self.committed.member(self.id).is_some_and(|own| own.incarnation.is_some())
+    }
+
+    fn recorded_disk(&self, peer: NodeId) -> Option<Incarnation> {
+        self.newest.member(peer)?.incarnation
+    }
+}
+
+impl Greeting {
+    pub(super) fn encode(&self) -> Bytes {
+        let flags = (u8::from(self.is_recorded) * IS_RECORDED)
+            | (u8::from(self.removes_receiver) * REMOVES_RECEIVER);
+        let their_disk = self.their_disk.map_or(0, Incarnation::get);
+        let numbers = [self.cluster, self.from.get(), self.disk.get(), self.to.get(), their_disk];
+        [FORMAT, flags].into_iter().chain(numbers.into_iter().flat_map(u64::to_le_bytes)).collect()
+    }
+
+    /// Ignores further bytes and flags, which a later release may add.
+    pub(super) fn decode(bytes: &[u8]) -> Option<Self> {
+        let [FORMAT, flags, numbers @ ..] = bytes else { return None };
+        let mut numbers = numbers;
+        let mut next = || numbers.try_get_u64_le().ok();
+        Some(Self {
+            cluster: next()?,
+            from: NodeId::new(next()?)?,
+            disk: Incarnation::new(next()?)?,
+            to: NodeId::new(next()?)?,
+            their_disk: Incarnation::new(next()?),
+            is_recorded: flags & IS_RECORDED != 0,
+            removes_receiver: flags & REMOVES_RECEIVER != 0,
+        })
+    }
+}
+
+fn refuse(reason: String) -> Result<(), Rejection> {
+    Err(Rejection { reason, stop: None })
+}
+
+fn lost_disk(member: NodeId, witness: NodeId) -> String {
+    format!(
+        "node {witness:#} knows member {member:#} with another disk; put its log back, or remove the \
+         member and add a node with a new id"
+    )
+}
+
+fn foreign(peer: NodeId, own: NodeId) -> String {
+    format!("node {peer:#} belongs to another group than node {own:#}; correct the addresses")
+}
+
+#[cfg(test)]
+mod tests {
+    use kontiki_core::Change;
+
+    use super::*;
+
+    fn id(number: u64) -> NodeId {
+        NodeId::new(number).expect("not zero")
+    }
+
+    fn disk(number: u64) -> Incarnation {
+        Incarnation::new(number).expect("not zero")
+    }
+
+    /// Returns one of three founders, which knows these disks to be committed.
+    fn node(number: u64, own_disk: u64, disks: &[(u64, u64)]) -> Records {
+        let mut group = Membership::new([1, 2, 3].map(id)).expect("three voters");
+        for (member, recorded) in disks {
+            let record = Change::SetIncarnation(id(*member), disk(*recorded));
+            group = group.changed(&[record], |_| false).expect("a member");
+        }
+        let mut records = Records::new(7, id(number), disk(own_disk));
+        records.on_changed(&group);
+        records.on_committed(&group);
+        records
+    }
+
+    fn greet(sender: &Records, receiver: &mut Records) -> Result<(), Rejection> {
+        let greeting = Greeting::decode(&sender.greeting(receiver.id).encode());
+        receiver.admit(&greeting.expect("well formed"), || true)
+    }
+
+    #[test]
+    fn a_lost_disk_is_refused_and_stops() {
+        let mut member = node(1, 11, &[(1, 11), (2, 22), (3, 33)]);
+        let mut lost = node(3, 99, &[]);
+        assert_eq!(greet(&lost, &mut member).expect_err("another disk").stop, None);
+        let stop = greet(&member, &mut lost).expect_err("another disk").stop;
+        assert_eq!(stop, Some(Notice::WrongDisk(lost_disk(id(3), id(1)))));
+        greet(&node(3, 33, &[]), &mut member).expect("the recorded disk");
+    }
+
+    #[test]
+    fn a_second_disk_of_an_unrecorded_peer_is_admitted_only_once_it_is_recorded() {
+        let mut member = node(1, 11, &[]);
+        greet(&node(3, 33, &[]), &mut member).expect("the first disk");
+        greet(&node(3, 99, &[]), &mut member).expect_err("the first disk may have voted");
+        greet(&node(3, 99, &[(2, 22), (3, 99)]), &mut member).expect("the group counts this one");
+    }
+
+    #[test]
+    fn a_node_of_another_group_is_refused_and_stops_no_member() {
+        let mut member = node(1, 11, &[(1, 11), (2, 22)]);
+        let other_cluster = Records::new(8, id(2), disk(22));
+        let same_ids = node(2, 92, &[(1, 91), (2, 92)]);
+        let unrelated = node(3, 93, &[(2, 92), (3, 93)]);
+        for sender in [other_cluster, same_ids, unrelated] {
+            assert_eq!(greet(&sender, &mut member).expect_err("foreign").stop, None);
+        }
+        let for_another = node(2, 22, &[]).greeting(id(3));
+        member.admit(&for_another, || true).expect_err("it has called node 3");
+    }
+
+    #[test]
+    fn a_greeting_keeps_its_bytes_and_a_part_of_it_is_malformed() {
+        let bytes = node(1, 11, &[(1, 11), (2, 22)]).greeting(id(2)).encode();
+        let numbers = [7, 1, 11, 2, 22].map(u64::to_le_bytes);
+        assert_eq!(bytes, [&[1, 1], numbers.as_flattened()].concat());
+        assert!((0..bytes.len()).all(|len| Greeting::decode(&bytes[..len]).is_none()));
+    }
+}

@@ -1,0 +1,90 @@
+//! Connects a transport of the user's to the engine, and keeps the records of its endpoint current.
+
+use std::sync::{Arc, Once};
+
+use bytes::Bytes;
+use kontiki_core::{Envelope, Index, Membership, NodeId, Revision, Transport};
+use kontiki_platform::Boxed;
+
+use super::{Answerer, AskError, Asking, Endpoint, OutgoingSnapshot, Peers};
+
+pub(crate) struct OwnTransport {
+    endpoint: Endpoint,
+    peers: Box<dyn Peers>,
+    /// Guards the warning that the transport carries no questions.
+    warning: Arc<Once>,
+}
+
+impl OwnTransport {
+    pub(crate) fn new(endpoint: Endpoint, peers: Box<dyn Peers>) -> Self {
+        Self { endpoint, peers, warning: Arc::new(Once::new()) }
+    }
+}
+
+impl Transport for OwnTransport {
+    fn send(&self, envelopes: &mut Vec<Envelope>) {
+        self.peers.send(envelopes);
+    }
+
+    fn is_reachable(&self, peer: NodeId) -> bool {
+        self.peers.is_reachable(peer)
+    }
+}
+
+impl Peers for OwnTransport {
+    fn on_membership_changed(&self, membership: &Membership) {
+        self.endpoint.change_records(|records| records.on_changed(membership));
+        self.peers.on_membership_changed(membership);
+    }
+
+    fn on_membership_committed(&self, index: Index, membership: &Arc<Membership>) {
+        self.endpoint.change_records(|records| records.on_committed(membership));
+        self.peers.on_membership_committed(index, membership);
+    }
+
+    fn revision(&self, peer: NodeId) -> Option<Revision> {
+        self.peers.revision(peer)
+    }
+
+    fn is_upgraded(&self, peer: NodeId) -> bool {
+        self.peers.is_upgraded(peer)
+    }
+
+    fn send_snapshot(&self, outgoing: OutgoingSnapshot) {
+        self.peers.send_snapshot(outgoing);
+    }
+
+    // `takes_streams` keeps its default, because an endpoint receives only files.
+
+    fn pace_snapshot(&self, bytes: usize) -> Boxed<'static, ()> {
+        self.peers.pace_snapshot(bytes)
+    }
+
+    fn cancel_snapshots(&self) {
+        self.peers.cancel_snapshots();
+    }
+
+    fn ask(&self, peer: NodeId, question: Bytes) -> Asking {
+        let asking = self.peers.ask(peer, question);
+        let warning = Arc::clone(&self.warning);
+        Box::pin(async move {
+            let answer = asking.await;
+            if let Err(AskError::Unsupported(_)) = answer {
+                warning.call_once(warn_of_no_questions);
+            }
+            answer
+        })
+    }
+
+    fn answer_with(&self, answerer: Answerer) {
+        self.endpoint.answer_with(answerer.clone());
+        self.peers.answer_with(answerer);
+    }
+}
+
+fn warn_of_no_questions() {
+    tracing::warn!(
+        "the transport carries no questions, so members cannot compare their logs, repair a diverged \
+         state or use ask_leader; implement Peers::ask"
+    );
+}

@@ -1,0 +1,49 @@
+//! Starts a transport of the user's.
+
+use std::sync::Arc;
+use std::{fmt, io};
+
+use futures_util::FutureExt;
+use kontiki_core::NodeId;
+
+use crate::error::{StartError, StartErrorKind as Kind};
+use crate::peers::wire::Question;
+use crate::peers::{AskError, Endpoint, OwnTransport, Peers};
+
+/// The function that starts the user's transport.
+#[derive(Clone)]
+pub(super) struct StartOwnTransport(Arc<StartFn>);
+
+type StartFn = dyn Fn(Endpoint) -> io::Result<Box<dyn Peers>> + Send + Sync;
+
+impl StartOwnTransport {
+    pub(super) fn new<T: Peers>(
+        start: impl Fn(Endpoint) -> io::Result<T> + Send + Sync + 'static,
+    ) -> Self {
+        Self(Arc::new(move |endpoint| Ok(Box::new(start(endpoint)?))))
+    }
+
+    pub(super) fn start(&self, endpoint: Endpoint) -> Result<OwnTransport, StartError> {
+        let peers = (self.0)(endpoint.clone()).map_err(|error| {
+            Kind::Transport
+                .error(format!("cannot start the transport of Builder::transport: {error}"))
+        })?;
+        Ok(OwnTransport::new(endpoint, peers))
+    }
+}
+
+/// Refuses a transport on which a rolled back node would wait for the reports of `peer` for ever.
+pub(super) fn check_questions(transport: &dyn Peers, peer: NodeId) -> Result<(), StartError> {
+    match transport.ask(peer, Question::Time.encode()).now_or_never() {
+        Some(Err(AskError::Unsupported(_))) => Err(StartError::Settings(
+            "rolled_back needs a transport that carries questions; implement Peers::ask".into(),
+        )),
+        _ => Ok(()),
+    }
+}
+
+impl fmt::Debug for StartOwnTransport {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("StartOwnTransport")
+    }
+}
