@@ -244,7 +244,7 @@ pub mod internal {
     pub use crate::admin;
     pub use crate::handle::metrics;
     #[cfg(all(feature = "wal", feature = "grpc-plaintext"))]
-    pub use crate::{aborts::Aborts, aborts::Named, replay::files::Files};
+    pub use crate::{aborts::Aborts, aborts::Named, replay::files::Files, start::OWN_LOG_FOLDER};
     pub use kontiki_driver::protocol::{Control, Listed, StateSink, list_state};
 }
 

@@ -32,6 +32,7 @@ mod servers;
 mod settings;
 
 pub use builder::Builder;
+pub use directory::OWN_LOG_FOLDER;
 pub use opened::Opened;
 pub use own_log::RecoverableLog;
 pub use settings::JoinAs;

@@ -21,6 +21,8 @@ pub struct Files {
     tables: OnceLock<Result<Option<Arc<Database>>, String>>,
 }
 
+type StateReader = Box<dyn Read>;
+
 /// A state on the disk.
 #[derive(Clone)]
 pub(super) enum Saved {
@@ -69,14 +71,17 @@ impl Files {
     pub fn newest_state(
         &self,
         group: GroupId,
-    ) -> Result<Option<(Index, Box<dyn Read + Send>)>, ReplayError> {
+    ) -> Result<Option<(Index, StateReader)>, ReplayError> {
         let states = self.snapshot(group)?.into_iter().chain(self.tables(group)?);
         match states.max_by_key(Saved::index) {
             None => Ok(None),
             Some(Saved::Snapshot(source)) => {
                 Ok(Some((source.snapshot().last.index, Box::new(SourceReader::new(source)))))
             }
-            Some(Saved::Tables(database, id)) => database.saved_snapshot(id).map_err(tables_error),
+            Some(Saved::Tables(database, id)) => {
+                let saved = database.saved_snapshot(id).map_err(tables_error)?;
+                Ok(saved.map(|(index, state)| (index, Box::new(state) as StateReader)))
+            }
         }
     }
 

@@ -89,8 +89,10 @@ impl Builder {
         self.applied(machine.applied()).open().await?.start(machine)
     }
 
-    /// Binds the node's address and opens or creates its log, but does not join the group yet. Use
-    /// this for a state machine with files of its own: open them afterwards, when no other process
+    /// Binds the node's address and opens or creates its log, but does not run the node yet. A node that
+    /// joins or rejoins asks the group for its membership here.
+    ///
+    /// Use this for a state machine with files of its own: open them afterwards, when no other process
     /// can run this node. With [`rejoin`](Self::rejoin), name their [`applied`](Self::applied) index.
     ///
     /// # Errors

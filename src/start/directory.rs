@@ -18,7 +18,7 @@ use crate::database::{FILE_NAME, OpenDatabase};
 use crate::error::{StartError, StartErrorKind as Kind, advice};
 
 /// The start of the name of the folder for a user's log.
-const FOLDER_PREFIX: &str = "kontiki-log-";
+pub const OWN_LOG_FOLDER: &str = "kontiki-log-";
 
 /// An open log and its content.
 pub(super) type OpenLog = (Log, Recovered);
@@ -160,7 +160,7 @@ fn built_in((log, recovered): (Wal, Recovered)) -> OpenLog {
 
 fn with_folder(plan: &Plan, log: OwnLog, recovered: Recovered) -> Result<OpenLog, StartError> {
     let Identity { cluster_id, incarnation, .. } = recovered.identity;
-    let dir = plan.settings.data_dir.join(format!("{FOLDER_PREFIX}{incarnation:016x}"));
+    let dir = plan.settings.data_dir.join(format!("{OWN_LOG_FOLDER}{incarnation:016x}"));
     let snapshots = open_snapshots(plan.options.disk.clone(), &dir, cluster_id, recovered.snapshot);
     Ok((Log::Own { log, snapshots: snapshots.map_err(storage_error)?, dir }, recovered))
 }
@@ -170,7 +170,7 @@ fn find_folder(plan: &Plan) -> Result<Option<String>, StartError> {
     let dir = &plan.settings.data_dir;
     let names = list_or_empty(&*plan.options.disk, dir)
         .map_err(|error| storage_error(format!("cannot list {}: {error}", dir.display())))?;
-    Ok(names.into_iter().filter(|name| name.starts_with(FOLDER_PREFIX)).min())
+    Ok(names.into_iter().filter(|name| name.starts_with(OWN_LOG_FOLDER)).min())
 }
 
 /// Notes that a new log lacks the entries up to `last`, so that its state machine may keep their effects.

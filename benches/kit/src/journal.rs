@@ -3,10 +3,6 @@
 //! Each batch contains a new commit index, as a Raft core would write it. Batches are built outside
 //! the measurement. Payloads are random, so compression gives no log an advantage.
 
-use std::fs::File;
-use std::io;
-use std::os::unix::fs::FileExt;
-use std::path::Path;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
@@ -76,47 +72,5 @@ impl<S: LogStore> Journal<S> {
             hard_state: Some(HardState { term, vote: NodeId::new(1), commit }),
             snapshot: None,
         }
-    }
-}
-
-/// The lower bound for any log: writes the same number of bytes to a preallocated file, with one
-/// `fdatasync` for each batch.
-#[derive(Debug)]
-pub struct RawFile {
-    file: File,
-    buffer: Vec<u8>,
-    offset: u64,
-}
-
-impl RawFile {
-    const FILE_BYTES: u64 = 64 << 20;
-
-    /// Creates and preallocates the file at `path`. Each batch writes `batch_bytes`.
-    ///
-    /// # Errors
-    /// Returns an error if the disk fails.
-    pub fn new(path: &Path, batch_bytes: usize) -> io::Result<Self> {
-        let file = File::create(path)?;
-        let zeros = vec![0; 1 << 20];
-        for offset in (0..Self::FILE_BYTES).step_by(zeros.len()) {
-            file.write_all_at(&zeros, offset)?;
-        }
-        file.sync_all()?;
-        Ok(Self { file, buffer: noise(batch_bytes).into(), offset: 0 })
-    }
-
-    /// Writes `batches` batches. The unit of the returned round is one batch.
-    pub fn round(&mut self, batches: u64) -> Round {
-        let start = Instant::now();
-        for _ in 0..batches {
-            if self.offset + self.buffer.len() as u64 > Self::FILE_BYTES {
-                self.offset = 0;
-            }
-            self.file.write_all_at(&self.buffer, self.offset).expect("the disk failed");
-            self.file.sync_data().expect("the disk failed");
-            self.offset += self.buffer.len() as u64;
-        }
-        let elapsed = start.elapsed();
-        Round { units: batches, elapsed, allocations: Allocations::default(), copied_bytes: 0 }
     }
 }

@@ -13,7 +13,7 @@ mod table;
 
 pub use allocations::{Allocations, Counting};
 pub use cores::Cores;
-pub use journal::{BATCHES, Journal, PAYLOAD_BYTES, RawFile, noise};
+pub use journal::{BATCHES, Journal, PAYLOAD_BYTES, noise};
 pub use pump::{Applied, Payloads, Pump, SHAPES, Shape};
 pub use rounds::{Effort, Figures, Round, interleave};
 pub use table::Table;

@@ -255,7 +255,7 @@ impl Database {
     pub fn saved_snapshot(
         &self,
         id: ReplicaId,
-    ) -> Result<Option<(Index, Box<dyn Read + Send>)>, String> {
+    ) -> Result<Option<(Index, impl Read + use<>)>, String> {
         let Some(Loaded { index, image, rows: contents }) = self.load(id, Use::Copy)? else {
             return Ok(None);
         };

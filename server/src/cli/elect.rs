@@ -57,7 +57,8 @@ get SIGTERM and then SIGKILL before it can expire. `elect` then campaigns again,
 with 75.
 
 When the program ends, its remaining children have --grace to end too, and are then stopped. \
-If it has detached as a daemon instead, the command waits for that. The next candidate takes over, and the exit code is that of the program, or 128 plus its signal.
+If it has detached as a daemon instead, the command waits for that. The next candidate takes over, \
+and the exit code is that of the program, or 128 plus its signal.
 
 SIGTERM, SIGHUP and SIGINT stop the program. If it dies of that, `elect` exits with 0; after \
 SIGINT, both commands die of SIGINT. SIGQUIT, SIGUSR1 and SIGUSR2 are passed on.

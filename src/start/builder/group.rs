@@ -151,7 +151,7 @@ impl Builder {
     }
 
     /// Lets a node that was removed or replaced return although it still has its directory, as a pod of a
-    /// StatefulSet does. Without this setting, such a node stops, so that an operator's removal holds.
+    /// StatefulSet does. That undoes an operator's removal too. Without this setting, such a node stops.
     /// This setting needs [`auto_join`](Self::auto_join).
     ///
     /// Each start first asks the other members. Once they have added the next
@@ -209,7 +209,7 @@ impl Builder {
     /// restored or recovered before; every node logs it at its start. The new group has another id,
     /// so the recovery happens once, even if the setting stays. Other nodes with this setting
     /// refuse to start with a directory of the lost group. With an empty directory, any node only
-    /// joins the new group.
+    /// joins the new group, so it needs [`auto_join`](Self::auto_join), or a change of the membership.
     #[must_use]
     pub fn recover(mut self, survivor: u64, lost_cluster_id: u64) -> Self {
         self.settings.recovery = Some(Recovery { survivor, lost_cluster_id });

@@ -4,11 +4,11 @@
 //! node has named itself, twice.
 
 use std::io::Write;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use clap::Args;
-use kontiki::internal::{Aborts, Control, Listed};
+use kontiki::internal::{Aborts, Control, Files, Listed, OWN_LOG_FOLDER};
 use kontiki::kontiki_storage::RealDisk;
 use kontiki::machine::Payload;
 use kontiki::{GroupId, Index};
@@ -20,7 +20,7 @@ use crate::output;
 
 #[derive(Args)]
 pub(in crate::cli) struct SkipArgs {
-    /// Data directory of a node
+    /// Data directory of a node; with a log of your own, the folder kontiki-log-* in it
     dir: PathBuf,
     /// Index of the command, from the node's log messages or from: kontiki debug entries --aborted
     index: u64,
@@ -40,15 +40,9 @@ pub(super) fn run(args: &SkipArgs, output: &mut dyn Write) -> Result<(), Failure
             "{dir} is not the data directory of an App; correct the path"
         )));
     }
-    let files = open(&args.dir)?;
-    let retained = files.group(group).map_err(Failure::new)?;
-    let entries = retained.entries(index, index).map_err(Failure::new)?;
-    // A follower may execute an entry, and end, before it has written that entry.
-    let is_missing = args.named_elsewhere && index > retained.log.last_index();
-    if !is_missing && !entries.iter().any(|entry| is_executable(&entry.payload)) {
-        return Err(Failure::new(format!(
-            "{dir} has no command and no timer in entry {index}; correct the index or the group"
-        )));
+    let files = (!is_of_own_log(&args.dir)).then(|| open(&args.dir)).transpose()?;
+    if let Some(files) = &files {
+        check_entry(args, files)?;
     }
     let unusable = |error| Failure::new(format!("cannot use {dir}: {error}"));
     let aborts = Aborts::find(Arc::new(RealDisk), &args.dir).map_err(unusable)?;
@@ -69,12 +63,34 @@ pub(super) fn run(args: &SkipArgs, output: &mut dyn Write) -> Result<(), Failure
         }
     }
     let file = aborts.skip(group, index).map_err(unusable)?;
-    Printer::new(&args.dir, &files, group)?.print(index, index, output)?;
+    if let Some(files) = &files {
+        Printer::new(&args.dir, files, group)?.print(index, index, output)?;
+    }
     output::print(format!(
         "The next start skips this entry. To undo that, delete {}.",
         file.display()
     ));
     Ok(())
+}
+
+/// Such a folder has the notes, but no log that we could read.
+fn is_of_own_log(dir: &Path) -> bool {
+    dir.file_name().is_some_and(|name| name.to_string_lossy().starts_with(OWN_LOG_FOLDER))
+}
+
+fn check_entry(args: &SkipArgs, files: &Files) -> Result<(), Failure> {
+    let index = Index(args.index);
+    let retained = files.group(GroupId(args.group)).map_err(Failure::new)?;
+    let entries = retained.entries(index, index).map_err(Failure::new)?;
+    // A follower may execute an entry, and end, before it has written that entry.
+    let is_missing = args.named_elsewhere && index > retained.log.last_index();
+    if is_missing || entries.iter().any(|entry| is_executable(&entry.payload)) {
+        return Ok(());
+    }
+    Err(Failure::new(format!(
+        "{} has no command and no timer in entry {index}; correct the index or the group",
+        args.dir.display()
+    )))
 }
 
 fn is_executable(payload: &Payload) -> bool {

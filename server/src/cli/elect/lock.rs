@@ -23,7 +23,7 @@ pub(super) struct LockOptions {
     #[arg(long, value_name = "CODE", default_value_t = 73, requires = "wait")]
     conflict_exit_code: u8,
     /// Keep the lock for at least this time after it was acquired, in seconds, even if the program
-    /// ends earlier
+    /// ends earlier; the rest of it lasts at least as long as the store's shortest lease
     #[arg(long, value_name = "S", value_parser = seconds)]
     hold: Option<Duration>,
 }

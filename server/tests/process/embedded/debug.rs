@@ -162,6 +162,13 @@ async fn skips_only_the_command_that_a_node_has_named() {
     debug("skip", dir, &["999999"]).await.failed(1, "has no command");
     debug("skip", dir, &["999999", "--named-elsewhere"]).await.succeeded();
     assert_eq!(marks(), 2);
+
+    let folder = &group.dir.path().join("kontiki-log-1");
+    std::fs::create_dir(folder).expect("created");
+    std::fs::write(folder.join("aborted-0"), "5 2\n").expect("written");
+    debug("skip", folder, &["4"]).await.failed(1, "ending in entry 5");
+    debug("skip", folder, &["5"]).await.succeeded();
+    assert!(folder.join("skip-0-5").exists(), "beside a log of the user's");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
