@@ -290,6 +290,12 @@ impl<A: App> Replay<A> {
     /// Replays up to the first digests in the log, and returns. A backup does not name its group, so only
     /// they can tell that it belongs to this one.
     fn confirm(&mut self) -> Result<(), ReplayError> {
+        let earlier = readable(&self.retained, Index::ZERO, self.index());
+        if self.machine.view().look(|replica| replica.contradicts(earlier)) {
+            return Err(ReplayError::state(
+                "the backup is of another group; use one of this group",
+            ));
+        }
         while self.machine.view().look(Replica::overview).confirmed == Index::ZERO
             && let Some(entry) = self.next_entry()?
         {
@@ -340,15 +346,19 @@ fn load<A: App>(
             machine.view().load(database, *id, Use::Copy).map_err(ReplayError::state)?;
         }
     }
-    let mut next = machine.applied().next();
-    let batches = std::iter::from_fn(|| {
-        // Ignore the error: it is reported when the entry is applied.
-        let batch = retained.entries(next, retained.log.last_index()).ok()?;
+    let later = readable(retained, machine.applied().next(), retained.log.last_index());
+    machine.view().change(|replica| replica.look_for_rejections(later));
+    Ok(machine)
+}
+
+/// Returns the entries up to the first error, which is reported when its entry is applied.
+fn readable(retained: &Retained, mut next: Index, last: Index) -> impl Iterator<Item = Entry> {
+    let batches = std::iter::from_fn(move || {
+        let batch = retained.entries(next, last).ok()?;
         next = batch.last()?.index.next();
         Some(batch)
     });
-    machine.view().change(|replica| replica.look_for_rejections(batches.flatten()));
-    Ok(machine)
+    batches.flatten()
 }
 
 fn entries(retained: &Retained, first: Index, last: Index) -> Result<Vec<Entry>, ReplayError> {

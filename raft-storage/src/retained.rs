@@ -64,7 +64,7 @@ enum Files {
 pub enum RetainedError {
     #[error("{} does not exist; name the data directory of a node, or a backup", .0.display())]
     Missing(PathBuf),
-    #[error("{} has no log of Kontiki; name the data directory of a node, or a backup", .0.display())]
+    #[error("{} has no log of Kontiki; name a backup, or the data directory of a node with the built-in log", .0.display())]
     NoLog(PathBuf),
     #[error("{0}; read the directory of another node, or a backup")]
     Damaged(Damage),

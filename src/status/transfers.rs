@@ -24,6 +24,8 @@ pub struct SnapshotProgress {
 pub(crate) struct Transfers {
     newest: TransferId,
     in_flight: BTreeMap<NodeId, Transfer>,
+    /// The transfers that have failed since the last one that has succeeded.
+    failures: u32,
 }
 
 struct Transfer {
@@ -40,6 +42,12 @@ impl Transfers {
         self.newest += 1;
         self.in_flight.insert(peer, Transfer { id: self.newest, file, source: None });
         self.newest
+    }
+
+    /// Counts the end of a transfer. Returns the number of failures in a row if that deserves a warning.
+    pub(crate) fn count(&mut self, has_succeeded: bool) -> Option<u32> {
+        self.failures = if has_succeeded { 0 } else { self.failures.saturating_add(1) };
+        Some(self.failures).filter(|failures| *failures >= 4 && failures.is_power_of_two())
     }
 
     /// Returns the source wrapped, so that its progress can be read. `None` if the transfer was

@@ -51,10 +51,10 @@ fn spoil() -> Command {
 
 /// The messages of this thread.
 #[derive(Clone, Default)]
-struct Log(Arc<Mutex<Vec<u8>>>);
+pub struct Log(Arc<Mutex<Vec<u8>>>);
 
 impl Log {
-    fn capture(level: Level) -> (Self, DefaultGuard) {
+    pub fn capture(level: Level) -> (Self, DefaultGuard) {
         let log = Self::default();
         let writer = log.clone();
         let format =
@@ -62,7 +62,7 @@ impl Log {
         (log, tracing::subscriber::set_default(format.with_writer(move || writer.clone()).finish()))
     }
 
-    fn lines_with(&self, text: &str) -> Vec<String> {
+    pub fn lines_with(&self, text: &str) -> Vec<String> {
         let all = String::from_utf8_lossy(&self.0.lock().expect("not poisoned")).into_owned();
         all.lines().filter(|line| line.contains(text)).map(str::to_owned).collect()
     }

@@ -193,6 +193,25 @@ async fn a_group_of_a_host_is_replayed_from_its_founding() {
 }
 
 #[tokio::test]
+async fn a_backup_of_another_group_is_refused_even_with_an_equal_state() {
+    let (site, other) = (Site::new(1), Site::new(1));
+    let purged = async |site| {
+        let node = start(site).await;
+        for _ in 0..30 {
+            execute(&node, Command::Purge).await;
+            tokio::time::sleep(Duration::from_millis(20)).await; // So that checks come between them.
+        }
+        node
+    };
+    let backup = purged(&other).await.backup(other.path("backup")).await.expect("written");
+    let node = purged(&site).await;
+    while execute(&node, Command::Purge).await <= backup.snapshot.last.index {}
+    node.shutdown().await;
+    let error = open(Source::new(site.path(1)).start_from(other.path("backup")));
+    assert!(error.expect_err("refused").to_string().contains("of another group"));
+}
+
+#[tokio::test]
 async fn a_replay_refuses_other_code_and_other_files() {
     let site = Site::new(1);
     let node = start(&site).await;

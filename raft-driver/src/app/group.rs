@@ -134,6 +134,11 @@ impl Group {
         self.anchor = Some(Anchor { term: term.0, clock_ms, unix_ms });
         clock_ms
     }
+
+    /// Returns the time of day at the last check.
+    pub(super) fn checked_unix_ms(&self) -> Option<u64> {
+        self.anchor.map(|anchor| anchor.unix_ms)
+    }
 }
 
 /// Splits a first state into the entries that found a group.

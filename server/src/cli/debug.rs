@@ -29,8 +29,11 @@ pub(super) enum DebugCommand {
     /// not executed if a later "rejection" names its index. A "timer" executes the first timer in the state,
     /// if that is due. The newest entries are "unconfirmed" until this node has recorded their commit.
     ///
-    /// Bytes are printed as text, or else as {"hex": ...}. A command in bincode, or of your own state
-    /// machine, has only "bytes". The store's requests are printed without passwords and secrets.
+    /// The other kinds are the engine's own. A "session" serves to execute commands once. At a "check", each
+    /// replica computes a digest of its state, and sends that in a "report".
+    ///
+    /// Bytes are printed as text, or else as {"hex": ...}. So are integers above 64 bits. A command
+    /// in bincode, or of your own state machine, has only "bytes". The store's requests are printed without passwords and secrets.
     Entries(entries::EntriesArgs),
     /// Print the newest saved state of a node, or the state in a backup, as JSON lines
     ///

@@ -14,7 +14,8 @@ mod terminal;
 use std::os::unix::process::{CommandExt, ExitStatusExt};
 use std::path::PathBuf;
 use std::process::Command;
-use std::sync::Once;
+use std::sync::atomic::AtomicBool;
+use std::sync::{Arc, Once};
 use std::time::Duration;
 
 use kontiki_client::proto::etcdserverpb::DeleteRangeRequest;
@@ -52,7 +53,7 @@ fn stop_passing_on_ignored_signals() {
     for signal in
         [SIGHUP, SIGINT, SIGQUIT].into_iter().filter(|signal| mask >> (signal - 1) & 1 == 1)
     {
-        signal_hook::flag::register(signal, Default::default()).expect("a handler");
+        signal_hook::flag::register(signal, Arc::new(AtomicBool::new(false))).expect("a handler");
     }
 }
 

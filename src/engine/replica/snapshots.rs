@@ -122,6 +122,14 @@ impl<R: Send + 'static> Replica<R> {
         }
         match sent {
             Sent::Ended(last) => {
+                if let Some(failures) = self.transfers.count(last.is_some()) {
+                    let peer = format!("{peer:#}");
+                    tracing::warn!(
+                        peer,
+                        failures,
+                        "the transport keeps failing to deliver a snapshot"
+                    );
+                }
                 self.driver.handle(now, Input::SnapshotSent { peer, last }, &mut self.work);
             }
             Sent::NeedsFile => self.driver.send_file(now, peer, term, &mut self.work),

@@ -4,13 +4,14 @@ use std::sync::Arc;
 
 use kontiki::membership::{Change, NewMember};
 use kontiki::storage::SnapshotStore;
-use kontiki::transport::{Endpoint, Peers, Transport};
+use kontiki::transport::{Endpoint, OutgoingSnapshot, Peers, Transport};
 use kontiki::{Builder, ExecuteError, NotExecuted, ReadError, StartErrorKind as Kind, StopReason};
 use kontiki_core::{Envelope, Message, Term};
 use tokio::time::timeout;
 
 use super::snapshots::MemorySnapshots;
 use super::{MemoryLog, Network, assert_fails, compacting, on_log, on_network};
+use crate::events::Log;
 use crate::kit::journals::{Journal, note};
 use crate::kit::site::{Running, Site, stop};
 use crate::kit::{LIMIT, List, eventually, id, propose_many, simulate};
@@ -189,5 +190,44 @@ fn without_snapshots_the_leader_names_the_transport_and_the_follower_says_that_i
             failure.starts_with("the transport carries no snapshots, so node 3 cannot"),
             "{failure}"
         );
+    });
+}
+
+#[test]
+fn the_leader_warns_of_a_transport_that_drops_each_snapshot() {
+    struct Dropping(Arc<dyn Transport>);
+
+    impl Transport for Dropping {
+        fn send(&self, envelopes: &mut Vec<Envelope>) {
+            self.0.send(envelopes);
+        }
+    }
+
+    impl Peers for Dropping {
+        fn send_snapshot(&self, _: OutgoingSnapshot) {}
+    }
+
+    simulate(async {
+        let (log, _guard) = Log::capture(tracing::Level::WARN);
+        let site = Site::new(3);
+        let network = Network::default();
+        let start = async |number| {
+            let network = network.clone();
+            let connect = move |endpoint| Ok(Dropping(Arc::new(network.connect(endpoint))));
+            let builder = compacting(site.founder(number)).transport(connect);
+            builder.start(Journal::default()).await.expect("starts")
+        };
+        let nodes = [start(1).await, start(2).await];
+        let three = start(3).await;
+        three.execute(note("a")).await.expect("executed");
+        three.shutdown().await;
+        while nodes.iter().any(|node| node.status().base <= three.status().last) {
+            nodes[0].execute(note("b")).await.expect("executed");
+        }
+
+        let _three = start(3).await;
+        let warnings = || log.lines_with("keeps failing to deliver a snapshot");
+        eventually("a warning", || !warnings().is_empty()).await;
+        assert!(warnings()[0].ends_with(r#"peer="3" failures=4"#), "{:?}", warnings());
     });
 }

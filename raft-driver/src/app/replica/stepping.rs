@@ -35,6 +35,16 @@ impl<A: App> Replica<A> {
         self.last_reported.clear();
     }
 
+    /// Returns whether this state is not the result of these entries, which end at its index. A state has the
+    /// time of day of its last check, in which two groups differ even if they have executed the same commands.
+    pub fn contradicts(&self, entries: impl Iterator<Item = Entry>) -> bool {
+        let checks = entries.filter_map(|entry| match control_in(&entry)? {
+            (_, Control::Check { unix_ms, .. }) => Some(unix_ms),
+            _ => None,
+        });
+        checks.last().zip(self.group.checked_unix_ms()).is_some_and(|(logged, own)| logged != own)
+    }
+
     /// Returns the way in which this state differs from the reports of the nodes, if it does.
     pub fn difference(&self) -> Option<&str> {
         let Standing::Diverged(divergence) = self.standing() else { return None };

@@ -64,7 +64,7 @@ pub(super) fn print(args: &EntriesArgs, output: &mut dyn Write) -> Result<(), Fa
     }
     if path.is_file() {
         return Err(Failure::new(format!(
-            "{0} is no data directory, and a backup has no entries; for its state, run: kontiki \
+            "{0} is no data directory, and a backup has no entries; if it is one, run: kontiki \
              debug state {0}",
             path.display()
         )));

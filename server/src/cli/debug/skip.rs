@@ -16,6 +16,7 @@ use kontiki::{GroupId, Index};
 use super::entries::Printer;
 use super::{open, store};
 use crate::cli::Failure;
+use crate::cli::failure::print_warning;
 use crate::output;
 
 #[derive(Args)]
@@ -84,6 +85,12 @@ fn check_entry(args: &SkipArgs, files: &Files) -> Result<(), Failure> {
     let entries = retained.entries(index, index).map_err(Failure::new)?;
     // A follower may execute an entry, and end, before it has written that entry.
     let is_missing = args.named_elsewhere && index > retained.log.last_index();
+    if is_missing {
+        print_warning(format!(
+            "this node lacks entry {index}, and will skip whichever command gets that index; compare it \
+             with the index that the other node has named"
+        ));
+    }
     if is_missing || entries.iter().any(|entry| is_executable(&entry.payload)) {
         return Ok(());
     }

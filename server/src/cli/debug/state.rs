@@ -2,8 +2,8 @@
 
 use std::io::{self, Read, Write};
 
-use kontiki::GroupId;
 use kontiki::internal::{Files, StateSink, list_state};
+use kontiki::{GroupId, Index};
 use serde_json::json;
 
 use super::{Selection, json, line_start, store};
@@ -46,17 +46,25 @@ pub(super) fn print(selection: &Selection, output: &mut dyn Write) -> Result<(),
 }
 
 fn print_group(files: &Files, group: GroupId, output: &mut dyn Write) -> Result<(), Failure> {
-    const ADVICE: &str = "for the present state, take a backup, or use kontiki::replay";
-    let last = files.group(group).map_err(Failure::new)?.log.last_index();
+    const ADVICE: &str = "use kontiki::replay, or take a backup; a replay of that node's directory then \
+                          begins at the backup";
+    let retained = files.group(group).map_err(Failure::new)?;
+    let last = retained.log.last_index();
     let Some((index, mut snapshot)) = files.newest_state(group).map_err(Failure::new)? else {
-        return Err(Failure::new(format!("the node has saved no state yet; {ADVICE}")));
+        return Err(Failure::new(if retained.log.base().index == Index::ZERO {
+            format!("the node has saved no state yet; for the present one, {ADVICE}")
+        } else {
+            "the saved state is missing; read the directory of another node, or a backup".to_owned()
+        }));
     };
     let line_start = format!(r#"{}"index":{index}"#, line_start(files, group));
     list_state(&mut snapshot, &mut Printer { line_start, output })
         .map_err(|error| Failure::new(format!("cannot print the state: {error}")))?;
-    if index < last {
+    if let Some(damage) = &retained.damage {
+        print_warning(format!("the log after this state is damaged: {damage}"));
+    } else if index < last {
         print_warning(format!(
-            "the state of group {} lacks the entries {} to {last}; {ADVICE}",
+            "the state of group {} lacks the entries {} to {last}; for the present state, {ADVICE}",
             group.0,
             index.next()
         ));

@@ -160,7 +160,8 @@ async fn skips_only_the_command_that_a_node_has_named() {
 
     std::fs::remove_file(dir.join("aborted-0")).expect("removed");
     debug("skip", dir, &["999999"]).await.failed(1, "has no command");
-    debug("skip", dir, &["999999", "--named-elsewhere"]).await.succeeded();
+    let ran = debug("skip", dir, &["999999", "--named-elsewhere"]).await;
+    assert!(ran.stderr.contains("lacks entry 999999"), "{}", ran.stderr);
     assert_eq!(marks(), 2);
 
     let folder = &group.dir.path().join("kontiki-log-1");
