@@ -287,8 +287,8 @@ impl<A: App> Replay<A> {
         save_at(path.as_ref(), &self.machine, last).map_err(ReplayError::Save)
     }
 
-    /// Replays up to the first digests in the log, and returns. A backup does not name its group, so only
-    /// they can tell that it belongs to this one.
+    /// A backup does not name its group. So compares it with the last check before it, and with the first
+    /// digests after it, and returns to its state.
     fn confirm(&mut self) -> Result<(), ReplayError> {
         let earlier = readable(&self.retained, Index::ZERO, self.index());
         if self.machine.view().look(|replica| replica.contradicts(earlier)) {

@@ -1,5 +1,7 @@
 //! Three processes keep all values while each of them is killed, frozen or stopped.
 
+#![allow(clippy::disallowed_methods)] // The test waits for real processes.
+
 use std::net::TcpListener;
 use std::process::{Child, Command};
 use std::time::{Duration, Instant};
