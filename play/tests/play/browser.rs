@@ -86,7 +86,7 @@ impl Page {
                 self.click("#continue");
             }
         }
-        assert_eq!(right, [(3, 1), (5, 2), (7, 2)]);
+        assert_eq!(right, [(3, 1), (5, 2), (6, 2), (7, 2)]);
         self.expect("[data-for=sandbox]", "Sandbox");
         self.click("[data-to=lesson]");
         self.click("#contents :nth-child(4)");

@@ -104,6 +104,8 @@ async fn at_most_24_mib_of_a_group_are_in_flight_to_one_host() {
     let site = Site::new(1);
     // A call is repeated after two election timeouts.
     let builder = site.founder(1).election_timeout(LIMIT / 4).disk_stall_timeout(LIMIT);
+    // The window follows the call timeout, and must not be the limit even on a busy machine.
+    let builder = builder.call_timeout(30 * LIMIT);
     let host = builder.start_host(Root, |group| group.start(Gated)).await.expect("starts");
     host.create(GroupId(7), [1], "").await.expect("created");
     let remote = host.remote::<Gated>(GroupId(7), []);
