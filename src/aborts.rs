@@ -21,7 +21,7 @@ const EXECUTING: &str = "executing-";
 const ABORTED: &str = "aborted-";
 const SKIP: &str = "skip-";
 
-/// Those files in one data directory.
+/// The notes about aborts in one data directory.
 pub struct Aborts {
     disk: Arc<dyn Disk>,
     dir: PathBuf,

@@ -38,8 +38,8 @@ use files::{Files, Saved, tables_error};
 
 /// The state of a group at one index, which can move through the retained entries. All methods block.
 ///
-/// It executes the commands with your `apply`, so use the release that runs the group. Whenever it passes
-/// the digests that the nodes have recorded in the log, it compares its own state with them. Rows of tables
+/// A replay executes the commands with your `apply`, so use the release that runs the group. The replay
+/// compares its state with the digests that the nodes have recorded in the log. Rows of tables
 /// that come from a backup, or that commands change, are kept in memory.
 pub struct Replay<A> {
     first_state: Box<dyn Fn() -> A + Send>,

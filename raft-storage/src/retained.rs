@@ -1,7 +1,7 @@
 //! Reads the entries and the snapshots that a data directory or a backup retains.
 //!
-//! It takes no lock and writes nothing, so a node may run meanwhile. The files stay open, so their entries
-//! stay readable after that node has compacted them.
+//! The reader takes no lock and writes nothing, so a node may run meanwhile. The files stay open, so their
+//! entries stay readable after that node has compacted them.
 
 use std::collections::BTreeMap;
 use std::io::ErrorKind;

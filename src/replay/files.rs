@@ -67,7 +67,7 @@ impl Files {
     /// Returns the newest saved state of a group as a snapshot, with its index.
     ///
     /// # Errors
-    /// That state is damaged, or cannot be read.
+    /// Fails if the state is damaged, or cannot be read.
     pub fn newest_state(
         &self,
         group: GroupId,

@@ -1,7 +1,7 @@
 //! Performs the steps of a start that read or change the log and the data directory.
 //!
 //! The snapshots and tables of a user's log are in a folder that is named after the incarnation of that log.
-//! So no other log ever uses them, and the folder shows that the node has had a log.
+//! No other log uses that name, and the folder shows that the node has had a log.
 
 use kontiki_core::{LogPosition, Membership, NodeId, RepairTarget};
 use kontiki_driver::life::OldLog;

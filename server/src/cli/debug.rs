@@ -52,7 +52,7 @@ pub(super) enum DebugCommand {
 pub(super) struct Selection {
     /// Data directory of a node, or backup file
     path: PathBuf,
-    /// Only this group of a host; its root is 0
+    /// Group of a host, where 0 is the root [default: all groups]
     #[arg(long, value_name = "ID")]
     group: Option<u64>,
 }

@@ -31,7 +31,7 @@ pub(in crate::cli) struct EntriesArgs {
     /// Last index [default: the last in the log]
     #[arg(long, value_name = "INDEX")]
     to: Option<u64>,
-    /// Only the entry in which the last run of the node has ended, while it replayed its log
+    /// Print only the entry whose replay has ended the last run of the node
     #[arg(long, conflicts_with_all = ["from", "to"])]
     aborted: bool,
 }
