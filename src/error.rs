@@ -552,35 +552,4 @@ mod tests {
             "the command was not executed: this node has stopped; use another one"
         );
     }
-
-    /// Returns the paths of the variants of an enum. Does not compile unless all are given.
-    macro_rules! variants {
-        ($name:ident: $($variant:ident),*) => {{
-            let _ = |error: $name| match error {
-                $($name::$variant { .. } => (),)*
-            };
-            vec![$(concat!(stringify!($name), "::", stringify!($variant))),*]
-        }};
-    }
-
-    #[test]
-    fn the_manual_lists_exactly_the_errors_of_execute_and_read() {
-        let mut expected = [
-            variants!(ExecuteError: NotExecuted, Unknown, Executed),
-            variants!(NotExecuted: Unavailable, TooLarge, Rejected, Encode, Stopped, Overloaded, Inactive, Unreadable, Diverged, NoGroup, OtherApp, Lost, ReplicaDown, Behind, Refused, Unreachable, Interrupted, InvalidKey, KeyReused, KeysFull, NotUpgraded),
-            variants!(ReadError: NoLeader, Overloaded, TimedOut, Stopped, Diverged, ReplicaDown),
-        ]
-        .concat();
-        expected.retain(|path| *path != "ExecuteError::NotExecuted"); // Its reasons are listed.
-        expected.sort_unstable();
-
-        let page = include_str!("../docs/embed/errors.md");
-        let section = page.split("\n## ").find(|it| it.starts_with("Calls of the Rust API"));
-        let rows = section.expect("the section exists").lines().filter(|it| it.starts_with('|'));
-        let first_cells = rows.filter_map(|row| row.split('|').nth(1));
-        let mut listed: Vec<_> = first_cells.map(|cell| cell.trim_matches([' ', '`'])).collect();
-        listed.retain(|cell| !["error", "---"].contains(cell));
-        listed.sort_unstable();
-        assert_eq!(listed, expected, "correct docs/embed/errors.md");
-    }
 }

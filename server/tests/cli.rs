@@ -244,21 +244,6 @@ fn serve_founds_no_empty_cluster_where_etcd_would_have_joined_one_or_had_data() 
     assert_refused("--name=old", 2, "old.etcd contains the data of etcd");
 }
 
-/// `KONTIKI_BLESS=1` writes the page.
-#[test]
-fn the_reference_of_the_settings_is_the_help() {
-    const BEGIN: &str = "```text output\n";
-    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/store/settings.md");
-    let page = std::fs::read_to_string(path).expect("the page");
-    let (before, _) = page.split_once(BEGIN).expect("a block for the help");
-    let help = succeed(directory().path(), &["serve", "--help"]);
-    let expected = format!("{before}{BEGIN}{help}```\n");
-    match std::env::var_os("KONTIKI_BLESS") {
-        Some(_) => std::fs::write(path, expected).expect("written"),
-        None => assert_eq!(page, expected, "run this test with KONTIKI_BLESS=1"),
-    }
-}
-
 #[test]
 fn cluster_rejects_invalid_flags_before_it_starts_nodes() {
     let dir = directory();

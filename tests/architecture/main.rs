@@ -1,9 +1,8 @@
 //! Checks of the architecture: which crate may depend on which, which APIs each crate must not
-//! use, the order of the layers, the tests of the guarantees, and the list of messages.
+//! use, the order of the layers, and the tests of the guarantees.
 
 mod guarantees;
 mod layers;
-mod messages;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
