@@ -252,6 +252,7 @@ impl Service {
     }
 
     /// Returns whether the group has format 4, or `None` while this replica may not know.
+    #[cfg(all(feature = "wal", feature = "grpc-plaintext"))]
     pub(crate) fn has_format_4(&self) -> Option<bool> {
         let facts = self.facts.borrow();
         (facts.has_format_4 || facts.has_joined).then_some(facts.has_format_4)

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use kontiki_core::{AfterLeaving, Feature, GroupId, MemberState, Membership, NodeId};
 use kontiki_driver::codec::{CodecError, decode, encode};
+use kontiki_driver::life::current_id;
 use kontiki_driver::protocol::{Directive, Format, Registered, Registration, Registry};
 use kontiki_platform::Boxed;
 use tokio::time::{Instant, sleep, timeout_at};
@@ -17,7 +18,7 @@ use crate::engine::reads::Consistency;
 use crate::error::ReadError;
 use crate::handle::sessions::Session;
 use crate::peers::{AnswerFn, AskError, HostPeers, wire};
-use crate::status::ids::{GivenId, current_id};
+use crate::status::ids::GivenId;
 
 /// The cluster of a host. It keeps neither the host running nor its connections open.
 pub(super) struct Cluster {

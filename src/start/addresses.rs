@@ -5,6 +5,7 @@ use std::sync::Weak;
 use std::time::Duration;
 
 use kontiki_core::{Change, ChangeSet, NodeId};
+use kontiki_driver::life::current_id;
 use kontiki_grpc::GrpcTransport;
 use kontiki_grpc::internal::is_wildcard;
 use tokio::time::sleep;
@@ -14,7 +15,6 @@ use super::listen::{address_in, bind};
 use super::servers::Servers;
 use crate::engine::link::Link;
 use crate::status::Members;
-use crate::status::ids::current_id;
 
 /// The most times that a running node binds another address.
 const REBINDS_MAX: usize = 8;

@@ -3,8 +3,8 @@
 use std::fmt;
 
 use kontiki_core::{Membership, NodeId};
+pub(crate) use kontiki_driver::life::ID_STEP;
 use kontiki_driver::life::is_known;
-pub(crate) use kontiki_driver::life::{ID_STEP, current_id};
 use serde::Serialize;
 
 /// A member, as its operator knows it. All calls that name a member accept [`id`](Self::id).

@@ -8,12 +8,12 @@ use std::sync::{Arc, Mutex};
 
 use kontiki_core::{Change, GroupId, MemberState, Membership, NewMember, NodeId};
 use kontiki_driver::host::placement::{member_for, on_host};
+use kontiki_driver::life::current_id;
 use tokio::time::{Instant, sleep};
 
 use super::locating::{Located, locate, own_report};
 use crate::host::error::HostError;
 use crate::host::replicas::LocalHost;
-use crate::status::ids::current_id;
 use crate::sync::lock;
 
 /// The groups that have a replica on every host.
