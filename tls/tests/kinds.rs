@@ -58,6 +58,9 @@ fn assert_refused(outcome: Result<String, String>, reason: &str) {
 
 #[tokio::test]
 async fn an_algorithm_works_or_is_refused_at_the_start() {
+    if OpenSsl::is_missing() {
+        return;
+    }
     let further = (!cfg!(feature = "all-curves")).then_some("needs the feature all-curves");
     for (issuer, hash, key, refusal) in [
         ("P-384", "-sha256", "ed25519", None),
@@ -89,6 +92,9 @@ async fn an_algorithm_works_or_is_refused_at_the_start() {
 
 #[tokio::test]
 async fn one_certificate_may_be_authority_server_and_client() {
+    if OpenSsl::is_missing() {
+        return;
+    }
     let dir = tempfile::tempdir().expect("a directory");
     let files = OpenSsl(dir.path());
     let more = format!("-addext {HOST} -subj /CN=first/CN=last");
@@ -108,6 +114,9 @@ async fn one_certificate_may_be_authority_server_and_client() {
 
 #[tokio::test]
 async fn a_client_may_have_version_1_or_be_marked_as_an_authority() {
+    if OpenSsl::is_missing() {
+        return;
+    }
     let dir = tempfile::tempdir().expect("a directory");
     let files = OpenSsl(dir.path());
     for extensions in ["", "basicConstraints=CA:TRUE"] {
@@ -131,6 +140,9 @@ async fn a_client_may_have_version_1_or_be_marked_as_an_authority() {
 
 #[tokio::test]
 async fn common_names_may_have_the_encodings_of_older_tools() {
+    if OpenSsl::is_missing() {
+        return;
+    }
     let dir = tempfile::tempdir().expect("a directory");
     let files = OpenSsl(dir.path());
     files.authority("ca", "P-256", &format!("-addext {HOST}"));
@@ -147,6 +159,9 @@ async fn common_names_may_have_the_encodings_of_older_tools() {
 
 #[tokio::test]
 async fn dates_and_revocations_apply_to_every_kind() {
+    if OpenSsl::is_missing() {
+        return;
+    }
     let dir = tempfile::tempdir().expect("a directory");
     let files = OpenSsl(dir.path());
     files.authority("ca", if cfg!(feature = "all-curves") { "P-521" } else { "P-256" }, "");
@@ -167,6 +182,9 @@ async fn dates_and_revocations_apply_to_every_kind() {
 
 #[tokio::test]
 async fn extensions_that_fail_in_the_handshake_are_refused_at_the_start() {
+    if OpenSsl::is_missing() {
+        return;
+    }
     for (extension, reason) in [
         ("extendedKeyUsage=anyExtendedKeyUsage", "has neither serverAuth nor clientAuth"),
         ("certificatePolicies=critical,1.2.3.4", "has the critical extension"),

@@ -26,6 +26,9 @@ fn secured(OpenSsl(dir): OpenSsl<'_>, name: &str, count: usize) -> Vec<Serve> {
 
 #[tokio::test]
 async fn one_self_signed_certificate_secures_a_cluster() {
+    if OpenSsl::is_missing() {
+        return;
+    }
     let dir = tempfile::tempdir().expect("a directory");
     let files = OpenSsl(dir.path());
     let names = "-addext subjectAltName=IP:127.0.0.1 -subj /CN=first/CN=last";
@@ -56,6 +59,9 @@ async fn one_self_signed_certificate_secures_a_cluster() {
 
 #[test]
 fn a_member_does_not_start_with_a_certificate_that_the_others_cannot_verify() {
+    if OpenSsl::is_missing() {
+        return;
+    }
     let dir = tempfile::tempdir().expect("a directory");
     let files = OpenSsl(dir.path());
     files.authority("ca", "P-256", "");

@@ -164,7 +164,8 @@ async fn serves_the_metrics_that_etcd_dashboards_use() {
         let values = metrics(at).await;
         for name in DASHBOARD_METRICS {
             let is_there = values.keys().any(|found| found.starts_with(name));
-            assert!(is_there, "{name} is missing");
+            let needs_linux = name.starts_with("process_") && !cfg!(target_os = "linux");
+            assert!(is_there || needs_linux, "{name} is missing");
         }
         assert_eq!(values["etcd_server_has_leader"], 1.0);
         assert_eq!(values["etcd_server_is_leader"], f64::from(u8::from(at == leader)));

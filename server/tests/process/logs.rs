@@ -46,6 +46,7 @@ fn full_pipe() -> (PipeReader, PipeWriter) {
     (reader, writer)
 }
 
+#[cfg(target_os = "linux")] // For `kontiki lock`.
 #[tokio::test]
 async fn a_log_that_is_blocked_from_the_start_delays_neither_the_start_nor_a_failure() {
     let dir = tempfile::tempdir().expect("a directory");

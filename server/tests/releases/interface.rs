@@ -115,6 +115,9 @@ async fn serves_all_routes_and_metrics() {
         let (_, page) = web::get(port, "/metrics").expect("the node answers");
         let mut lost = release.lines("metrics.txt");
         lost.retain(|metric| !page.contains(&format!("# TYPE {metric}\n")));
+        if !cfg!(target_os = "linux") {
+            lost.retain(|metric| !metric.starts_with("process_") && !metric.starts_with("os_fd_"));
+        }
         assert_eq!(lost, [""; 0], "metrics of {}", release.commit);
     }
 }

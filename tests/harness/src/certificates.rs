@@ -102,6 +102,19 @@ fn replace(path: &Path, text: &str) {
 pub struct OpenSsl<'a>(pub &'a Path);
 
 impl OpenSsl<'_> {
+    /// Returns whether `openssl` is older than OpenSSL 3, or absent, and then says that the test is skipped.
+    /// On a Mac it is LibreSSL, which lacks Ed25519 and many options.
+    pub fn is_missing() -> bool {
+        let output = crate::command("openssl").arg("version").output();
+        let version = String::from_utf8(output.map_or(Vec::new(), |output| output.stdout));
+        let major = |text: String| text.strip_prefix("OpenSSL ")?.split('.').next()?.parse().ok();
+        let is_missing = version.ok().and_then(major) < Some(3_u32);
+        if is_missing {
+            println!("skipped: openssl is not OpenSSL 3 or later");
+        }
+        is_missing
+    }
+
     /// Runs `openssl` in the directory. Spaces separate the arguments.
     pub fn run(self, args: &str) {
         let mut openssl = crate::command("openssl");

@@ -214,11 +214,11 @@ fn public_key(method: Algorithm, pem: &str) -> Option<DecodingKey> {
 
 #[cfg(test)]
 mod tests {
-    use std::process::Command;
     use std::time::Duration;
 
     use ::ring::rand::SystemRandom;
     use ::ring::signature::{Ed25519KeyPair, KeyPair};
+    use kontiki_harness::certificates::OpenSsl;
     use serde_json::json;
     use tempfile::TempDir;
 
@@ -285,16 +285,11 @@ mod tests {
 
     #[test]
     fn reads_all_forms_of_keys_that_openssl_writes() {
-        let directory = tempfile::tempdir().expect("a directory");
-        let openssl = |command: &str| {
-            let mut openssl = Command::new("openssl");
-            let output = openssl.args(command.split(' ')).current_dir(directory.path()).output();
-            output.is_ok_and(|output| output.status.success())
-        };
-        if !openssl("version") {
-            eprintln!("SKIPPED: openssl is not installed");
+        if OpenSsl::is_missing() {
             return;
         }
+        let directory = tempfile::tempdir().expect("a directory");
+        let openssl = OpenSsl(directory.path());
         for (method, private) in [
             (Algorithm::RS256, "genrsa -traditional -out private 2048"),
             (Algorithm::PS512, "genpkey -algorithm RSA -out private"),
@@ -303,7 +298,7 @@ mod tests {
             (Algorithm::ES256, "genpkey -algorithm EC -pkeyopt group:P-256 -out private"),
             (Algorithm::EdDSA, "genpkey -algorithm ed25519 -out private"),
         ] {
-            assert!(openssl(private), "{private}");
+            openssl.run(private);
             let signer = Jwt::new(options(&directory, method, ["private", ""]));
             let signer = signer.unwrap_or_else(|error| panic!("{private}: {error}"));
             let token = signer.issue(&alice(), NOW).expect("a token");
@@ -315,7 +310,7 @@ mod tests {
                 forms.push("rsa -in private -RSAPublicKey_out -out public");
             }
             for public in forms {
-                assert!(openssl(public), "{public}");
+                openssl.run(public);
                 let verifier = Jwt::new(options(&directory, method, ["", "public"]));
                 let verifier = verifier.unwrap_or_else(|error| panic!("{public}: {error}"));
                 assert_eq!(
@@ -325,7 +320,7 @@ mod tests {
                 );
             }
         }
-        assert!(openssl("ecparam -name prime256v1 -genkey -out private"));
+        openssl.run("ecparam -name prime256v1 -genkey -out private");
         let other_curve = Jwt::new(options(&directory, Algorithm::ES384, ["private", ""]));
         assert!(other_curve.is_err());
     }
