@@ -299,14 +299,14 @@ async fn stalled_handshakes_do_not_keep_others_out() {
     let https = format!("https://127.0.0.1:{port}");
     let own = client(&https, certificates.client(Some("user")));
     let mut serve = single_node(&dir, "node");
-    serve.open_files = Some(320);
+    serve.open_files = Some(256); // Allows 16 connections.
     serve.extra_args = certificates.flags();
     serve.extra_args.push(format!("--listen-client-urls={https}"));
     let _node = serve.start();
     until("the node answers", async || own.get("key").await.ok()).await;
 
     let mut stalled = Vec::new();
-    for at in 0..200 {
+    for at in 0..50 {
         let mut connection = web::connect(port).expect("the port accepts connections");
         // Nothing, or the beginning of a ClientHello. The node may have closed the connection.
         let _ = connection.write_all(&b"\x16\x03\x01\x02\x00\x01"[..at % 7]);

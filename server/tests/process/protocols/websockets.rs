@@ -160,13 +160,13 @@ async fn pages_need_an_allowed_origin_and_a_token() {
 async fn silent_sockets_make_room_at_the_connection_limit() {
     let dir = tempfile::tempdir().expect("a directory");
     let mut serve = single_node(&dir, "node");
-    serve.open_files = Some(320);
+    serve.open_files = Some(256); // Allows 16 connections.
     let node = start_with_key(serve).await;
     let mut watch = Socket::open(&node, "/v3/watch", &[]).await;
     assert_eq!(watch.ask(WATCH).await["result"]["created"], true);
     watch.json().await;
     let mut silent = Vec::new();
-    for _ in 0..66 {
+    for _ in 0..18 {
         silent.push(Socket::open(&node, "/v3/watch", &[]).await);
     }
     silent[0].assert_closed(CloseCode::Away).await;
