@@ -44,6 +44,7 @@ const DEPENDENCIES: &[(&str, &[&str])] = &[
         &["kontiki-client", "kontiki-harness", "kontiki-server", "kontiki-testkit"],
     ),
     ("kontiki-examples", &[]),
+    ("kontiki-generated-tests", &[]),
     ("kontiki-service-tests", &["kontiki"]),
     ("kv", &["kontiki"]),
 ];

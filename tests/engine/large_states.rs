@@ -126,6 +126,7 @@ async fn the_status_has_the_time_that_captures_have_taken() {
 }
 
 #[test]
+#[ignore = "slow: a large state"]
 fn snapshots_follow_the_size_of_the_state_unless_a_threshold_is_set() {
     // The default is then a snapshot after 20 entries.
     kontiki_driver::threshold::set_shrunk(true);

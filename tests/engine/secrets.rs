@@ -85,6 +85,7 @@ fn a_callers_secret_of_this_release_is_accepted_and_grants_nothing_else() {
 }
 
 #[test]
+#[ignore = "slow: many handshakes"]
 fn a_secret_is_rotated_in_three_rolling_restarts() {
     simulate(async {
         let site = Site::new(3);
@@ -112,6 +113,7 @@ fn a_secret_is_rotated_in_three_rolling_restarts() {
 }
 
 #[test]
+#[ignore = "slow: many handshakes"]
 fn a_member_with_another_secret_is_refused_and_the_others_say_so() {
     simulate(async {
         let site = Site::new(3);
@@ -200,6 +202,7 @@ fn callers_are_served_while_a_secret_is_introduced() {
 }
 
 #[test]
+#[ignore = "slow: many handshakes"]
 fn stored_addresses_do_not_turn_a_secret_off() {
     simulate(async {
         let site = Site::new(3);

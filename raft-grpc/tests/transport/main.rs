@@ -6,7 +6,6 @@ mod common;
 mod conformance;
 mod discovery;
 mod duplicates;
-mod generated;
 mod handshake;
 mod hosts;
 mod impersonation;

@@ -171,7 +171,7 @@ impl Image {
 
     pub(super) fn set_len(&mut self, inode: InodeId, len: u64) {
         let inode = self.inode_mut(inode);
-        inode.live.resize(len as usize, 0);
+        resize(&mut inode.live, len as usize);
         inode.unsynced.retain(|sector, _| sector * (SECTOR_BYTES as u64) < len);
     }
 
@@ -226,7 +226,7 @@ impl Inode {
     fn write(&mut self, buffer: &[u8], offset: u64) {
         let (start, end) = (offset as usize, offset as usize + buffer.len());
         if self.live.len() < end {
-            self.live.resize(end, 0);
+            resize(&mut self.live, end);
         }
         self.live[start..end].copy_from_slice(buffer);
         for sector in start / SECTOR_BYTES..end.div_ceil(SECTOR_BYTES) {
@@ -236,7 +236,7 @@ impl Inode {
     }
 
     fn sync(&mut self) {
-        self.durable.resize(self.live.len(), 0);
+        resize(&mut self.durable, self.live.len());
         for (sector, contents) in std::mem::take(&mut self.unsynced) {
             if let Some(content) = contents.last() {
                 put_sector(&mut self.durable, sector, content);
@@ -248,7 +248,7 @@ impl Inode {
         let len = if random.random() { self.live.len() } else { self.durable.len() };
         let mode = self.mode(seed, random);
         let mut left = self.durable.clone();
-        left.resize(len, 0);
+        resize(&mut left, len);
         let mut page = (u64::MAX, false);
         for (number, (&sector, contents)) in (0..).zip(&self.unsynced) {
             if page.0 != sector / PAGE_SECTORS {
@@ -294,6 +294,12 @@ fn files_in<'a>(
     let later = files.range::<Path, _>((Bound::Excluded(dir), Bound::Unbounded));
     let inside = later.take_while(move |(path, _)| path.starts_with(dir));
     inside.filter(move |(path, _)| path.parent() == Some(dir))
+}
+
+/// Without optimisation, `Vec::resize` adds the zeros one by one.
+fn resize(bytes: &mut Vec<u8>, len: usize) {
+    bytes.truncate(len);
+    bytes.extend_from_slice(&vec![0; len - bytes.len()]);
 }
 
 fn sector_of(bytes: &[u8], sector: u64) -> Sector {

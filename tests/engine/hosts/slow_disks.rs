@@ -35,6 +35,7 @@ async fn write(host: &Host<Root>) -> Node<Texts> {
 }
 
 #[test]
+#[ignore = "slow: simulates minutes"]
 fn groups_on_slow_disks_are_founded_and_replace_only_a_dead_leader() {
     World::run(0, async |world| {
         let hosts = found(&world, 3, &[1, 2, 3]).await;

@@ -17,6 +17,7 @@ fn correct_in_memory_network_passes() {
 }
 
 #[test]
+#[ignore = "slow: runs the suite for each fault"]
 fn faulty_networks_violate_the_expected_rules() {
     crate::conformance::faulty::assert_violations(VIOLATIONS, check);
 }

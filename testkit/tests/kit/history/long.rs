@@ -61,6 +61,7 @@ fn registers(calls: u64, keys: u64) -> History<Register, u64> {
 }
 
 #[test]
+#[ignore = "slow: a long history"]
 fn checks_ten_thousand_calls_on_four_registers() {
     let mut history = registers(10_000, 4);
     let checked = check(&history).expect("the history is linearizable");

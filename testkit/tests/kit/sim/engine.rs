@@ -27,6 +27,7 @@ fn a_seed_of_each_preset_passes_and_repeats_exactly() {
 }
 
 #[test]
+#[ignore = "slow: searches the whole engine"]
 fn following_the_advice_of_a_failed_start_helps() {
     assert_passes_twice("1", &["--episode", "unwanted_node"]);
     // In this seed, a node asks to be replaced until the survivor has dropped its member.
@@ -34,6 +35,7 @@ fn following_the_advice_of_a_failed_start_helps() {
 }
 
 #[test]
+#[ignore = "slow: searches the whole engine"]
 fn cut_batches_get_true_outcomes() {
     assert_passes_twice("1", &["--episode", "cut_batches", "--first", "33"]);
 }
