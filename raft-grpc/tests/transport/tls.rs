@@ -1,14 +1,14 @@
 //! Tests TLS between nodes: which certificates are accepted, and the answer to each attack.
 
 use std::fs;
-use std::net::{Ipv4Addr, SocketAddr};
+use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
 use crate::common::certificates::{NodeIssuer, address, uri};
 use crate::common::store::{Source, Store, snapshot};
-use crate::common::{Node, TIMEOUT, heartbeat, host, id, identity, listen, listen_on, receive};
+use crate::common::{Node, TIMEOUT, heartbeat, host, id, identity, listen, receive};
 use kontiki_core::{Index, Membership, Term};
 use kontiki_grpc::kontiki_tls::{Authority, ClientTls, Connector, Pem};
 use kontiki_grpc::{
@@ -139,6 +139,10 @@ async fn the_certificate_of_a_caller_opens_no_stream_even_if_it_names_a_node() {
 #[tokio::test]
 #[cfg(target_os = "linux")] // Other systems have a single loopback address.
 async fn a_member_with_a_host_certificate_cannot_pose_as_another() {
+    use std::net::Ipv4Addr;
+
+    use crate::common::listen_on;
+
     let issuer = Issuer::new("ours");
     let [one, two, three] = [1, 2, 3].map(|last| Ipv4Addr::new(127, 78, 0, last));
     let config = |host: Ipv4Addr| {

@@ -1,6 +1,6 @@
 //! A node whose log nobody reads.
 
-use std::io::{BufRead, BufReader, PipeReader, PipeWriter, Write};
+use std::io::{BufRead, BufReader};
 
 use kontiki_harness::Process;
 use rustix::process::Signal;
@@ -38,7 +38,10 @@ async fn a_blocked_log_stops_neither_writes_nor_the_shutdown_and_lost_lines_are_
     assert_eq!(node.wait().expect("it ends").code(), Some(0));
 }
 
-fn full_pipe() -> (PipeReader, PipeWriter) {
+#[cfg(target_os = "linux")]
+fn full_pipe() -> (std::io::PipeReader, std::io::PipeWriter) {
+    use std::io::Write;
+
     let (reader, mut writer) = std::io::pipe().expect("a pipe");
     rustix::io::ioctl_fionbio(&writer, true).expect("set");
     while writer.write(&[0; 4096]).is_ok() {}

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use kontiki_harness::{Process, Ran, poll, run_to_end};
-use rustix::process::{Pid, Signal, kill_process};
+use rustix::process::{Pid, Signal};
 use serde_json::Value;
 
 fn command() -> Command {
@@ -129,7 +129,7 @@ fn all_nodes_end_when_the_command_is_killed() {
     let torture = start(&dir, "--faults=compact");
     let nodes = nodes_in(&dir);
     assert_eq!(nodes.len(), 3, "{nodes:?}");
-    kill_process(nodes[0], Signal::STOP).expect("it runs");
+    rustix::process::kill_process(nodes[0], Signal::STOP).expect("it runs");
     drop(torture);
     poll(|| nodes_in(&dir).is_empty().then_some(())).expect("all nodes end");
 }

@@ -2,8 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use super::{ANYONE, Fixture, eager, lazy, put, range};
-use crate::proto::kontiki::command::Action;
+use super::{ANYONE, Fixture, eager, lazy, range};
 use crate::store::Options;
 
 /// When memory is full, a background flush starts. An explicit flush must also wait for the changes
@@ -28,6 +27,9 @@ fn a_flush_includes_changes_applied_during_a_background_flush() {
 #[cfg(target_os = "linux")]
 #[ignore = "slow: writes and merges many files"]
 fn a_search_in_a_large_table_reads_few_blocks() {
+    use super::put;
+    use crate::proto::kontiki::command::Action;
+
     const KEYS: usize = 40_000;
     const RUNS: usize = 8;
     const SEARCHES: usize = 100;
