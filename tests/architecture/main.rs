@@ -45,6 +45,7 @@ const DEPENDENCIES: &[(&str, &[&str])] = &[
     ),
     ("kontiki-examples", &[]),
     ("kontiki-generated-tests", &[]),
+    ("kontiki-protocol-tests", &[]),
     ("kontiki-service-tests", &["kontiki"]),
     ("kv", &["kontiki"]),
 ];
@@ -53,6 +54,7 @@ const DEPENDENCIES: &[(&str, &[&str])] = &[
 /// `kontiki-harness`.
 const TEST_DEPENDENCIES: &[(&str, &[&str])] = &[
     ("kontiki", &["kontiki-testkit", "kontiki-benchkit"]),
+    ("kontiki-protocol-tests", &["kontiki-core", "kontiki-testkit"]),
     ("kontiki-storage", &["kontiki-testkit"]),
     ("kontiki-grpc", &["kontiki-testkit"]),
     ("kontiki-client", &["kontiki-client", "kontiki-server", "kontiki-torture"]),

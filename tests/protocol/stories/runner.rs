@@ -6,6 +6,7 @@
 
 use std::fmt::Write;
 use std::fs;
+use std::path::Path;
 use std::sync::Mutex;
 
 use crate::interpreter::Interpreter;
@@ -25,7 +26,7 @@ macro_rules! story {
 /// Serializes the updates of source files.
 static FILES: Mutex<()> = Mutex::new(());
 
-/// Runs the story `text` and fails if the output differs.
+/// Runs the story `text` and fails if the output differs. `file` is relative to the workspace.
 pub fn check(file: &str, text: &str) {
     let actual = run(text);
     if actual == text {
@@ -33,14 +34,16 @@ pub fn check(file: &str, text: &str) {
     }
     if std::env::var_os("KONTIKI_BLESS").is_some() {
         let _files = FILES.lock().unwrap_or_else(|poisoned| poisoned.into_inner());
-        let source = fs::read_to_string(file).expect("cannot read the source file");
+        let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..").join(file);
+        let source = fs::read_to_string(&path).expect("cannot read the source file");
         assert_eq!(source.matches(text).count(), 1, "the story must occur once in {file}");
-        fs::write(file, source.replace(text, &actual)).expect("cannot write the source file");
+        fs::write(path, source.replace(text, &actual)).expect("cannot write the source file");
         return;
     }
     panic!(
         "the output differs (- expected, + actual):\n{}\n\
-         If it is correct, update the stories with KONTIKI_BLESS=1 cargo test --test stories NAME",
+         If it is correct, update the stories with\n  \
+         KONTIKI_BLESS=1 cargo test -p kontiki-protocol-tests NAME",
         difference(text, &actual)
     );
 }

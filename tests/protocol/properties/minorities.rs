@@ -2,8 +2,8 @@
 //! See [`minorities`](kontiki_testkit::cluster::minorities).
 //!
 //! ```text
-//!   KONTIKI_SEEDS=10000 cargo test --release --test properties minority
-//!   KONTIKI_FIRST=7 KONTIKI_SEEDS=1 cargo test --test properties minority     replays one seed
+//!   KONTIKI_SEEDS=10000 cargo test --release -p kontiki-protocol-tests minority
+//!   KONTIKI_FIRST=7 KONTIKI_SEEDS=1 cargo test -p kontiki-protocol-tests minority   replays a seed
 //! ```
 
 use kontiki_testkit::cluster::minorities::{Failure, survive};

@@ -31,7 +31,7 @@ fn run_seeds<T: Send>(
     assert!(
         failed.is_empty(),
         "the seeds {failed:?} failed; replay one with\n  \
-         KONTIKI_FIRST={} KONTIKI_SEEDS=1 cargo test --test properties {name}",
+         KONTIKI_FIRST={} KONTIKI_SEEDS=1 cargo test -p kontiki-protocol-tests {name}",
         failed[0]
     );
     results.into_iter().flatten().collect()

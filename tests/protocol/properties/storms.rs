@@ -4,8 +4,8 @@
 //! end.
 //!
 //! ```text
-//!   KONTIKI_SEED=7 cargo test --test properties storm      replays one seed and prints each step
-//!   KONTIKI_SEEDS=100000 cargo test --release --test properties storm
+//!   KONTIKI_SEED=7 cargo test -p kontiki-protocol-tests storm   prints each step of one seed
+//!   KONTIKI_SEEDS=100000 cargo test --release -p kontiki-protocol-tests storm
 //! ```
 
 use kontiki_testkit::cluster::faults::{Report, storm};
