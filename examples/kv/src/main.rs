@@ -21,11 +21,12 @@ use std::error::Error;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::process::ExitCode;
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use clap::{Parser, Subcommand};
 use kontiki::{App, Context, ExecuteError, Node, ReadError};
 use serde::{Deserialize, Serialize};
+use tokio::time::timeout;
 use tonic::transport::server::TcpIncoming;
 use tonic::transport::{Channel, Server};
 use tonic::{Request, Response, Status};
@@ -41,8 +42,10 @@ mod api {
     tonic::include_proto!("kv");
 }
 
-/// The time for which the client waits for one node.
-const ATTEMPT_TIME: Duration = Duration::from_secs(3);
+/// The time for which the client waits for a read, before it asks the next node.
+const READ_TIME: Duration = Duration::from_secs(3);
+/// The time for which it waits for a write. A running node reports the outcome earlier.
+const WRITE_TIME: Duration = Duration::from_secs(10);
 
 /// The replicated state. Every node has a copy.
 #[derive(Default, Serialize, Deserialize)]
@@ -82,13 +85,8 @@ impl Kv for Api {
     }
 
     async fn set(&self, request: Request<SetRequest>) -> Result<Response<SetResponse>, Status> {
-        let SetRequest { key, value, request_id } = request.into_inner();
-        let command = Command::Set { key, value };
-        let previous = if request_id.is_empty() {
-            self.node.execute(command).await
-        } else {
-            self.node.execute_with_key(request_id, command).await
-        };
+        let SetRequest { key, value } = request.into_inner();
+        let previous = self.node.execute(Command::Set { key, value }).await;
         let previous = previous.map_err(|error| match error {
             // Nothing has changed, so the client may try again.
             ExecuteError::NotExecuted(_) => Status::unavailable(error.to_string()),
@@ -148,8 +146,7 @@ async fn run(arguments: Arguments) -> Result<(), Box<dyn Error>> {
         Action::Serve { id, data } => serve(id, &arguments.peers, nodes, data).await?,
         Action::Put { key, value } => set(nodes, key, Some(value)).await?,
         Action::Get { key } => {
-            let request = GetRequest { key };
-            let found = call(nodes, async |mut client| client.get(request.clone()).await).await?;
+            let (found, _) = get(nodes, &key).await?;
             println!("{}", found.value.ok_or("there is no such key")?);
         }
         Action::Delete { key } => set(nodes, key, None).await?,
@@ -200,35 +197,48 @@ async fn stop_requested() -> std::io::Result<()> {
     tokio::signal::ctrl_c().await
 }
 
+/// Writes through a node that has just answered a read. The write is sent only once, because a node
+/// that falls silent may still execute it. To repeat requests, see `Node::execute_with_key`.
 async fn set(
     nodes: &[SocketAddr],
     key: String,
     value: Option<String>,
 ) -> Result<(), Box<dyn Error>> {
-    // A node that does not answer may still execute the request, so a repetition needs the same id.
-    let request_id = format!("{} {:?}", std::process::id(), SystemTime::UNIX_EPOCH.elapsed()?);
-    let request = SetRequest { key, value, request_id };
-    call(nodes, async |mut client| client.set(request.clone()).await).await.map(drop)
+    let (_, mut client) = get(nodes, &key).await?;
+    match timeout(WRITE_TIME, client.set(SetRequest { key, value })).await {
+        Ok(Ok(_)) => Ok(()),
+        Ok(Err(status)) => Err(format!("the write is not confirmed: {}", reason(&status)).into()),
+        Err(_) => Err("the node does not answer; it may still execute the write".into()),
+    }
 }
 
-/// Sends a request to one node after the other, until one answers.
-async fn call<T>(
+/// Asks one node after the other for a value. Returns the first answer, and the client of that node.
+async fn get(
     nodes: &[SocketAddr],
-    request: impl AsyncFn(KvClient<Channel>) -> Result<Response<T>, Status>,
-) -> Result<T, Box<dyn Error>> {
+    key: &str,
+) -> Result<(GetResponse, KvClient<Channel>), Box<dyn Error>> {
     let mut failures = BTreeMap::new();
     // An election may end during the first round.
     for node in nodes.iter().chain(nodes) {
         let attempt = async {
             let client = KvClient::connect(format!("http://{node}")).await;
-            let client = client.map_err(|_| "it cannot be reached".to_owned())?;
-            request(client).await.map_err(|status| status.message().to_owned())
+            let mut client = client.map_err(|_| "it cannot be reached".to_owned())?;
+            let found = client.get(GetRequest { key: key.to_owned() }).await;
+            Ok((found.map_err(|status| reason(&status))?.into_inner(), client))
         };
         let late = |_| Err("it does not answer".to_owned());
-        match tokio::time::timeout(ATTEMPT_TIME, attempt).await.unwrap_or_else(late) {
-            Ok(response) => return Ok(response.into_inner()),
+        match timeout(READ_TIME, attempt).await.unwrap_or_else(late) {
+            Ok(answer) => return Ok(answer),
             Err(reason) => failures.insert(node, reason),
         };
     }
-    Err(format!("no node has answered: {failures:?}; start two of them with `kv serve ID`").into())
+    let advice = "two of the three must run; start them with `kv serve ID`";
+    Err(format!("no node has answered: {failures:?}; {advice}").into())
+}
+
+fn reason(status: &Status) -> String {
+    match status.message() {
+        "" => status.code().to_string(),
+        message => message.to_owned(),
+    }
 }

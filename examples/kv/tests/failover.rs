@@ -21,8 +21,7 @@ struct Cluster {
 struct Process(Child);
 
 impl Cluster {
-    /// Starts the nodes, and waits until each of them counts.
-    fn start() -> (Self, Vec<Process>) {
+    fn new() -> Self {
         // Ports below the ephemeral range stay free while a node restarts.
         static NEXT: std::sync::atomic::AtomicU16 = std::sync::atomic::AtomicU16::new(0);
         let first = 8000 + (std::process::id() % 100) as u16 * 20;
@@ -31,7 +30,12 @@ impl Cluster {
             .filter(|address| TcpListener::bind(address).is_ok());
         let mut three = || [(); 3].map(|()| free.next().expect("a free port"));
         let data = tempfile::tempdir().expect("a directory");
-        let cluster = Self { peers: three(), nodes: three(), data };
+        Self { peers: three(), nodes: three(), data }
+    }
+
+    /// Starts the nodes, and waits until each of them counts.
+    fn start() -> (Self, Vec<Process>) {
+        let cluster = Self::new();
         let processes = Vec::from([1, 2, 3].map(|id| cluster.serve(id)));
         // A founder counts once the group has recorded its disk, which the second round makes known to all.
         for node in cluster.nodes.iter().chain(&cluster.nodes) {
@@ -65,6 +69,14 @@ fn run(nodes: &str, arguments: &[&str]) -> String {
         assert!(Instant::now() < deadline, "{ran:?}");
         std::thread::sleep(Duration::from_millis(50));
     }
+}
+
+#[test]
+fn two_nodes_serve_before_the_third_has_ever_started() {
+    let cluster = Cluster::new();
+    let _processes = [2, 3].map(|id| cluster.serve(id));
+    run(&cluster.nodes.join(","), &["put", "colour", "red"]);
+    assert_eq!(run(&cluster.nodes[1], &["get", "colour"]), "red");
 }
 
 #[test]
