@@ -233,7 +233,10 @@ impl Client {
                 }
             };
             self.switch_from(*at);
-            failures.reasons.insert(*at, (Arc::clone(endpoint), reason));
+            // An attempt that the deadline has cut short tells less than the one before it.
+            if Instant::now() < deadline || !failures.reasons.contains_key(at) {
+                failures.reasons.insert(*at, (Arc::clone(endpoint), reason));
+            }
         }
         None
     }

@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 
 use kontiki_client::ClientError;
 use kontiki_client::proto::etcdserverpb::{Compare, PutRequest, RangeRequest, TxnRequest};
+use kontiki_harness::eventually;
 use kontiki_harness::proxy::Proxy;
 use tonic::{Code, Status};
 
@@ -17,6 +18,20 @@ fn create_if_absent() -> TxnRequest {
 
 fn unavailable() -> Answer {
     Answer::Refuse(Status::unavailable("etcdserver: request timed out"))
+}
+
+#[tokio::test]
+async fn the_error_has_the_last_answer_although_the_deadline_ends_a_later_attempt() {
+    let refusal = Answer::Refuse(Status::unavailable("etcdserver: no leader"));
+    let (fake, port) = Fake::start(refusal).await;
+    let client = client(&[port], Duration::from_secs(3));
+    let fall_silent = async {
+        eventually("the read is repeated", async || fake.seen().0 > 1).await;
+        fake.answer(Answer::Never);
+    };
+    let (read, ()) = tokio::join!(client.get("key"), fall_silent);
+    let error = read.expect_err("there is no leader").to_string();
+    assert!(error.contains("no leader"), "{error}");
 }
 
 /// The transaction is executed but its response is lost. A retry would fail, because its comparison
