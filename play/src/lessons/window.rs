@@ -89,7 +89,10 @@ pub fn calls(timeout_ms: u64) -> Result<Question, String> {
     let reads_wait = reads.into_iter().all(has_waited);
     let writes_succeed = tried[4..].iter().all(has_waited);
     let extent = |call: &Call| call.began - DIES as f64..call.ended - DIES as f64;
-    let bar = |call: &Call| Bar(call.text.clone(), extent(call), call.outcome.text());
+    let attempts = ["", ", first attempt", "", ", first attempt", ", retry", ", retry"];
+    let bar = |(call, attempt): (&Call, &str)| {
+        Bar(format!("{}{attempt}", call.text), extent(call), call.outcome.text())
+    };
     let window = span(&format!("window, computed {least:.0} to {most:.0} ms"), window);
     Ok(Question {
         setup: "The leader is dead, and the followers do not know yet. Clients are about to read \
@@ -106,7 +109,7 @@ pub fn calls(timeout_ms: u64) -> Result<Question, String> {
                       So their first attempts had an unknown outcome, and the new leader got them \
                       again. Node::execute does that in a session, so that a write counts once."
             .into(),
-        bars: [window].into_iter().chain(tried.iter().map(bar)).collect(),
+        bars: [window].into_iter().chain(tried.iter().zip(attempts).map(bar)).collect(),
         ..about(&run, DIES as f64 - 5.0, early as f64 - 1.0)
     })
 }
