@@ -197,7 +197,12 @@ pub(super) async fn abandon(episode: &Episode) {
     let status = members[0].node.status();
     let backlog = COMMAND_TIME * (status.committed.0 - status.applied.0) as u32;
     let backlog_max = episode.plan.call_time() / 12 * members.len() as u32;
-    assert!(backlog <= backlog_max, "the state machine has work for {backlog:?}");
+    if backlog > backlog_max {
+        // The count includes repetitions, which cost nothing, and the finished part of a batch.
+        sleep(backlog_max).await;
+        let is_done = members[0].node.status().applied >= status.committed;
+        assert!(is_done, "the state machine has work for up to {backlog:?}");
+    }
     let serving = async {
         for machine in episode.world.machines() {
             retry(async || episode.read((&machine).into(), group, 0).await).await;

@@ -11,6 +11,10 @@ use super::{RECOVERY_ELECTIONS_MAX, RECOVERY_ELECTIONS_WITHOUT_PRE_VOTE_MAX, Ran
 use crate::cluster::DiskMode;
 use crate::cluster::{Conditions, CoreCluster, Member, Wake};
 
+/// The longest wait for the reply to a forwarded change, in election timeouts: two steps of six writes,
+/// each of which counts for at most ten timeouts, and two more timeouts.
+const SLOW_REPLY_TIMEOUTS_MAX: u32 = 122;
+
 impl RandomRun {
     pub(super) fn check_recovery(mut self, election_timeout: Duration) -> Report {
         self.repair_all();
@@ -32,6 +36,10 @@ impl RandomRun {
         self.stop_removed_nodes();
         let cluster = &mut self.cluster;
         cluster.run_for(election_timeout * 10);
+        // A node whose last writes were slow waits longer for the reply to a forwarded change.
+        cluster.run_until(election_timeout * SLOW_REPLY_TIMEOUTS_MAX, |cluster| {
+            cluster.oracles().requests().open().len() == 0
+        });
         let late: Vec<_> = cluster.oracles().requests().open().collect();
         assert!(late.is_empty(), "requests have not ended: {late:?}");
         let leader = cluster.leader().expect("the cluster keeps its leader");
