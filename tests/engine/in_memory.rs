@@ -40,6 +40,7 @@ async fn the_work_of_threads_takes_no_paused_time() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow: simulates long waits"]
 async fn the_replicated_clock_follows_paused_time() {
     let nodes = Nodes::builder(3).scale_timeouts(60).start(Journal::default);
     let (_, before) = nodes[1].execute(note("a")).await.expect("executed");

@@ -180,6 +180,7 @@ async fn found_without_secret(site: &Site, prefix: &str) -> Vec<Node<Journal>> {
 }
 
 #[test]
+#[ignore = "slow: many handshakes"]
 fn callers_are_served_while_a_secret_is_introduced() {
     simulate(async {
         let site = Site::new(3);

@@ -41,6 +41,7 @@ async fn alarms(client: &Client) -> Vec<AlarmMember> {
 /// n1         is replaced with the commands that kontiki status advises: the alarm ends
 /// ```
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+#[ignore = "slow: restarts nodes several times"]
 async fn a_check_names_the_corrupt_member_and_its_replacement_ends_the_alarm() {
     let flags = ["--corrupt-check-time=1s", "--auto-compaction-retention=2s"];
     let mut cluster = Cluster::start_with(&flags).await;

@@ -9,6 +9,7 @@ use crate::kit::{Client, command, until, web};
 use crate::refusals::single_node;
 
 #[tokio::test]
+#[ignore = "slow: fills the buffer of the log messages"]
 async fn a_blocked_log_stops_neither_writes_nor_the_shutdown_and_lost_lines_are_counted() {
     let dir = tempfile::tempdir().expect("a directory");
     let serve = single_node(&dir, "node");

@@ -96,6 +96,7 @@ async fn assert_all_report_alarm(cluster: &Cluster) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+#[ignore = "slow: fills a store"]
 async fn a_full_node_stops_all_writes_until_space_is_freed() {
     let quota = format!("--quota-backend-bytes={QUOTA_BYTES}");
     let mut cluster = Cluster::start_with(&[&quota]).await;

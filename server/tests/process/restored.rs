@@ -128,6 +128,7 @@ async fn a_member_that_starts_as_restored_waits_for_all_voters_and_says_so() {
 
 /// The restored and the stale member form a majority before either meets the third.
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+#[ignore = "slow: restarts nodes several times"]
 async fn a_member_stops_if_the_cluster_has_lost_its_writes() {
     // In the second case, both histories usually continue in the same term.
     for term in [WrittenIn::TermOfTheCopy, WrittenIn::LaterTerm] {

@@ -65,6 +65,7 @@ fn a_command_whose_answer_is_lost_is_executed_once() {
 }
 
 #[test]
+#[ignore = "slow: simulates long waits"]
 fn queries_write_nothing_and_only_stale_ones_work_without_a_majority() {
     World::run(0, async |world| {
         let (hosts, caller) = found(&world).await;

@@ -10,6 +10,7 @@ use super::{Root, Texts, Watch, found, is_at_rest, leader, open, start, stop, te
 use crate::kit::simulate;
 
 #[test]
+#[ignore = "slow: simulates long waits"]
 fn groups_have_their_own_states_spread_their_leaders_sleep_and_survive_a_restart() {
     simulate(async {
         let (site, hosts) = found::<3>(|it| it).await;

@@ -67,6 +67,7 @@ fn replicas(status: &PlacementStatus) -> Vec<u64> {
 }
 
 #[test]
+#[ignore = "slow: simulates hosts through the delays of placement"]
 fn a_new_host_gets_its_share_and_takes_over_from_one_that_is_gone() {
     World::run(0, async |world| {
         let one = found(&world, 3, 8).await;

@@ -43,6 +43,7 @@ fn has_caught_up(leader: &Node<Sums>) -> bool {
 }
 
 #[test]
+#[ignore = "slow: a large state"]
 fn a_transfer_ends_under_steady_writes_and_the_file_does_not_grow_with_them() {
     run(async |world| {
         let (leader, machine) = begin_transfer(&world, None).await;

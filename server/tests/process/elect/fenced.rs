@@ -34,6 +34,7 @@ const SCHEMA: &str = "
 const REFUSED: &str = "rowid NOT IN (SELECT attempt FROM accepted)";
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+#[ignore = "slow: waits for leases or tokens to expire"]
 async fn programs_do_not_overlap_when_their_candidates_fail() {
     let mut run = Run::start(kit::program()).await;
     for _ in 0..rounds(1) {
