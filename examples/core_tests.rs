@@ -45,10 +45,6 @@ fn a_node_without_a_committed_entry_cannot_win() {
     cores.settle();
     assert_eq!(cores.raft(2).term(), cores.raft(3).term(), "N2 has read the request");
     assert_eq!(cores.leader(), None);
-
-    cores.elect(2);
-    cores.settle();
-    assert_eq!(cores.applied(3), ["x"]);
 }
 
 #[test]

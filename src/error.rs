@@ -227,7 +227,8 @@ pub enum NotExecuted {
          App::KEY_MEMORY_BYTES, or lower App::KEY_RETENTION"
     )]
     KeysFull,
-    /// The call needs a feature that a member lacks. Upgrade Kontiki on all members.
+    /// The call needs a feature that a member may lack: it runs an earlier release of Kontiki, or is a
+    /// founder that has never started. Upgrade, start or remove that member.
     #[error(
         "the command was not executed: keys need Kontiki 0.1.4 on all members; start, upgrade or \
          remove the others, and retry"

@@ -26,7 +26,7 @@
 //! }
 //!
 //! #[tokio::main]
-//! async fn main() -> Result<(), kontiki::Error> {
+//! async fn main() -> Result<(), Box<dyn std::error::Error>> {
 //!     let node = Node::builder(1) // 2 and 3 on the other machines
 //!         .members([(1, "10.0.0.1:7000"), (2, "10.0.0.2:7000"), (3, "10.0.0.3:7000")])
 //!         .data_dir("data")
@@ -34,12 +34,9 @@
 //!         .await?;
 //!     println!("{}", node.execute(42).await?);
 //!     println!("{}", node.read(|counter| counter.value).await?);
-//!     node.shutdown().await;
-//!     Ok(())
+//!     Err(node.stopped().await.into()) // keeps running: the others need it for their majority
 //! }
 //! ```
-//!
-//! A real service keeps its node running, because the other nodes need it for their majority.
 //!
 //! # Rules for your service
 //!

@@ -34,7 +34,7 @@ pub(crate) struct Connect {
     /// Timeout for connecting, in seconds
     #[arg(long, value_name = "S", default_value = "2", value_parser = seconds)]
     dial_timeout: Duration,
-    /// Timeout for a response, in seconds; a node without a leader answers after 7 s by default
+    /// Timeout for a response, in seconds; a node without a leader answers within 7 s by default
     #[arg(long, value_name = "S", default_value = "8", value_parser = seconds)]
     command_timeout: Duration,
     #[command(flatten)]
