@@ -9,6 +9,9 @@ use serde_json::json;
 use crate::group::{ALL, Group};
 use crate::life::under_load;
 
+/// The byte that marks a state in format 4. That of an earlier format is its number.
+const FORMAT_4_TAG: u8 = 5;
+
 /// Returns the bank that is built with the crates of a release.
 fn old_bank(commit: &str) -> PathBuf {
     let build = Path::new(env!("CARGO_MANIFEST_DIR")).join("../releases/build");
@@ -66,7 +69,7 @@ fn a_group_in_bincode_is_converted_once_all_members_are_upgraded() {
 
 #[test]
 #[ignore = "builds an earlier release"]
-fn a_group_begins_format_3_once_all_members_are_upgraded() {
+fn a_group_begins_the_newest_format_once_all_members_are_upgraded() {
     let (group, old) = (Group::stopped(), old_bank("33db866"));
     // Any of them may found the group, and must do so in a format that all can read.
     group.run(3, &old, "first", None);
@@ -84,11 +87,12 @@ fn a_group_begins_format_3_once_all_members_are_upgraded() {
         group.snapshot(2);
         group.restart(2, "first");
         let_run();
-        assert_eq!(snapshot_format(&group, 1), 2);
+        assert_eq!(snapshot_tag(&group, 1), 2);
         group.restart(3, "first");
         for id in ALL {
             let_run();
-            assert!(poll(|| (snapshot_format(&group, id) == 3).then_some(())).is_some(), "{id}");
+            let has_begun = poll(|| (snapshot_tag(&group, id) == FORMAT_4_TAG).then_some(()));
+            assert!(has_begun.is_some(), "node {id} keeps an earlier format");
         }
     });
     group.assert_balances(&ALL, &json!({"Anna": deposits + 1}));
@@ -97,8 +101,8 @@ fn a_group_begins_format_3_once_all_members_are_upgraded() {
     assert!(error.contains("format 4"), "{error}");
 }
 
-/// Returns the format in which a node writes its state.
-fn snapshot_format(group: &Group, id: usize) -> u8 {
+/// Returns the byte that names the format in which a node writes its state.
+fn snapshot_tag(group: &Group, id: usize) -> u8 {
     let file = group.dir.path().join("backup");
     group.ok(id, &format!("backup {}", file.display()));
     let backup = std::fs::read(&file).expect("readable");
