@@ -15,6 +15,8 @@ use crate::commands::engine::service::Command;
 /// The bound of a failover: this many election timeouts, and this many syncs.
 const FAILOVER_TIMEOUTS: u32 = 6;
 const FAILOVER_SYNCS: u32 = 18;
+/// The further syncs if the candidate and a voter both begin a segment of a host's log.
+const SEGMENT_SYNCS: u32 = 24;
 
 /// Puts an image of a disk back, after its machine has worked for a while.
 pub(super) async fn roll_back(episode: &Episode) {
@@ -196,7 +198,8 @@ pub(super) async fn slow_election(episode: &Episode) {
     }
     let commits = |member: &Member| member.leads() && member.node.status().committed > before;
     let electing = until(async || episode.members(group).await.iter().any(commits));
-    let bound = FAILOVER_TIMEOUTS * timeout + FAILOVER_SYNCS * sync_time;
+    let syncs = FAILOVER_SYNCS + if episode.plan.has(Need::Nodes) { 0 } else { SEGMENT_SYNCS };
+    let bound = FAILOVER_TIMEOUTS * timeout + syncs * sync_time;
     within(bound, "an election on slow disks", electing).await;
     slow.iter().for_each(|member| episode.reset_sync_time(&member.machine));
 }

@@ -43,7 +43,14 @@ pub(super) async fn stay(episode: &Episode) {
     }
     drop(load);
     episode.recover().await;
-    assert_eq!(episode.configurations().await, before, "a replica has moved without need");
+    // The outage has changed the leaders, so a group may now prefer another one.
+    let places = |members: &Members| {
+        Vec::from_iter(members.membership.members().iter().map(|member| (member.id, member.state)))
+    };
+    for (group, after) in episode.configurations().await {
+        let (before, after) = (places(&before[&group]), places(&after));
+        assert_eq!(after, before, "a replica of group {group} has moved without need");
+    }
 }
 
 /// Isolates a host until it is gone, and lets it return.
