@@ -48,7 +48,7 @@ impl<A: App> Node<A> {
     /// An error describes only this call, so an earlier one with the key may have been executed.
     /// [`KeyReused`](NotExecuted::KeyReused) means that the key belongs to another command, and
     /// [`KeysFull`](NotExecuted::KeysFull) that the keys have reached [`App::KEY_MEMORY_BYTES`].
-    /// [`NotUpgraded`](NotExecuted::NotUpgraded) means that the group has no keys yet.
+    /// [`NotUpgraded`](NotExecuted::NotUpgraded) means that the group cannot use keys yet.
     ///
     /// # Examples
     /// ```
