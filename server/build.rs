@@ -14,7 +14,9 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     let descriptors = protox::compile(["kontiki.proto", "admin.proto"], ["proto", "proto/etcd"])?;
     let out = std::env::var_os("OUT_DIR").ok_or("OUT_DIR is not set")?;
     std::fs::write(Path::new(&out).join("descriptors.bin"), descriptors.encode_to_vec())?;
-    let mut build = tonic_prost_build::configure().bytes(".");
+    let mut build = tonic_prost_build::configure()
+        .bytes(".")
+        .message_attribute(".kontiki.NodeCommand", "#[non_exhaustive]");
     for package in ["mvccpb", "authpb", "etcdserverpb"] {
         build =
             build.extern_path(format!(".{package}"), format!("::kontiki_client::proto::{package}"));

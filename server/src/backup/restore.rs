@@ -47,10 +47,8 @@ pub struct Restored {
     pub status: SnapshotStatus,
     /// The id of the new cluster.
     pub cluster_id: u64,
-    /// The revision at which the new cluster starts.
+    /// The revision at which the new cluster starts, unless it raises it to the time of that start.
     pub revision: i64,
-    /// True if the cluster raises that revision to the time of its first start.
-    pub follows_clock: bool,
 }
 
 /// An error that prevented a restore. The target directory has no new data.
@@ -102,9 +100,7 @@ pub fn restore(backup: &Path, wanted: &Restoration) -> Result<Restored, RestoreE
         Ok(revision)
     });
     match written {
-        Ok(revision) => {
-            target.finish().map(|()| Restored { status, cluster_id, revision, follows_clock })
-        }
+        Ok(revision) => target.finish().map(|()| Restored { status, cluster_id, revision }),
         Err(error) => {
             // Report the first error. The next attempt removes what is left.
             drop(target.abandon());

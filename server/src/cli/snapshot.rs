@@ -9,7 +9,7 @@ use std::io::{ErrorKind, Write};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
-use crate::backup::{self, Backup, Restoration};
+use crate::backup::{self, Backup, Continuation, Restoration};
 use crate::config::{InitialCluster, MemberList, Settings, UrlList};
 use crate::proto::etcdserverpb::SnapshotResponse;
 use clap::{Args, Subcommand};
@@ -313,7 +313,7 @@ fn restore(args: RestoreArgs) -> Result<ExitCode, Failure> {
     } else {
         format!(" raised to {}", restored.revision)
     };
-    let later = if restored.follows_clock {
+    let later = if matches!(Continuation::read(&wanted.data_dir), Ok(Some(_))) {
         "At its first start, the cluster raises its revision to the time in microseconds.\n"
     } else {
         ""

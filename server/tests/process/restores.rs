@@ -25,7 +25,8 @@ async fn restore(backup: &[u8], token: &str) -> (Cluster, i64) {
         restore.args(["snapshot", "restore", "-", "--name", name, "--initial-cluster", members]);
         restore.args(["--initial-cluster-token", token, "--data-dir"]).arg(data_dir);
         restore.args(["--initial-advertise-peer-urls", &node.serve.peer_url()]);
-        run_to_end(restore.stdin(File::open(&file).expect("a file"))).succeeded();
+        let output = run_to_end(restore.stdin(File::open(&file).expect("a file"))).succeeded();
+        assert!(output.contains("raises its revision to the time"), "{output}");
     }
     cluster.nodes[0].start();
     cluster.nodes[1].start();

@@ -7,7 +7,7 @@ use std::sync::LazyLock;
 use bytes::Bytes;
 use kontiki::kontiki_storage::{self, BackupError};
 use prost::Message;
-use prost_reflect::{DescriptorPool, DynamicMessage, Kind, MessageDescriptor, Value as Field};
+use prost_reflect::{DescriptorPool, DynamicMessage, Kind, Value as Field};
 use serde_json::{Value, json};
 
 use super::json::of_bytes;
@@ -22,9 +22,8 @@ use crate::store::{ForeignChange, read_changes};
 /// The fields whose values are never printed.
 const CREDENTIALS: [&str; 3] = ["password", "hashedPassword", "token_secret"];
 
-static COMMAND: LazyLock<MessageDescriptor> = LazyLock::new(|| {
-    let pool = DescriptorPool::decode(OWN_DESCRIPTORS).expect("the build script has made them");
-    pool.get_message_by_name("kontiki.Command").expect("the protos define it")
+static MESSAGES: LazyLock<DescriptorPool> = LazyLock::new(|| {
+    DescriptorPool::decode(OWN_DESCRIPTORS).expect("the build script has made them")
 });
 
 /// Returns whether a path is the data directory of a node of the store, or its log directory.
@@ -50,7 +49,12 @@ pub(super) fn is_backup(path: &Path) -> bool {
 
 /// Returns the request in an entry, or null if it cannot be decoded.
 pub(super) fn command(entry: &Bytes) -> Value {
-    DynamicMessage::decode(COMMAND.clone(), entry.clone())
+    let name = match Command::decode(entry.clone()) {
+        Ok(Command { action: None, .. }) => "kontiki.NodeCommand",
+        _ => "kontiki.Command",
+    };
+    let message = MESSAGES.get_message_by_name(name).expect("the protos define it");
+    DynamicMessage::decode(message, entry.clone())
         .map_or(Value::Null, |command| of_message(&command))
 }
 
@@ -104,5 +108,19 @@ fn of_field(kind: &Kind, field: &Field) -> Value {
         Field::Message(message) => of_message(message),
         Field::List(elements) => elements.iter().map(|element| of_field(kind, element)).collect(),
         Field::Map(_) => Value::Null, // No command has one.
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::proto::kontiki::{NodeCommand, SkipRevisions};
+
+    #[test]
+    fn a_command_of_a_node_is_printed() {
+        let skip = SkipRevisions { below: 5, to: 9, compacts: true };
+        let entry = NodeCommand { skip_revisions: Some(skip) }.encode_to_vec().into();
+        let printed = json!({"skip_revisions": {"below": 5, "to": 9, "compacts": true}});
+        assert_eq!(command(&entry), printed);
     }
 }

@@ -6,6 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use kontiki::machine::{Applied, Handle, ProposeError, ReadPermit, Refused};
 use kontiki::{Consistency, NodeId, ReadError, Term};
+use prost::Message;
 use tokio::sync::{Semaphore, watch};
 use tokio::time::{Instant, timeout};
 use tonic::metadata::MetadataMap;
@@ -17,6 +18,7 @@ use super::refusal;
 use crate::config::ServeConfig;
 use crate::proto::etcdserverpb::alarm_request::AlarmAction;
 use crate::proto::etcdserverpb::{AlarmMember, AlarmRequest, AlarmType, ResponseHeader};
+use crate::proto::kontiki::NodeCommand;
 use crate::proto::kontiki::command::Action;
 use crate::server::net::limits::LOOKUPS_MAX;
 use crate::server::observe::metrics::Metrics;
@@ -133,7 +135,12 @@ impl Backend {
     pub(crate) async fn propose(&self, caller: &Caller, action: Action) -> Result<Answer, Status> {
         self.require_permission(caller, &action).await?;
         self.require_space(&action).await?;
-        self.replicate(caller, action).await
+        self.replicate(encode(caller, action)).await
+    }
+
+    /// Replicates a command that only nodes may give, like [`Self::propose`].
+    pub(crate) async fn propose_as_node(&self, command: NodeCommand) -> Result<Answer, Status> {
+        self.replicate(command.encode_to_vec().into()).await
     }
 
     /// Rejects the request if the caller may not make it. The same check decides when the command
@@ -172,16 +179,16 @@ impl Backend {
             );
             let action = AlarmAction::Activate.into();
             let raise = Action::Alarm(AlarmRequest { action, member_id, alarm });
-            if let Err(status) = Box::pin(self.replicate(&Caller::Node, raise)).await {
+            if let Err(status) = Box::pin(self.replicate(encode(&Caller::Node, raise))).await {
                 tracing::warn!(%status, "cannot raise the NOSPACE alarm");
             }
         }
         Err(KvError::NoSpace.into())
     }
 
-    async fn replicate(&self, caller: &Caller, action: Action) -> Result<Answer, Status> {
+    async fn replicate(&self, command: Bytes) -> Result<Answer, Status> {
         let proposing = self.metrics.proposing();
-        let outcome = self.submit(encode(caller, action)).await;
+        let outcome = self.submit(command).await;
         if matches!(&outcome, Err(status) if status.code() == Code::Unavailable) {
             proposing.failed();
         }

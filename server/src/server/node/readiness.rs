@@ -11,9 +11,8 @@ use tonic::Status;
 use super::backend::{Backend, stopped};
 use super::corruption::Checks;
 use crate::backup::Continuation;
-use crate::proto::kontiki::command::Action;
+use crate::proto::kontiki::NodeCommand;
 use crate::server::observe::service_manager::ServiceManager;
-use crate::store::Caller;
 
 /// The message of refusals and of the status.
 pub(crate) const NOT_CAUGHT_UP: &str =
@@ -85,7 +84,7 @@ async fn catch_up(backend: &Backend, restore: Option<Continuation>) -> Result<()
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     if let Some(skip) = restore.and_then(|restore| restore.command(backend.reader.revision(), now))
     {
-        backend.propose(&Caller::Node, Action::SkipRevisions(skip)).await?;
+        backend.propose_as_node(NodeCommand { skip_revisions: Some(skip) }).await?;
     }
     Ok(())
 }

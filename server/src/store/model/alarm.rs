@@ -75,7 +75,7 @@ impl Alarms {
             _ if self.0.is_empty() => Ok(()),
             // These actions are needed to resolve the alarm.
             Action::Alarm(_) | Action::SetMember(_) | Action::LeaseCheckpoint(_) => Ok(()),
-            Action::HashCheck(_) | Action::HashReport(_) | Action::SkipRevisions(_) => Ok(()),
+            Action::HashCheck(_) | Action::HashReport(_) => Ok(()),
             _ if is_active(AlarmType::Corrupt) => Err(KvError::CorruptCluster),
             _ if is_active(AlarmType::Nospace) && cost(action) > 0 => Err(KvError::NoSpace),
             _ => Ok(()),
@@ -109,7 +109,6 @@ pub fn cost(action: &Action) -> u64 {
         | Action::Auth(_)
         | Action::SetMember(_)
         | Action::HashCheck(_)
-        | Action::SkipRevisions(_)
         | Action::HashReport(_) => 0,
     }
 }

@@ -19,7 +19,7 @@ use crate::proto::etcdserverpb::{
     LeaseGrantResponse, LeaseRevokeResponse, PutRequest, PutResponse, TxnRequest, TxnResponse,
 };
 use crate::proto::kontiki::command::Action;
-use crate::proto::kontiki::{Command, HashReport, SetMember, SkipRevisions};
+use crate::proto::kontiki::{Command, HashReport, NodeCommand, SetMember, SkipRevisions};
 use crate::store::error::{Failure, KvError, StoreError};
 use crate::store::model::auth::Caller;
 use crate::store::state::State;
@@ -117,7 +117,7 @@ pub(in crate::store) fn apply(
 
 fn perform(state: &mut State, entry: &Entry, bytes: &Bytes) -> Result<Answer, Failure> {
     let command = Command::decode(bytes.clone()).map_err(|_| KvError::NotCapable)?;
-    let action = command.action.ok_or(KvError::NotCapable)?;
+    let Some(action) = command.action else { return perform_for_node(state, bytes) };
     state.mark.alarms.admit(&action)?;
     state.authorize(&Caller::decode(command.caller), &action)?;
     match action {
@@ -151,10 +151,16 @@ fn perform(state: &mut State, entry: &Entry, bytes: &Bytes) -> Result<Answer, Fa
             set_member(state, member);
             Ok(Answer::SetMember)
         }
-        Action::SkipRevisions(skip) => Ok(Answer::Compact(skip_revisions(state, skip))),
         Action::HashCheck(_) => Ok(Answer::HashCheck(StateView::new(state))),
         Action::HashReport(report) => Ok(Answer::HashReport(report)),
     }
+}
+
+/// Applies a [`NodeCommand`]. Neither alarms nor permissions hold it back.
+fn perform_for_node(state: &mut State, bytes: &Bytes) -> Result<Answer, Failure> {
+    let command = NodeCommand::decode(bytes.clone()).map_err(|_| KvError::NotCapable)?;
+    let skip = command.skip_revisions.ok_or(KvError::NotCapable)?;
+    Ok(Answer::Compact(skip_revisions(state, skip)))
 }
 
 fn put(state: &mut State, request: PutRequest, len: usize) -> Result<PutResponse, Failure> {

@@ -38,7 +38,6 @@ impl State {
             | Action::Auth(_)
             | Action::SetMember(_)
             | Action::HashCheck(_)
-            | Action::SkipRevisions(_)
             | Action::HashReport(_) => access.check_admin(),
         }
     }

@@ -106,11 +106,7 @@ impl Model {
                 Ok(Answer::LeaseCheckpoint(ids.collect()))
             }
             Action::SetMember(_) => Ok(Answer::SetMember),
-            Action::Alarm(_)
-            | Action::Auth(_)
-            | Action::HashCheck(_)
-            | Action::HashReport(_)
-            | Action::SkipRevisions(_) => {
+            Action::Alarm(_) | Action::Auth(_) | Action::HashCheck(_) | Action::HashReport(_) => {
                 panic!("the model has no alarms, users and checks")
             }
         }

@@ -43,10 +43,7 @@ pub(super) fn is_valid(action: &Action) -> bool {
         Action::Txn(request) => validate_txn(request, 128).is_ok(),
         Action::LeaseGrant(_) | Action::LeaseRevoke(_) | Action::LeaseCheckpoint(_) => true,
         Action::Compact(_) | Action::Alarm(_) | Action::SetMember(_) => true,
-        Action::Auth(_)
-        | Action::HashCheck(_)
-        | Action::HashReport(_)
-        | Action::SkipRevisions(_) => true,
+        Action::Auth(_) | Action::HashCheck(_) | Action::HashReport(_) => true,
     }
 }
 
