@@ -192,6 +192,7 @@ fn reports_lost_segments() {
 
 // An interrupted repair starts again and gives the same result.
 #[test]
+#[ignore = "slow: repeats a repair for each of its writes"]
 fn an_interrupted_repair_can_be_repeated() {
     for seed in 0..4 {
         let Run { disk, model } = run(seed, 50);

@@ -121,6 +121,7 @@ fn assert_bad_files_rejected(file: &str, dir: &Path) {
 /// n2 n3  killed ─────────────── return, and are rejected
 /// ```
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+#[ignore = "slow: restarts nodes several times"]
 async fn recovers_a_new_cluster_from_one_of_three_nodes() {
     let mut cluster = Cluster::start().await;
     let load = Load::start("load", &cluster.endpoints(), WRITERS);

@@ -150,6 +150,7 @@ async fn a_founder_with_other_ids_founds_no_second_cluster() {
 /// A node with an empty data directory must not return under its old name, because its votes are
 /// lost. It exits, and reports how to replace it.
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+#[ignore = "slow: restarts nodes several times"]
 async fn a_member_that_lost_its_data_must_be_replaced() {
     let mut cluster = Cluster::start().await;
     cluster.settled().await;

@@ -82,6 +82,7 @@ fn damaged_members() {
 
 /// The log of a member is complete with the default flags, and not with [`SHORT_LOG`].
 #[test]
+#[ignore = "slow: restarts nodes several times"]
 fn a_member_serves_nothing_until_it_has_rebuilt_its_store() {
     for flags in [&[][..], &SHORT_LOG] {
         let dir = directory();

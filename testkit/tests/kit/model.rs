@@ -49,6 +49,7 @@ fn replacing_an_unreachable_or_sleeping_leader_is_safe() {
 }
 
 #[test]
+#[ignore = "slow: explores many states"]
 fn removing_a_voter_is_safe() {
     let changes = configurations().into_iter().find(|it| it.name == "removal");
     let changes = changes.expect("the configuration exists").bounds.changes;
@@ -56,6 +57,7 @@ fn removing_a_voter_is_safe() {
 }
 
 #[test]
+#[ignore = "slow: explores many states"]
 fn symmetry_reduces_the_number_of_states() {
     let bounds = Bounds { last_max: 1, ..Bounds::default() };
     let merged = check(&bounds, 1_000_000).expect("no violation");

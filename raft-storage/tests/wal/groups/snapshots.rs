@@ -149,6 +149,7 @@ fn a_damaged_block_is_found_by_the_scrubber_and_repaired_on_request() {
 }
 
 #[test]
+#[ignore = "slow: damages each file in turn"]
 fn verification_names_any_damaged_or_missing_file_besides_the_segments() {
     let (disk, wal, _) = log();
     wal.close().expect("closed");

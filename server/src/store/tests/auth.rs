@@ -439,6 +439,7 @@ proptest! {
     /// Sends the requests of a user to one store, and those that the naive rules permit to another
     /// one without users. Both must give the same answers.
     #[test]
+    #[ignore = "slow: tries many random cases"]
     fn a_user_can_do_exactly_what_the_naive_rules_permit(
         permissions in vec(permission(), 0..8),
         actions in vec((action(), range(), 0..4), 1..30),

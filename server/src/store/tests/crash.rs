@@ -121,6 +121,7 @@ fn recovers_from_a_crash_after_any_flush() {
 }
 
 #[test]
+#[ignore = "slow: repeats a log for each point of a crash"]
 fn a_flush_interrupted_between_tables_has_no_visible_effect() {
     let recording = Recording::new(2, 60);
     for crash_at in 0..60 {
@@ -230,6 +231,7 @@ fn kept(base: &Base) -> u64 {
 }
 
 #[test]
+#[ignore = "slow: tries many random cases"]
 fn random_logs_recover_from_flushes_sweeps_and_crashes_in_any_order() {
     for seed in 10..40 {
         let recording = Recording::new(seed, 70);

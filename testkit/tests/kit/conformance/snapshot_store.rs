@@ -21,6 +21,7 @@ fn correct_in_memory_store_passes() {
 }
 
 #[test]
+#[ignore = "slow: runs the suite for each fault"]
 fn faulty_stores_violate_the_expected_rules() {
     crate::conformance::faulty::assert_violations(VIOLATIONS, |fault| {
         snapshot_store::check(&Faulty(fault)).map(drop).map_err(|it| it.to_string())

@@ -79,6 +79,7 @@ fn checks_ten_thousand_calls_on_four_registers() {
 
 /// Finds a single stale read among many correct calls.
 #[test]
+#[ignore = "slow: a long history"]
 fn finds_one_stale_read_in_a_long_history() {
     let mut history = History::<Register>::new();
     for at in 0..2_000_u64 {

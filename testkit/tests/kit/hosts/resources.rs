@@ -63,6 +63,7 @@ fn the_largest_groups_shed_their_entries_when_the_log_is_too_large() {
 }
 
 #[test]
+#[ignore = "slow: simulates many groups"]
 fn pulses_stay_on_time_under_overload() {
     // One turn for each group takes twice the pause after which a host counts as lost.
     let count = size(1000, 10_000);

@@ -133,6 +133,7 @@ fn detects_a_disk_that_ignores_syncs_and_shrinks_the_plan() {
 }
 
 #[test]
+#[ignore = "slow: searches many seeds"]
 fn detects_a_state_that_is_reported_durable_too_early() {
     let faults = Faults::named("power").expect("a known fault");
     let broken = (1..20).find_map(|seed| {

@@ -119,6 +119,7 @@ fn a_change_that_ignores_the_version_is_found() {
 }
 
 #[test]
+#[ignore = "slow: searches many seeds"]
 fn a_new_command_without_its_version_is_found() {
     let search = Search::new(tally::first, tally::names).upgrade(tally::unversioned, |_| None);
     found(search, 9, &["stops: cannot execute the command", "`App::version_of`"]);

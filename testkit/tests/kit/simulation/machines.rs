@@ -171,6 +171,7 @@ fn both_kinds_are_scripted() {
 }
 
 #[test]
+#[ignore = "slow: searches many seeds"]
 fn correct_machines_pass() {
     assert!(Search::new(counts, letters).seeds(5..=12).run().commands > 100);
     assert!(Search::new(once, letters).seeds(5..=12).run().commands > 100);

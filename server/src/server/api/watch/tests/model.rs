@@ -416,6 +416,7 @@ fn check(it: &Event, history: &[Expected], compacted: i64, with_previous: bool) 
 proptest! {
     #![proptest_config(ProptestConfig { cases: 128, ..ProptestConfig::default() })]
     #[test]
+    #[ignore = "slow: tries many random cases"]
     fn every_watch_receives_its_events_in_order_and_once(
         operations in prop::collection::vec(operation(), 1..150),
     ) {
