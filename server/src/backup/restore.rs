@@ -47,7 +47,7 @@ pub struct Restored {
     pub status: SnapshotStatus,
     /// The id of the new cluster.
     pub cluster_id: u64,
-    /// The revision at which the new cluster starts, unless it raises it to the time of that start.
+    /// The revision in the new directory. The first start may raise it to the time in microseconds.
     pub revision: i64,
 }
 
