@@ -79,7 +79,6 @@ fn commands_that_have_not_begun_by_the_call_timeout_are_not_executed() {
 }
 
 #[test]
-#[ignore = "slow: simulates many faults"]
 fn every_outcome_is_true_through_faults() {
     World::search(0..2, async |world| {
         let nodes = world.start(3, |it| it.start(Indexes::default())).await;

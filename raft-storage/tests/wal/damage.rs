@@ -51,7 +51,6 @@ fn damaged(image: &Image, path: &Path, offset: usize, value: u8) -> SimDisk {
 }
 
 #[test]
-#[ignore = "slow: changes each byte of a log"]
 fn detects_every_changed_byte_as_corruption() {
     let (wal, disk, model) = small_log();
     let unmarked = disk.image();

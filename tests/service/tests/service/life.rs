@@ -37,7 +37,6 @@ impl<F: Fn()> Drop for OnDrop<F> {
 }
 
 #[test]
-#[ignore = "slow: restarts nodes several times"]
 fn a_service_is_released_rolled_back_backed_up_and_restored() {
     let group = Group::new("first");
     let deposits = under_load(&group, |let_run| {
