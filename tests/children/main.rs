@@ -30,8 +30,8 @@ fn start_slow_child() {
 
 /// Restarts a node without a pause, while child processes start.
 async fn restart(with: impl Fn(Builder) -> Builder) {
-    let (_running, ended) = mpsc::channel::<()>();
-    thread::spawn(move || {
+    let (running, ended) = mpsc::channel::<()>();
+    let starter = thread::spawn(move || {
         while ended.try_recv() == Err(TryRecvError::Empty) {
             start_slow_child();
         }
@@ -43,6 +43,9 @@ async fn restart(with: impl Fn(Builder) -> Builder) {
         assert_eq!(node.execute(()).await, Ok(count));
         node.shutdown().await;
     }
+    // A child that outlived this process would abort with a message.
+    drop(running);
+    starter.join().expect("the children end");
 }
 
 #[tokio::test]
