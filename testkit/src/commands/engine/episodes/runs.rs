@@ -11,7 +11,7 @@ use crate::commands::engine::plan::SECOND;
 use crate::commands::engine::service::Command;
 
 /// Sends large batches over slow links, so that a fault meets a run that is only partly replicated. A
-/// new leader, a snapshot or a power failure then cuts the run.
+/// new leader, a snapshot, a shutdown or a power failure then cuts the run.
 pub(super) async fn cut_batches(episode: &Episode) {
     let group = episode.pick([GroupId::ROOT, episode.pick(episode.groups())]);
     let network = episode.world.network();
@@ -25,15 +25,23 @@ pub(super) async fn cut_batches(episode: &Episode) {
         let load = episode.start(Load { mix: Mix::Batches, pause_ms: 100, group: Some(group) });
         episode.pause(500).await;
         drop(load);
-        match episode.below(7) {
+        match episode.below(10) {
             0 | 1 => network.isolate(leader.id()),
             2 => leader.kill(),
             3 => episode.pick([leader, follower]).disk().cut_after(episode.below(6)),
             4 => episode.world.machines().iter().for_each(Machine::cut_power),
             5 => network.cut_one_way(leader.id(), follower.id()),
-            _ => {
+            6 => {
                 network.cut_one_way(leader.id(), OUTSIDE);
                 follower.kill();
+            }
+            _ => {
+                // The node never learns that the rest of the run is committed.
+                let deaf = episode.pick([leader, follower]);
+                for other in episode.world.machines().iter().filter(|it| it.id() != deaf.id()) {
+                    network.cut_one_way(other.id(), deaf.id());
+                }
+                deaf.stop().await;
             }
         }
         sleep(episode.pick([SECOND / 5, 2 * SECOND, 4 * SECOND])).await;
