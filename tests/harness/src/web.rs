@@ -35,12 +35,17 @@ pub fn connect(port: u16) -> io::Result<TcpStream> {
     Ok(connection)
 }
 
+/// Sends a raw request. Reads wait up to [`DEADLINE`], because a busy machine may take long to answer.
+fn send(port: u16, request: &str) -> io::Result<TcpStream> {
+    let mut connection = connect(port)?;
+    connection.set_read_timeout(Some(DEADLINE))?;
+    connection.write_all(request.as_bytes())?;
+    Ok(connection)
+}
+
 /// Sends a raw request to a node, and returns the status and the body of the answer.
 pub fn exchange(port: u16, request: &str) -> io::Result<(u16, String)> {
-    let mut connection = connect(port)?;
-    connection.write_all(request.as_bytes())?;
-    let mut answer = String::new();
-    connection.read_to_string(&mut answer)?;
+    let answer = io::read_to_string(send(port, request)?)?;
     let invalid = || io::Error::new(io::ErrorKind::InvalidData, answer.clone());
     let (head, body) = answer.split_once("\r\n\r\n").ok_or_else(invalid)?;
     let status = head.split(' ').nth(1).and_then(|status| status.parse().ok());
@@ -48,12 +53,8 @@ pub fn exchange(port: u16, request: &str) -> io::Result<(u16, String)> {
 }
 
 /// Like [`exchange`], for a server that keeps the connection open and states the length of the body.
-/// Waits up to [`DEADLINE`] for the answer.
 pub(crate) fn exchange_sized(port: u16, request: &str) -> io::Result<(u16, String)> {
-    let mut connection = connect(port)?;
-    connection.set_read_timeout(Some(DEADLINE))?;
-    connection.write_all(request.as_bytes())?;
-    let mut answer = BufReader::new(connection);
+    let mut answer = BufReader::new(send(port, request)?);
     let head =
         answer.by_ref().lines().take_while(|line| !line.as_ref().is_ok_and(String::is_empty));
     let head: Vec<String> = head.collect::<io::Result<_>>()?;
