@@ -37,7 +37,7 @@ const TMPFS_MAGIC: rustix::fs::FsWord = 0x0102_1994;
 /// command builds those programs, runs each workload on three nodes of each system, prints Markdown
 /// tables of the medians, and draws a picture. Progress goes to the standard error.
 ///
-/// The defaults take about 25 minutes after the build, and need an idle machine. For a first look,
+/// The defaults take about 35 minutes after the build, and need an idle machine. For a first look,
 /// pass --systems execute --workloads disk/16/64 --rounds 1. Needs Linux, strace, Go for dragonboat and
 /// hashicorp/raft, and Java with Maven for SOFAJRaft and Aeron.
 #[derive(Parser)]
