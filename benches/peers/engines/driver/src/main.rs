@@ -29,6 +29,11 @@ const PAGE: &str = "../../docs/internals/performance.md";
 const PICTURE: &str = "../../docs/internals/engines.svg";
 /// With more callers, a single call can take a second, so runs take twice as long.
 const SLOW_CALLERS: u64 = 50_000;
+const DURATION: Duration = Duration::from_millis(1200);
+/// Commands of this size fill a log's buffers every few seconds, and writing them out stalls some
+/// libraries. A short run would measure either a stall or none, so these runs span several.
+const LARGE_BYTES: u64 = 1024;
+const LARGE_DURATION: Duration = Duration::from_secs(20);
 const TMPFS_MAGIC: rustix::fs::FsWord = 0x0102_1994;
 
 /// Compares Kontiki's engine with other Raft libraries.
@@ -37,7 +42,7 @@ const TMPFS_MAGIC: rustix::fs::FsWord = 0x0102_1994;
 /// command builds those programs, runs each workload on three nodes of each system, prints Markdown
 /// tables of the medians, and draws a picture. Progress goes to the standard error.
 ///
-/// The defaults take about 35 minutes after the build, and need an idle machine. For a first look,
+/// The defaults take about 50 minutes after the build, and need an idle machine. For a first look,
 /// pass --systems execute --workloads disk/16/64 --rounds 1. Needs Linux, strace, Go for dragonboat and
 /// hashicorp/raft, and Java with Maven for SOFAJRaft and Aeron.
 #[derive(Parser)]
@@ -62,9 +67,10 @@ struct Options {
     /// The time for which the callers run before each measurement
     #[arg(long, value_name = "SECONDS", default_value = "0.4", value_parser = seconds)]
     warmup: Duration,
-    /// The time of each measurement; both times double above 50,000 callers
-    #[arg(long, value_name = "SECONDS", default_value = "1.2", value_parser = seconds)]
-    duration: Duration,
+    /// The time of each measurement; both times double above 50,000 callers [default: 1.2, or
+    /// 20 for commands of 1,024 bytes or more]
+    #[arg(long, value_name = "SECONDS", value_parser = seconds)]
+    duration: Option<Duration>,
     /// A directory on the disk to measure [default: the temporary directory]
     #[arg(long, env = "BENCH_DIR")]
     dir: Option<PathBuf>,
@@ -178,9 +184,7 @@ fn run(
     for round in 1..=options.rounds {
         eprintln!("round {round} of {}, after {} s", options.rounds, start.elapsed().as_secs());
         for &(workload, ref systems) in plan {
-            let factor = if workload.callers > SLOW_CALLERS { 2 } else { 1 };
-            let timing =
-                Timing { warm: factor * options.warmup, measure: factor * options.duration };
+            let timing = timing(options, workload);
             // An election takes as long as a run, so all systems hold theirs at once, and then idle
             // until their turn. Aeron never idles, and a JVM compiles, so those start in their turn.
             // So do large states, which would take each other's memory.
@@ -211,6 +215,12 @@ fn run(
     }
     eprintln!("done after {} s", start.elapsed().as_secs());
     Ok((results, failures))
+}
+
+fn timing(options: &Options, workload: Workload) -> Timing {
+    let default = if workload.bytes() >= LARGE_BYTES { LARGE_DURATION } else { DURATION };
+    let factor = if workload.callers > SLOW_CALLERS { 2 } else { 1 };
+    Timing { warm: factor * options.warmup, measure: factor * options.duration.unwrap_or(default) }
 }
 
 fn describe(sample: &Sample) -> String {
@@ -259,6 +269,17 @@ mod tests {
     #[test]
     fn the_page_has_every_table() {
         page_with(&Results::default()).expect("--publish finds its tables");
+    }
+
+    #[test]
+    fn large_commands_run_longer_unless_a_duration_is_given() {
+        let millis = |arguments: &str| {
+            let options = Options::parse_from(["compare"].into_iter().chain(arguments.split(' ')));
+            timing(&options, options.workloads[0][0]).measure.as_millis()
+        };
+        assert_eq!(millis("--workloads disk/1023/1024"), 1200);
+        assert_eq!(millis("--workloads disk/1024/1024"), 20_000);
+        assert_eq!(millis("--workloads disk/1024/1024 --duration 3"), 3000);
     }
 
     #[test]
