@@ -8,7 +8,7 @@ use std::net::TcpListener;
 use std::sync::atomic::{AtomicU16, Ordering};
 
 const FIRST: u16 = 10_000;
-const COUNT: u16 = 18_000;
+const COUNT: u16 = 17_000;
 /// The first base port, and the number of them. Each has two ports.
 const FIRST_BASE: u16 = 1_100;
 const BASES: u16 = 500;
@@ -21,8 +21,9 @@ pub fn free(count: usize) -> Vec<u16> {
     let candidates = std::iter::repeat_with(|| {
         FIRST + (start + NEXT.fetch_add(1, Ordering::Relaxed) % COUNT) % COUNT
     });
-    let of_clusters = FIRST_BASE + 20_000..FIRST_BASE + 20_000 + 2 * BASES;
-    candidates.filter(|port| !of_clusters.contains(port) && is_free(*port)).take(count).collect()
+    // Move past the ports of clusters. If they were skipped, many programs would begin at the same port.
+    let moved = |port| if port < FIRST_BASE + 20_000 { port } else { port + 2 * BASES };
+    candidates.map(moved).filter(|port| is_free(*port)).take(count).collect()
 }
 
 /// Returns a free `--base-port` for `kontiki cluster` with up to three nodes: its ports and those
