@@ -6,11 +6,12 @@ use kontiki_client::concurrency::clock::BootInstant;
 use kontiki_client::concurrency::{AcquireError, Election, Fence, Session, SessionError};
 use kontiki_client::{Client, ClientError};
 use rustix::process::Signal;
-use tokio::time::{Instant, sleep, timeout, timeout_at};
+use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
 
 use super::holders::Holders;
 use super::link::{Ending, Link, Order, Report};
 use super::lock::LockOptions;
+use super::process::Process;
 use super::signals::{self, SPREAD, STOPS, Signals};
 use super::tree::{self, Tree};
 use super::witness::{Reach, Witness};
@@ -23,6 +24,8 @@ use crate::output;
 const LOST: u8 = 75;
 /// The pause between two attempts while the store does not answer.
 const PAUSE: Duration = Duration::from_millis(200);
+/// The longest time for which a signal waits for the id of the program, which may be its sender.
+const START_MAX: Duration = Duration::from_millis(500);
 
 pub(super) struct Candidate {
     mode: Mode,
@@ -186,6 +189,7 @@ impl Candidate {
         let mut stop_at = None;
         let mut is_lost = false;
         let mut order = Some(Order::start(fence, deadline));
+        let started_by = Instant::now() + START_MAX;
         loop {
             if let Some(order) = order.take() {
                 let sent = timeout(patience, link.send(&order)).await;
@@ -214,8 +218,14 @@ impl Candidate {
                     None => Ending::Expired,
                 }),
                 // The only branch that can be ready without end comes last.
-                signal = self.signals.next() => {
-                    let pass = |signal: Signal| Order::Pass { signal: signal.as_raw() };
+                signal = async {
+                    if witness.program.is_none() {
+                        sleep_until(started_by).await;
+                    }
+                    self.signals.next().await
+                } => {
+                    let pass =
+                        |signal: Signal| Order::Pass { signal: signal.as_raw(), reached_group: None };
                     order = match witness.reach(signal, &self.tree).await {
                         _ if signal == Signal::TSTP => {
                             link.send(&pass(signal)).await;
@@ -223,9 +233,10 @@ impl Candidate {
                             Some(pass(Signal::CONT))
                         }
                         // The program decides what a key means: Ctrl-C only cancels a query of `psql`.
-                        Reach::Terminal { has_reached_program } => {
+                        Reach::Terminal => {
                             self.has_seen_ctrl_c |= signal == Signal::INT;
-                            (!has_reached_program).then(|| pass(signal))
+                            let reached_group = Process::own().facts().map(|own| own.group);
+                            Some(Order::Pass { signal: signal.as_raw(), reached_group })
                         }
                         reach if STOPS.contains(&signal) && reach != Reach::FromProgram && stop_at.is_none() => {
                             self.signals.note(signal);

@@ -16,6 +16,7 @@ use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader, Lines};
 use tokio::net::{UnixListener, UnixStream};
 use tokio::process::Command;
 
+use super::process::Process;
 use super::program::StartError;
 use super::witness::Witness;
 use crate::cli::Failure;
@@ -32,8 +33,8 @@ pub(super) enum Order {
     Extend { deadline_us: u64 },
     /// Stops the program, because the candidate has got a signal. `is_signalled`: so has the program.
     Stop { is_signalled: bool },
-    /// Passes a signal on to the program.
-    Pass { signal: i32 },
+    /// Passes a signal on to the program, unless that is in `reached_group`, which has got it already.
+    Pass { signal: i32, reached_group: Option<Process> },
 }
 
 /// A message to the candidate.

@@ -4,13 +4,14 @@ use std::fs::{self, File};
 use std::{fmt, io};
 
 use rustix::process::{Pid, Signal};
+use serde::{Deserialize, Serialize};
 
 /// `PF_FORKNOEXEC` among the flags of a process.
 const IS_FORK: u64 = 0x40;
 
 /// The name of a directory in `/proc`. It differs from the process's id if `/proc` belongs to another PID
 /// namespace.
-#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(super) struct Process(String);
 
 /// Some fields of proc_pid_stat(5).

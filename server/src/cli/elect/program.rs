@@ -78,7 +78,7 @@ impl Program {
         Self { pid, seen }
     }
 
-    /// Notes the name and the group of the program, which are gone once it is reaped.
+    /// Notes the name and the session of the program, which are gone once it is reaped.
     pub(super) fn observe(&mut self) {
         if let Some((process, seen)) = &mut self.seen
             && let Some(facts) = process.facts()
@@ -87,13 +87,16 @@ impl Program {
         }
     }
 
-    /// Passes a signal on to the running program.
-    pub(super) fn pass(&self, signal: Signal, tree: &Tree) {
-        let Some((program, Facts { group, .. })) = &self.seen else { return };
+    /// Passes a signal on to the running program, unless it is in `reached_group`.
+    pub(super) fn pass(&self, signal: Signal, reached_group: Option<&Process>, tree: &Tree) {
+        let Some((program, _)) = &self.seen else { return };
+        let Some(Facts { group, .. }) = program.facts() else { return };
+        if reached_group == Some(&group) {
+            return;
+        }
         // These would end the children of the program, which do not expect them.
         let is_private = [Signal::USR1, Signal::USR2].contains(&signal);
-        let is_in_group =
-            |process: &Process| process.facts().is_some_and(|own| own.group == *group);
+        let is_in_group = |process: &Process| process.facts().is_some_and(|own| own.group == group);
         for process in tree.descendants() {
             if process == *program || (!is_private && is_in_group(&process)) {
                 drop(process.send(signal)); // Ignore the error: it has ended.

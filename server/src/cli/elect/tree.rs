@@ -8,7 +8,7 @@ use std::time::Duration;
 use std::{fs, io};
 
 use rustix::io::Errno;
-use rustix::process::{Pid, Signal, WaitOptions, WaitStatus, wait};
+use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, WaitOptions, WaitStatus, wait, waitid};
 use tokio::signal::unix::SignalKind;
 use tokio::time::{Instant, sleep};
 
@@ -60,13 +60,20 @@ impl Tree {
     }
 
     /// Removes the children that have ended, and returns the status of `child` if it is among them.
-    pub(super) fn reap(&mut self, child: Pid) -> Reaped {
+    ///
+    /// Calls `last_look` between the end of a child and its removal from `/proc`.
+    pub(super) fn reap(&mut self, child: Pid, mut last_look: impl FnMut()) -> Reaped {
+        let peek = WaitIdOptions::EXITED | WaitIdOptions::NOHANG | WaitIdOptions::NOWAIT;
         let mut status = None;
         loop {
+            match waitid(WaitId::All, peek) {
+                Ok(Some(_)) => last_look(),
+                Err(Errno::CHILD) => return Reaped { status, is_empty: true },
+                Ok(None) | Err(_) => break,
+            }
             match wait(WaitOptions::NOHANG) {
                 Ok(Some((pid, found))) if pid == child => status = Some(found),
                 Ok(Some(_)) => {}
-                Err(Errno::CHILD) => return Reaped { status, is_empty: true },
                 Ok(None) | Err(_) => break,
             }
         }
@@ -141,7 +148,7 @@ impl Tree {
     /// Kills all processes, and waits until none is left.
     pub(super) async fn kill(&mut self) {
         let mut pause = PAUSE_MIN;
-        while !self.reap(rustix::process::getpid()).is_empty {
+        while !self.reap(rustix::process::getpid(), || ()).is_empty {
             self.send_kill();
             sleep(pause).await;
             pause = (pause * 2).min(PAUSE_MAX);

@@ -16,6 +16,7 @@ use tokio::signal::unix::{self, SignalKind};
 use tokio::time::sleep;
 
 use super::link::{Ending, Link, Order, Report, WATCHDOG_NAME};
+use super::process::Process;
 use super::program::{self, Program};
 use super::signals::{self, Signals};
 use super::tree::Tree;
@@ -93,6 +94,7 @@ impl Watchdog {
         let mut stop_at = None;
         let mut is_terminating = false;
         let mut ended_at = None;
+        let mut to_pass: Option<(Signal, Option<Process>)> = None;
         loop {
             let now = BootInstant::now();
             if now >= deadline {
@@ -102,16 +104,25 @@ impl Watchdog {
                 ending.get_or_insert(Ending::Expired);
                 advance(&mut stop_at, deadline);
             }
-            if ended_at.is_none() {
-                program.observe();
-            }
-            let reaped = self.tree.reap(program.pid);
+            let reaped = self.tree.reap(program.pid, || {
+                if ended_at.is_none() {
+                    program.observe();
+                }
+            });
             if let Some(status) = reaped.status {
                 ended_at = Some(now);
                 ending.get_or_insert(Ending::from(status));
             }
             if reaped.is_empty {
                 return ending;
+            }
+            // Only now is it known whether the program has turned into a daemon.
+            if let Some((signal, reached_group)) = to_pass.take() {
+                let daemon = daemon_of(&program, ending.as_ref());
+                // After the end of the program, another process may have its id.
+                if let Some(receiver) = daemon.as_ref().or(ended_at.is_none().then_some(&program)) {
+                    receiver.pass(signal, reached_group.as_ref(), &self.tree);
+                }
             }
             // Until then, a child may still be writing the output of the program.
             if stop_at.is_none() && ended_at.is_some_and(|at| now >= at + self.grace) {
@@ -154,13 +165,8 @@ impl Watchdog {
                         let delay = if is_signalled { self.grace } else { Duration::ZERO };
                         advance(&mut stop_at, BootInstant::now() + delay);
                     }
-                    Some(Order::Pass { signal }) => {
-                        let daemon = daemon_of(&program, ending.as_ref());
-                        // After the end of the program, another process may have its id.
-                        let receiver = daemon.as_ref().or(ended_at.is_none().then_some(&program));
-                        if let Some((receiver, signal)) = receiver.zip(Signal::from_named_raw(signal)) {
-                            receiver.pass(signal, &self.tree);
-                        }
+                    Some(Order::Pass { signal, reached_group }) => {
+                        to_pass = Signal::from_named_raw(signal).map(|signal| (signal, reached_group));
                     }
                     Some(Order::Start { .. }) | None => break,
                 },

@@ -47,9 +47,7 @@ pub(super) enum Reach {
     /// The program has got it too, from a shell or a service manager.
     All,
     /// The terminal has sent it. A program that has left the group has not got it.
-    Terminal {
-        has_reached_program: bool,
-    },
+    Terminal,
     /// The program has sent it to its own group.
     FromProgram,
 }
@@ -96,16 +94,12 @@ impl Witness {
         let Some(sender) = answer.and_then(|sender| sender.parse().ok()) else {
             return Reach::OnlyCandidate;
         };
-        let find = |pid: i32| {
-            let has_pid = |process: &Process| process.pid().map(Pid::as_raw_pid) == Some(pid);
-            tree.descendants().into_iter().find(has_pid)
-        };
         if sender == KERNEL && self.own_group.is_none() && OF_TERMINALS.contains(&signal) {
-            let group_of = |process: Process| Some(process.facts()?.group);
-            let group = self.program.and_then(find).and_then(group_of);
-            return Reach::Terminal { has_reached_program: group == group_of(Process::own()) };
+            return Reach::Terminal;
         }
-        let is_from_program = self.program == Some(sender) || find(sender).is_some();
+        let is_sender = |process: &Process| process.pid().map(Pid::as_raw_pid) == Some(sender);
+        let is_from_program =
+            self.program == Some(sender) || tree.descendants().iter().any(is_sender);
         match (is_from_program, self.own_group) {
             (false, _) => Reach::All,
             (true, None) => Reach::FromProgram,

@@ -2,8 +2,10 @@
 
 use std::io::Write;
 use std::process::{ChildStdin, Stdio};
+use std::time::Duration;
 
 use kontiki_harness::{Process, command};
+use rustix::process::{Signal, kill_process};
 
 use super::signals::{NAMESPACE, has_pid_namespaces};
 use super::{LONG, Stage, code};
@@ -69,19 +71,42 @@ async fn ctrl_c_ends_the_calling_script_unless_the_program_handles_it() {
 
 #[tokio::test]
 async fn a_program_gets_ctrl_c_once_and_may_survive_it() {
-    // `setsid` leaves the group that the terminal signals.
-    for (wrapper, grace_s) in [("", 0.1), ("setsid", 0.1), ("setsid --fork", 0.9)] {
+    check_ctrl_c(Duration::ZERO).await;
+}
+
+#[tokio::test]
+async fn a_program_gets_ctrl_c_once_although_the_watchdog_is_late() {
+    check_ctrl_c(Duration::from_millis(900)).await;
+}
+
+/// The watchdog stands still from the start of the program until `delay` after the key.
+async fn check_ctrl_c(delay: Duration) {
+    let pause = if delay.is_zero() { ":" } else { "kill -STOP $PPID" };
+    let program = "trap 'echo >>keys' INT; echo >program
+        until [ -e keys ]; do sleep 0.02; done; sleep 2; exit 4";
+    let check = async |wrapper: &str, grace_s: f64| {
         let stage = Stage::start().await;
-        let caller =
-            format!("exec {BINARY} lock e {LONG} --grace={grace_s} -- {wrapper} sh program.sh");
-        let program = "trap 'echo >>keys' INT; echo >program
-            until [ -e keys ]; do sleep 0.02; done; sleep 2; exit 4";
+        let first =
+            format!("{pause}; echo $PPID >watchdog; echo $$ >first; exec {wrapper} sh program.sh");
+        let caller = format!("exec {BINARY} lock e {LONG} --grace={grace_s} -- sh -c '{first}'");
         let mut terminal = Terminal::start(&stage, &caller, program);
         stage.line("program", 1).await;
+        let status = format!("/proc/{}/status", stage.pid("first").await);
+        eventually("the key cannot end the launcher", async || {
+            let status = std::fs::read_to_string(&status).unwrap_or_default();
+            !status.contains("Name:\tsetsid") || status.contains("State:\tZ")
+        })
+        .await;
         terminal.press("\x03");
+        tokio::time::sleep(delay).await;
+        kill_process(stage.pid("watchdog").await, Signal::CONT).expect("sent");
         let outcome = (code(&mut terminal.process), stage.read("keys"));
         assert_eq!(outcome, (Some(4), "\n".into()), "{wrapper}");
-    }
+    };
+    check("", 0.1).await;
+    // `setsid` leaves the group that the terminal signals.
+    check("setsid", 0.1).await;
+    check("setsid --fork", 0.9).await;
 }
 
 #[tokio::test]
@@ -134,9 +159,20 @@ async fn a_signal_to_the_job_reaches_the_program_once_and_its_own_signal_stops_n
     stage.line("program", 1).await;
     terminal.press("\n");
     stage.line("terms", 1).await;
-    tokio::time::sleep(std::time::Duration::from_millis(500)).await;
+    tokio::time::sleep(Duration::from_millis(500)).await;
     std::fs::write(stage.path("finish"), "").expect("written");
     assert_eq!((code(&mut terminal.process), stage.read("terms")), (Some(0), "\n".into()));
+}
+
+#[tokio::test]
+async fn a_program_that_kills_its_group_at_once_has_failed() {
+    let stage = Stage::start().await;
+    let caller = format!("exec {BINARY} elect e {LONG} -- sh program.sh");
+    // The signal races with the report of the start.
+    for _ in 0..10 {
+        let mut terminal = Terminal::start(&stage, &caller, "kill 0");
+        assert_eq!(code(&mut terminal.process), Some(143));
+    }
 }
 
 #[tokio::test]
