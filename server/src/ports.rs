@@ -9,6 +9,8 @@ use std::sync::atomic::{AtomicU16, Ordering};
 
 const FIRST: u16 = 10_000;
 const COUNT: u16 = 17_000;
+/// About [`COUNT`] divided by the golden ratio, so that its multiples stay far apart.
+const STRIDE: u32 = 10_503;
 /// The first base port, and the number of them. Each has two ports.
 const FIRST_BASE: u16 = 1_100;
 const BASES: u16 = 500;
@@ -17,7 +19,7 @@ const BASES: u16 = 500;
 pub fn free(count: usize) -> Vec<u16> {
     static NEXT: AtomicU16 = AtomicU16::new(0);
     // Concurrent programs have similar process ids: spread their first ports.
-    let start = (std::process::id().wrapping_mul(977) % u32::from(COUNT)) as u16;
+    let start = (std::process::id().wrapping_mul(STRIDE) % u32::from(COUNT)) as u16;
     let candidates = std::iter::repeat_with(|| {
         FIRST + (start + NEXT.fetch_add(1, Ordering::Relaxed) % COUNT) % COUNT
     });
