@@ -12,18 +12,42 @@ use crate::life::under_load;
 /// The byte that marks a state in format 4. That of an earlier format is its number.
 const FORMAT_4_TAG: u8 = 5;
 
-/// Returns the bank that is built with the crates of a release.
-fn old_bank(commit: &str) -> PathBuf {
+/// Returns the bank that is built with the crates of a release, by default of the newest one.
+fn old_bank(commit: Option<&str>) -> PathBuf {
     let build = Path::new(env!("CARGO_MANIFEST_DIR")).join("../releases/build");
-    let built = Command::new(build).arg(commit).stderr(Stdio::inherit()).output().expect("runs");
+    let built = Command::new(build).args(commit).stderr(Stdio::inherit()).output().expect("runs");
     assert!(built.status.success(), "the old release cannot be built");
     Path::new(String::from_utf8(built.stdout).expect("a path").trim()).join("examples/bank")
 }
 
 #[test]
 #[ignore = "builds an earlier release"]
+fn a_group_of_the_newest_release_is_upgraded_under_load() {
+    let group = Group::stopped();
+    let old = old_bank(None);
+    ALL.into_iter().for_each(|id| group.run(id, &old, "first", None));
+    group.ok(1, "deposit Anna 1");
+
+    let deposits = under_load(&group, |let_run| {
+        group.restart(1, "first");
+        let_run();
+        // A node can still go back, with a snapshot that today's release has written.
+        group.snapshot(1);
+        group.run(1, &old, "first", None);
+        for id in ALL {
+            let_run();
+            group.snapshot(id);
+            group.restart(id, "first");
+        }
+        let_run();
+    });
+    group.assert_balances(&ALL, &json!({"Anna": deposits + 1}));
+}
+
+#[test]
+#[ignore = "builds an earlier release"]
 fn a_group_in_bincode_is_converted_once_all_members_are_upgraded() {
-    let (group, old) = (Group::stopped(), old_bank("6570a09"));
+    let (group, old) = (Group::stopped(), old_bank(Some("6570a09")));
     ALL.into_iter().for_each(|id| group.run(id, &old, "first", None));
     group.ok(1, "deposit Anna 1");
 
@@ -70,7 +94,7 @@ fn a_group_in_bincode_is_converted_once_all_members_are_upgraded() {
 #[test]
 #[ignore = "builds an earlier release"]
 fn a_group_begins_the_newest_format_once_all_members_are_upgraded() {
-    let (group, old) = (Group::stopped(), old_bank("33db866"));
+    let (group, old) = (Group::stopped(), old_bank(Some("33db866")));
     // Any of them may found the group, and must do so in a format that all can read.
     group.run(3, &old, "first", None);
     group.until(3, "snapshot", |_| true);
