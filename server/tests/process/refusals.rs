@@ -5,10 +5,13 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::time::Duration;
 
+use kontiki_harness::Program;
 use tempfile::TempDir;
 
 use crate::files::{copy_dir, write_until_flushed};
-use crate::kit::{Client, Cluster, ELECTION_MS, Node, Ran, Serve, ports, program, text, until};
+use crate::kit::{
+    BINARY, Client, Cluster, ELECTION_MS, Node, Ran, Serve, ports, program, text, until,
+};
 
 /// Returns the flags of a single-node cluster.
 pub(crate) fn single_node(dir: &TempDir, name: &str) -> Serve {
@@ -108,11 +111,14 @@ async fn rejects_unusable_data_directories() {
     };
     let raft = node.serve.data_dir.join("raft");
     set_mode(&raft, 0);
+    let mut serve = node.serve.clone();
     if std::fs::read_dir(&raft).is_ok() {
-        println!("skipped: this user ignores file permissions");
-    } else {
-        assert_refused(&node.serve, 1, &["closed/raft", "ermission denied"]);
+        // Root ignores file permissions, unless it gives up its capabilities.
+        let wrapper = ["--bounding-set=-all", "--inh-caps=-all", BINARY].map(str::to_owned);
+        serve.extra_args = wrapper.into_iter().chain(serve.args()).collect();
+        serve.program = Program::Other("setpriv".into());
     }
+    assert_refused(&serve, 1, &["closed/raft", "ermission denied"]);
     set_mode(&raft, 0o755);
     node.start();
     assert_kept(&node).await;
