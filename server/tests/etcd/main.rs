@@ -7,7 +7,7 @@
 //!                    └─▶ kontiki serve  ─┘
 //! ```
 //! `tests/clients/etcd` builds the etcd to compare with. `KONTIKI_ETCD` selects another one, with the
-//! etcdctl in the same directory. Without etcd, the tests print a message and pass.
+//! etcdctl in the same directory. Without etcd, the tests are skipped.
 //! `KONTIKI_ETCD_SEED` replays the random requests of a run.
 
 mod auth_call;
@@ -28,12 +28,12 @@ mod web;
 use pair::Pair;
 use server::{Etcd, Server};
 
-/// Starts both servers with empty data. Prints a message and returns `None` if there is no etcd.
+/// Starts both servers with empty data. Skips the test and returns `None` if there is no etcd.
 async fn start() -> Option<(Etcd, Pair)> {
     let etcd = match Etcd::find() {
         Ok(etcd) => etcd,
         Err(reason) => {
-            eprintln!("SKIPPED: {reason}");
+            kontiki_harness::skip(reason);
             return None;
         }
     };
@@ -69,7 +69,7 @@ async fn permissions_match_those_of_etcd() {
 fn the_tests_of_settings_know_every_flag_of_etcd() {
     let etcd = match Etcd::find() {
         Ok(etcd) => etcd,
-        Err(reason) => return eprintln!("SKIPPED: {reason}"),
+        Err(reason) => return kontiki_harness::skip(reason),
     };
     let tested = include_str!("../../src/config/flags/etcd.txt");
     let tested: Vec<&str> = tested.lines().filter_map(|line| line.split('=').next()).collect();

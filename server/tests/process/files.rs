@@ -190,7 +190,7 @@ async fn assert_serves_nothing(node: &Node) {
 async fn a_node_serves_clients_when_its_log_output_fails() {
     let full = Path::new("/dev/full");
     if !full.exists() {
-        println!("skipped: there is no {}", full.display());
+        kontiki_harness::skip(format!("there is no {}", full.display()));
         return;
     }
     let dir = tempfile::tempdir().expect("a directory");

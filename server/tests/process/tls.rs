@@ -186,7 +186,7 @@ async fn serves_every_protocol_with_mutual_tls() {
     get.args(secured.map(|(flag, value)| format!("{flag}={value}")));
     match get.output() {
         Ok(output) => assert_eq!(crate::kit::text(&output.stdout), "key\nvalue\n", "{output:?}"),
-        Err(error) => eprintln!("SKIPPED: etcdctl: {error}"),
+        Err(error) => kontiki_harness::skip(format!("cannot run etcdctl: {error}")),
     }
 
     // JSON and pages, with a certificate and without TLS.

@@ -1,11 +1,10 @@
 //! Headless Chromium, driven through `chromedriver` with the WebDriver protocol.
 
-use std::path::PathBuf;
-
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
-use crate::{Process, command, poll, ports, web};
+use crate::requirements::find;
+use crate::{Process, command, poll, ports, skip, web};
 
 /// The flags that keep the browser from using a screen and from contacting anything but the page.
 const FLAGS: [&str; 8] = [
@@ -31,13 +30,11 @@ pub struct Browser {
 }
 
 impl Browser {
-    /// Starts the `chromium` and the `chromedriver` in `PATH`. If one is missing, prints a message
-    /// and returns `None`, or panics if the variable `CI` is set.
+    /// Starts the `chromium` and the `chromedriver` in `PATH`. If one is missing, calls [`skip`]
+    /// and returns `None`.
     pub fn start() -> Option<Self> {
         let (Some(chromium), Some(driver)) = (find("chromium"), find("chromedriver")) else {
-            let reason = "chromium and chromedriver must be in PATH";
-            assert!(std::env::var_os("CI").is_none(), "{reason}");
-            println!("skipped: {reason}");
+            skip("chromium and chromedriver must be in PATH");
             return None;
         };
         let dir = tempfile::tempdir().expect("a directory");
@@ -165,9 +162,4 @@ impl Drop for Browser {
         // Killing the driver would leave the browser running. Ignore errors: both may have ended.
         let _ = self.send("DELETE", "", "");
     }
-}
-
-fn find(program: &str) -> Option<PathBuf> {
-    let path = std::env::var_os("PATH")?;
-    std::env::split_paths(&path).map(|dir| dir.join(program)).find(|file| file.is_file())
 }

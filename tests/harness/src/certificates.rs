@@ -102,7 +102,7 @@ fn replace(path: &Path, text: &str) {
 pub struct OpenSsl<'a>(pub &'a Path);
 
 impl OpenSsl<'_> {
-    /// Returns whether `openssl` is older than OpenSSL 3, or absent, and then says that the test is skipped.
+    /// Returns whether `openssl` is older than OpenSSL 3, or absent, and then calls [`skip`](crate::skip).
     /// On a Mac it is LibreSSL, which lacks Ed25519 and many options.
     pub fn is_missing() -> bool {
         let output = crate::command("openssl").arg("version").output();
@@ -110,7 +110,7 @@ impl OpenSsl<'_> {
         let major = |text: String| text.strip_prefix("OpenSSL ")?.split('.').next()?.parse().ok();
         let is_missing = version.ok().and_then(major) < Some(3_u32);
         if is_missing {
-            println!("skipped: openssl is not OpenSSL 3 or later");
+            crate::skip("openssl is not OpenSSL 3 or later");
         }
         is_missing
     }

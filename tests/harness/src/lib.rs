@@ -14,6 +14,7 @@ mod node;
 pub mod ports;
 mod process;
 pub mod proxy;
+mod requirements;
 #[cfg(feature = "store")]
 pub mod store;
 mod wait;
@@ -21,6 +22,7 @@ pub mod web;
 
 pub use node::{ELECTION_MS, HEARTBEAT_MS, Node, Program, Serve};
 pub use process::{Process, Ran, command, run_to_end};
+pub use requirements::skip;
 pub use wait::{DEADLINE, eventually, poll, until, with_deadline};
 
 /// Returns `127.0.0.1:PORT` with a free port.

@@ -7,7 +7,8 @@ use std::time::{Duration, Instant};
 
 use rustix::process::Signal;
 
-use crate::{Process, Ran, command, eventually, ports, run_to_end};
+use crate::requirements::find;
+use crate::{Process, Ran, command, eventually, ports, run_to_end, skip};
 
 /// The heartbeat interval of nodes, in milliseconds, unless a test sets another.
 pub const HEARTBEAT_MS: u64 = 50;
@@ -26,16 +27,14 @@ pub enum Program {
 }
 
 impl Program {
-    /// Returns the etcd that `KONTIKI_ETCD` names, or else that of the system. Prints a message and
+    /// Returns the etcd that `KONTIKI_ETCD` names, or else the one in `PATH`. Calls [`skip`] and
     /// returns `None` if there is none.
     pub fn installed_etcd() -> Option<Self> {
-        let path =
-            PathBuf::from(std::env::var_os("KONTIKI_ETCD").unwrap_or("/usr/bin/etcd".into()));
-        if !path.exists() {
-            println!("skipped: {} is not installed; set KONTIKI_ETCD", path.display());
-            return None;
+        let path = std::env::var_os("KONTIKI_ETCD").map(PathBuf::from).or_else(|| find("etcd"));
+        if path.is_none() {
+            skip("etcd is not in PATH; install it, or set KONTIKI_ETCD");
         }
-        Some(Self::Etcd(path))
+        path.map(Self::Etcd)
     }
 
     /// Returns the path of the binary.

@@ -178,7 +178,7 @@ async fn no_chain_is_accepted_that_go_refuses() {
     let mut cases: Vec<Case> = (0..seeds).map(Case::random).collect();
     cases.extend(Case::systematic());
     let Some(verdicts) = judge(&cases) else {
-        return eprintln!("skipped the comparison with Go: go is not installed");
+        return kontiki_harness::skip("go is not installed");
     };
     assert_eq!(verdicts.len(), 2 * cases.len());
     let mut wrong = Vec::new();

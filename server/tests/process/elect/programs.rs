@@ -67,10 +67,14 @@ async fn lock_runs_what_flock_runs() {
         for program in programs() {
             // Only root is not asked for a password.
             if program.starts_with("su") && !rustix::process::geteuid().is_root() {
+                kontiki_harness::skip("su needs root");
                 continue;
             }
             if outcome(&stage, "flock", &program, has_terminal).await != SUCCESS {
-                println!("fails under flock too (terminal: {has_terminal}): {program}");
+                // Some programs need a terminal. With one, only a missing program fails.
+                if has_terminal {
+                    kontiki_harness::skip(format!("fails under flock too: {program}"));
+                }
                 continue;
             }
             let found = outcome(&stage, &lock, &program, has_terminal).await;

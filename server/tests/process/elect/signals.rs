@@ -28,7 +28,7 @@ pub(super) fn has_pid_namespaces() -> bool {
         .status()
         .is_ok_and(|status| status.success());
     if !works {
-        eprintln!("SKIPPED: cannot create a PID namespace");
+        kontiki_harness::skip("cannot create a PID namespace");
     }
     works
 }

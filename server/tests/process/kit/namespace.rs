@@ -18,7 +18,8 @@ use super::until;
 const INSIDE: &str = "PROCESS_TEST_INSIDE";
 const UNUSED_ADDRESS: &str = "02:00:00:00:00:fe";
 
-/// Runs the body of this test in new namespaces, or prints why that is impossible.
+/// Runs the body of this test in new namespaces, or skips the test if that is impossible. The body
+/// returns an error if the machine cannot provide a disk or a network.
 pub(crate) fn run_in_namespaces(test: &str, body: impl Future<Output = Result<(), String>>) {
     if std::env::var(INSIDE).is_ok_and(|inside| inside == test) {
         let mut runtime = tokio::runtime::Builder::new_multi_thread();
@@ -28,12 +29,12 @@ pub(crate) fn run_in_namespaces(test: &str, body: impl Future<Output = Result<()
             body.await
         });
         if let Err(reason) = outcome {
-            println!("skipped: {reason}");
+            kontiki_harness::skip(reason);
         }
         return;
     }
     if let Err(reason) = run("unshare", &["--mount", "--net", "true"]) {
-        println!("skipped: {reason}");
+        kontiki_harness::skip(reason);
         return;
     }
     let this = std::env::current_exe().expect("this program");
