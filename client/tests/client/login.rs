@@ -1,4 +1,4 @@
-//! Logins, against etcd if it is installed.
+//! Logins, against real stores.
 
 use std::time::Duration;
 
@@ -11,8 +11,12 @@ use kontiki_client::proto::etcdserverpb::{
 use kontiki_client::{Client, ClientError, Options, Timeouts, User};
 use kontiki_harness::until;
 
-use crate::etcd::Etcd;
+use crate::cluster::{Cluster, each_system};
 use crate::{PATIENCE, url};
+
+each_system!(
+    logs_in_again_when_the_token_is_refused: 1,
+);
 
 fn client(port: u16, password: &str) -> Client {
     let timeouts = Timeouts { dial: PATIENCE, command: PATIENCE };
@@ -37,10 +41,8 @@ async fn enable(port: u16) {
     auth.auth_enable(AuthEnableRequest {}).await.expect("enabled");
 }
 
-#[tokio::test]
-async fn logs_in_again_when_the_token_is_refused() {
-    let Some(mut etcd) = Etcd::start(1).await else { return };
-    let port = etcd.ports[0];
+async fn logs_in_again_when_the_token_is_refused(mut cluster: Cluster) {
+    let port = cluster.ports[0];
     let early = client(port, "secret");
     early.put(PutRequest::new("key", "0")).await.expect("authentication is not enabled yet");
     assert_eq!(early.token().await.expect("an answer"), None);
@@ -57,9 +59,9 @@ async fn logs_in_again_when_the_token_is_refused() {
     for client in [&writer, &watcher] {
         client.get("key").await.expect("logged in");
     }
-    etcd.nodes[0].kill();
-    etcd.nodes[0].start();
-    until("etcd serves again", async || client(port, "secret").get("key").await.ok()).await;
+    cluster.nodes[0].kill();
+    cluster.nodes[0].start();
+    until("the node serves again", async || client(port, "secret").get("key").await.ok()).await;
     // This call needs no token. It replaces the broken connection.
     writer.status().await.expect("connected again");
     writer.put(PutRequest::new("key", "2")).await.expect("written once, with a new token");

@@ -1,13 +1,15 @@
-//! Tests of the client against faulty servers, and against etcd if it is installed or
-//! `KONTIKI_ETCD` names it.
+//! Tests of the client against faulty servers, against Kontiki, and against etcd if it is
+//! installed or `KONTIKI_ETCD` names it.
 //!
 //! - `fake`: a server in this process that counts requests;
-//! - `etcd`: a real etcd cluster.
+//! - `cluster`: real processes; `each_system!` runs a test on both stores.
 
-mod etcd;
+mod cluster;
 mod failures;
 mod fake;
 mod login;
+#[path = "../node/mod.rs"]
+mod node;
 mod silence;
 mod verbs;
 mod watches;

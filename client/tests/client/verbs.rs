@@ -1,4 +1,4 @@
-//! Each call once, compared with the responses of a real etcd.
+//! Each call once, against real stores.
 
 use std::time::Duration;
 
@@ -10,13 +10,18 @@ use kontiki_client::proto::etcdserverpb::{
 };
 use tonic::Code;
 
-use crate::etcd::Etcd;
+use crate::cluster::{Cluster, each_system};
 use crate::{PATIENCE, client};
 
-#[tokio::test]
-async fn keys_and_values_against_etcd() {
-    let Some(etcd) = Etcd::start(1).await else { return };
-    let client = client(&etcd.ports, PATIENCE);
+each_system!(
+    keys_and_values: 1,
+    transactions: 1,
+    leases: 1,
+    members_and_leader_transfer: 3,
+);
+
+async fn keys_and_values(cluster: Cluster) {
+    let client = client(&cluster.ports, PATIENCE);
     for key in ["a/1", "a/2", "b"] {
         client.put(PutRequest::new(key, "old")).await.expect("written");
     }
@@ -38,10 +43,8 @@ async fn keys_and_values_against_etcd() {
     assert_eq!(refusal.message(), "etcdserver: mvcc: required revision has been compacted");
 }
 
-#[tokio::test]
-async fn transactions_against_etcd() {
-    let Some(etcd) = Etcd::start(1).await else { return };
-    let client = client(&etcd.ports, PATIENCE);
+async fn transactions(cluster: Cluster) {
+    let client = client(&cluster.ports, PATIENCE);
     let create = TxnRequest::when([Compare::create_revision("key", 0)])
         .then(PutRequest::new("key", "first"))
         .otherwise(RangeRequest::key("key"));
@@ -66,10 +69,8 @@ async fn transactions_against_etcd() {
     }
 }
 
-#[tokio::test]
-async fn leases_against_etcd() {
-    let Some(etcd) = Etcd::start(1).await else { return };
-    let client = client(&etcd.ports, PATIENCE);
+async fn leases(cluster: Cluster) {
+    let client = client(&cluster.ports, PATIENCE);
     let granted = client.lease_grant(LeaseGrantRequest { ttl: 60, id: 0 }).await.expect("granted");
     client.put(PutRequest::new("held", "").with_lease(granted.id)).await.expect("written");
     let before = tokio::time::Instant::now();
@@ -97,10 +98,8 @@ async fn leases_against_etcd() {
     assert_eq!(client.lease_time_to_live(request).await.expect("answered").ttl, -1);
 }
 
-#[tokio::test]
-async fn members_and_leader_transfer_against_etcd() {
-    let Some(mut etcd) = Etcd::start(3).await else { return };
-    let client = client(&etcd.ports, PATIENCE);
+async fn members_and_leader_transfer(mut cluster: Cluster) {
+    let client = client(&cluster.ports, PATIENCE);
     let members = client.members().await.expect("answered").members;
     assert_eq!(members.len(), 3);
     let status = client.status().await.expect("answered");
@@ -120,10 +119,10 @@ async fn members_and_leader_transfer_against_etcd() {
     }
     assert!(transferred, "no endpoint is the leader's");
 
-    etcd.nodes[0].kill();
+    cluster.nodes[0].kill();
     let statuses = client.with_command_timeout(Duration::from_secs(10)).statuses().await;
     let answered: Vec<bool> = statuses.iter().map(|(_, status)| status.is_ok()).collect();
     assert_eq!(answered, [false, true, true]);
-    etcd.wait_until_writable().await; // The killed node may have been the leader.
+    cluster.wait_until_writable().await; // The killed node may have been the leader.
     client.put(PutRequest::new("key", "value")).await.expect("the second endpoint accepts it");
 }

@@ -11,9 +11,17 @@ use kontiki_client::{ClientError, WatchError, Watcher};
 use kontiki_harness::proxy::Proxy;
 use tonic::Status;
 
-use crate::etcd::Etcd;
+use crate::cluster::{Cluster, each_system};
 use crate::fake::{Answer, Fake};
 use crate::{PATIENCE, client};
+
+each_system!(
+    a_watch_from_a_compacted_revision_fails: 1,
+    #[ignore = "slow: writes through many failures"]
+    a_watch_neither_misses_nor_repeats_events_when_connections_break: 1,
+    #[ignore = "slow: writes through many failures"]
+    a_watch_survives_the_failure_of_each_member: 3,
+);
 
 fn header(revision: i64) -> Option<ResponseHeader> {
     Some(ResponseHeader { revision, ..ResponseHeader::default() })
@@ -162,10 +170,8 @@ async fn a_rejected_or_cancelled_watch_ends_with_the_reason() {
     }
 }
 
-#[tokio::test]
-async fn a_watch_from_a_compacted_revision_fails_against_etcd() {
-    let Some(etcd) = Etcd::start(1).await else { return };
-    let client = client(&etcd.ports, PATIENCE);
+async fn a_watch_from_a_compacted_revision_fails(cluster: Cluster) {
+    let client = client(&cluster.ports, PATIENCE);
     let mut revision = 0;
     for _ in 0..5 {
         let put = client.put(PutRequest::new("k", "v")).await.expect("written");
@@ -188,11 +194,9 @@ async fn write(client: kontiki_client::Client, count: usize) -> Vec<i64> {
     revisions
 }
 
-#[tokio::test]
-async fn a_watch_neither_misses_nor_repeats_events_when_connections_break() {
+async fn a_watch_neither_misses_nor_repeats_events_when_connections_break(cluster: Cluster) {
     const WRITES: usize = 1500;
-    let Some(etcd) = Etcd::start(1).await else { return };
-    let proxy = Proxy::to(etcd.ports[0]).await;
+    let proxy = Proxy::to(cluster.ports[0]).await;
     let watching = client(&[proxy.port()], PATIENCE);
     let mut watcher = watching.watch(WatchCreateRequest::prefix("w/")).await.expect("open");
     let disconnects = tokio::spawn(async move {
@@ -201,7 +205,7 @@ async fn a_watch_neither_misses_nor_repeats_events_when_connections_break() {
             proxy.disconnect();
         }
     });
-    let writer = tokio::spawn(write(client(&etcd.ports, PATIENCE), WRITES));
+    let writer = tokio::spawn(write(client(&cluster.ports, PATIENCE), WRITES));
     let mut seen = Vec::new();
     while seen.len() < WRITES {
         seen.extend(next(&mut watcher).await.expect("events"));
@@ -210,25 +214,23 @@ async fn a_watch_neither_misses_nor_repeats_events_when_connections_break() {
     assert_eq!(seen, writer.await.expect("no panic"));
 }
 
-#[tokio::test]
-async fn a_watch_survives_the_failure_of_each_member() {
-    let Some(mut etcd) = Etcd::start(3).await else { return };
-    let mut watcher = client(&etcd.ports, Duration::from_secs(6))
+async fn a_watch_survives_the_failure_of_each_member(mut cluster: Cluster) {
+    let mut watcher = client(&cluster.ports, Duration::from_secs(6))
         .watch(WatchCreateRequest::prefix("w/"))
         .await
         .expect("open");
     let (mut seen, mut written) = (Vec::new(), Vec::new());
     for node in 0..3 {
         // The watch uses the first endpoint, then the next: always the member that is killed.
-        etcd.nodes[node].kill();
-        etcd.wait_until_writable().await;
-        let alive = [etcd.ports[(node + 1) % 3]];
+        cluster.nodes[node].kill();
+        cluster.wait_until_writable().await;
+        let alive = [cluster.ports[(node + 1) % 3]];
         written.extend(write(client(&alive, PATIENCE), 20).await);
         while seen.len() < written.len() {
             seen.extend(next(&mut watcher).await.expect("events"));
         }
-        etcd.nodes[node].start();
-        etcd.wait_until_writable().await;
+        cluster.nodes[node].start();
+        cluster.wait_until_writable().await;
     }
     assert_eq!(seen, written);
 }

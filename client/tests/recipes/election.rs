@@ -12,6 +12,7 @@ use crate::{each_system, session_of};
 
 each_system!(
     a_repeated_resignation_keeps_the_next_leadership,
+    a_late_resignation_keeps_a_newer_key,
     observers_see_proclaimed_values,
     observers_see_every_change_in_order,
     observers_continue_after_a_compaction,
@@ -41,9 +42,7 @@ async fn a_repeated_resignation_keeps_the_next_leadership(store: &Store) {
 
 /// A resignation is executed without a response. Repeating it must not delete the key of a later
 /// campaign.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_late_resignation_keeps_a_newer_key() {
-    let Some(store) = Store::etcd().await else { return };
+async fn a_late_resignation_keeps_a_newer_key(store: &Store) {
     let session = session_of(&store.client(), 20).await;
     let old = lead(&session, "old").await;
     let key = old.fence().key().clone();

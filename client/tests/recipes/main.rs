@@ -10,6 +10,8 @@ mod elector;
 mod fencing;
 mod metrics;
 mod mutex;
+#[path = "../node/mod.rs"]
+mod node;
 mod queue;
 mod session;
 mod system;
