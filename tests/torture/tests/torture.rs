@@ -5,7 +5,7 @@ use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use kontiki_harness::{Process, Ran, poll, run_to_end};
+use kontiki_harness::{Process, Ran, poll, run_to_end, skip};
 use rustix::process::{Pid, Signal};
 use serde_json::Value;
 
@@ -19,32 +19,45 @@ fn json(args: &[&str]) -> Value {
     serde_json::from_str(&Ran::from(output).succeeded()).expect("it is JSON")
 }
 
+/// Runs at least one round of the schedule, and checks that it has injected each of `faults`.
+///
+/// A round has one kill, so the second kill ends the run after the same steps on every machine.
+fn run_each_fault(faults: &str, args: &[&str]) -> Value {
+    let report = json(&[&["--cycles=2", &format!("--faults={faults}")], args].concat());
+    assert_eq!(report["found"], Value::Array(Vec::new()), "{report:#}");
+    for fault in faults.split(',') {
+        let row = &report["faults"][fault];
+        match row["note"].as_str().and_then(|note| note.strip_prefix("skipped: ")) {
+            Some(reason) => skip(format!("cannot inject the fault {fault}: {reason}")),
+            None => assert!(row["times"].as_u64() >= Some(1), "no {fault} in {report:#}"),
+        }
+    }
+    report
+}
+
 /// All faults that need no user namespaces.
 #[test]
 #[ignore = "slow: runs a cluster under load"]
 fn a_short_run_finds_no_violation() {
-    let faults = "--faults=kill,stop,partition,slow,corrupt,members,transfer,backup";
-    let report = json(&["--seed=7", "--duration=10s", "--snapshot-count=200", faults]);
+    let faults = "kill,stop,partition,slow,corrupt,members,transfer,backup";
+    let report = run_each_fault(faults, &["--seed=7", "--snapshot-count=200"]);
     assert_eq!(report["seed"], 7);
-    assert_eq!(report["found"], Value::Array(Vec::new()), "{report:#}");
     assert_eq!(report["replicas"]["nodes"], 3, "{report:#}");
-    // The counts depend on the speed of the machine.
-    for (row, count) in
-        [("requests", "reads"), ("requests", "writes"), ("checked", "calls"), ("checked", "once")]
-    {
-        assert!(report[row][count].as_u64() > Some(0), "{report:#}");
+    // Each of at least nine steps waits for 20 writes. The mix of requests gives the other counts.
+    for (row, count, minimum) in [
+        ("requests", "writes", 180),
+        ("requests", "reads", 50),
+        ("checked", "calls", 150),
+        ("checked", "once", 20),
+    ] {
+        assert!(report[row][count].as_u64() >= Some(minimum), "too few {count} in {report:#}");
     }
-    let times = |fault: &Value| fault["times"].as_u64().unwrap_or(0);
-    let faults = report["faults"].as_object().expect("a row for each fault");
-    assert!(faults.values().map(times).sum::<u64>() > 0, "{report:#}");
 }
 
 #[test]
 #[ignore = "slow: runs a cluster under load"]
 fn restored_directories_and_damaged_stores_lose_nothing() {
-    let report = json(&["--seed=3", "--duration=15s", "--faults=restore,store"]);
-    assert_eq!(report["found"], Value::Array(Vec::new()), "{report:#}");
-    assert!(report["faults"]["restore"]["times"].as_u64() >= Some(1), "{report:#}");
+    run_each_fault("kill,restore,store", &["--seed=3"]);
 }
 
 #[test]
