@@ -10,7 +10,7 @@ permissions:
 jobs:
   all:
     runs-on: ubuntu-latest
-    timeout-minutes: 60
+    timeout-minutes: 65
     steps:
       - uses: actions/checkout@v4
         with:
@@ -18,6 +18,7 @@ jobs:
       # Warnings are errors, and each release of Rust adds some. So this job uses our oldest one.
       - run: rustup default "$(sed -n 's/^rust-version = "\(.*\)"/\1/p' Cargo.toml)"
       - run: rustup component add clippy rustfmt
+      # Tests need root to mount disks and to create networks. With CI set, they fail without it.
       - run: sudo --preserve-env=CI,PATH,HOME .ci/run
 
   # Mutation tests, fuzzers, the randomised tests with new seeds, and the crates as their users get them.
@@ -25,7 +26,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        part: [properties, simulator, engine, processes, api, benchmarks, mutations, etcd, fuzzers, peers, packages, portability]
+        part: [properties, simulator, model, engine, processes, api, benchmarks, mutations, etcd, fuzzers, peers, packages, portability]
     runs-on: ubuntu-latest
     timeout-minutes: 90
     steps:
@@ -76,4 +77,4 @@ jobs:
           go-version-file: tests/clients/kubernetes/go.mod
           cache-dependency-path: tests/clients/kubernetes/go.sum
       - run: rustup toolchain install stable --profile minimal
-      - run: sudo --preserve-env=PATH,HOME tests/clients/run kubernetes --server kontiki
+      - run: sudo --preserve-env=CI,PATH,HOME tests/clients/run kubernetes --server kontiki
