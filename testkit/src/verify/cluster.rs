@@ -22,6 +22,7 @@
 //! ```
 
 pub(crate) mod ballots;
+pub mod failovers;
 pub mod faults;
 mod member;
 pub mod minorities;

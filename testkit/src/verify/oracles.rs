@@ -127,12 +127,18 @@ impl Oracles {
         before.check_monotonic(raft);
         self.ledger.observe(step);
         self.configurations.observe(step);
+        configurations::check_candidate(raft, member.live());
         let ledger = &mut self.ledger;
         local::check_promises(raft, member.durable(), effects, |at| ledger.committed_term(at));
         self.commits.observe(ledger, step);
         local::check_applying(id, member.durable(), member.applied(), effects, |at| {
             let committed = ledger.committed_term(at.index);
             assert_eq!(committed, Some(at.term), "{id:?} applies {at:?}, which is not committed");
+            // After a restart in an earlier term, a deposed leader could contradict the entry.
+            // A deposed leader may still commit an entry after its successor has.
+            let term = ledger.committed_in(at.index).min(Some(raft.term()));
+            let is_durable = Some(member.durable().hard_state.term) >= term;
+            assert!(is_durable, "{id:?} applies {at:?} before the term of its commit is durable");
         });
         self.bounded_requests.observe(ledger, step);
         self.leases.observe(ledger, step);

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use kontiki_testkit::cluster::{Conditions, CoreCluster, Options, Wake};
+use kontiki_testkit::cluster::{Conditions, CoreCluster, Options, Wake, failovers};
 
 const fn millis(millis: u64) -> Duration {
     Duration::from_millis(millis)
@@ -94,4 +94,10 @@ fn a_killed_leader_is_replaced_within_a_heartbeat_interval() {
         longest = longest.max(took.unwrap_or_else(|| panic!("seed {seed}: no leader")));
     }
     println!("the slowest election after a kill took {longest:?}");
+}
+
+#[test]
+fn a_dead_leader_is_replaced_within_an_election_timeout() {
+    let times = crate::run_seeds("a_dead_leader", 200, failovers::replace_leader);
+    println!("the slowest failover took {:?}", times.iter().max().expect("a seed"));
 }

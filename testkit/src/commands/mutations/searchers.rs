@@ -5,8 +5,8 @@ use std::{env, panic};
 
 use kontiki_driver::App;
 use kontiki_driver::sessions::Context;
-use kontiki_testkit::cluster::faults;
 use kontiki_testkit::cluster::partitions::{self, Break};
+use kontiki_testkit::cluster::{failovers, faults};
 use kontiki_testkit::conformance::wal::WalOnSimDisk;
 use kontiki_testkit::conformance::{log_store, snapshot_store};
 use kontiki_testkit::hunt::{Found, Harness, hunt_among, words};
@@ -69,6 +69,7 @@ const ALL: Code =
 pub(super) const SEARCHERS: &[Searcher] = &[
     seeds("storm", storm, CORE, 20_000),
     seeds("partitions", partitions, CORE, 100),
+    seeds("failovers", failovers, CORE, 200),
     seeds("rot", rot::befall, STORAGE, 2000),
     seeds("log-store", log_store, STORAGE, 30),
     seeds("snapshot-store", snapshot_store, STORAGE, 1),
@@ -120,6 +121,10 @@ fn storm(seed: u64) {
 fn partitions(seed: u64) {
     let how = if seed.is_multiple_of(2) { Break::BothWays } else { Break::OneWay };
     partitions::survive(seed, how);
+}
+
+fn failovers(seed: u64) {
+    failovers::replace_leader(seed);
 }
 
 fn log_store(seed: u64) {

@@ -1,18 +1,21 @@
 //! Random runs of a cluster under faults. The seed selects the configuration, the faults and the
-//! requests. The fault phase checks safety only. Afterwards all faults are repaired, and the run
-//! also checks liveness.
+//! requests. The fault phase checks safety only. Afterwards the run checks liveness: first with only a
+//! majority repaired, and then without any fault.
 
+mod majority;
 mod membership;
 mod outdated_leaders;
 mod recovery;
+mod settings;
 
 use core::time::Duration;
 
-use kontiki_core::{Config, Index, Lease, NodeId};
+use kontiki_core::{Index, NodeId};
 use kontiki_driver::trace::Sink;
 
 pub(crate) use membership::survives_damage;
 use outdated_leaders::ExtraFaults;
+use settings::{ELECTION_TIMEOUT_MAX, Settings};
 
 use super::{Conditions, CoreCluster, Dice, DiskMode, Ending, Options, Wake, node};
 
@@ -59,87 +62,39 @@ pub fn recorded_storm(seed: u64, sink: Sink) -> Report {
 
 fn run(seed: u64, trace: bool, sink: Option<Sink>) -> Report {
     let mut dice = Dice::new(seed);
-    let options = Options { sink, ..options(seed, trace, &mut dice) };
-    let (nodes, config) = (options.nodes, options.config.clone());
-    let has_leases = config.lease.is_some();
-    let mut cluster = CoreCluster::new(options);
-    set_clock_errors(&mut cluster, &config, &mut dice);
-    let mixed = dice.chance(200);
-    let without_pre_vote = mixed || !config.pre_vote;
-    if mixed {
-        // Some nodes use pre-vote and some do not; some forward proposals.
-        for id in cluster.ids() {
-            let (pre_vote, forward) = (dice.chance(500), dice.chance(500));
-            cluster.configure(id, |config| {
-                (config.pre_vote, config.forward_proposals) = (pre_vote, forward);
-            });
-            cluster.crash(id, 0);
-            cluster.restart(id);
-        }
-    }
-    if dice.chance(800) {
-        cluster.run_for(Duration::from_secs(4)); // Usually start the faults with a leader in place.
-    }
-    let pause_max = dice.pick(&[20, 90, 90, 400]);
-    let keeps_nodes_down = dice.chance(300);
-    let changes_members = dice.chance(700);
-    let skipped_per_mille = dice.pick(&[0, 0, 700, 950]);
-    let extra_faults = ExtraFaults::new(&mut dice, has_leases);
+    let settings = Settings::new(&mut dice);
+    let nodes = dice.pick(&[1, 2, 3, 3, 3, 4, 5, 5, 7]);
+    let options = Options {
+        nodes,
+        seed,
+        config: settings.draw(node(1), &mut dice),
+        conditions: conditions(&mut dice),
+        snapshot_every: dice.pick(&[None, Some(1), Some(4), Some(4), Some(15)]),
+        trace,
+        sink,
+    };
     let mut run = RandomRun {
-        cluster,
-        dice,
+        cluster: CoreCluster::new(options),
         proposed: 0,
         nodes,
-        keeps_nodes_down,
-        skipped_per_mille,
-        extra_faults,
-        has_leases,
-        changes_members,
-        without_pre_vote,
+        keeps_nodes_down: dice.chance(300),
+        skipped_per_mille: dice.pick(&[0, 0, 700, 950]),
+        extra_faults: ExtraFaults::new(&mut dice, settings.has_leases()),
+        settings,
+        changes_members: dice.chance(700),
+        dice,
     };
+    run.prepare();
+    let pause_max = run.dice.pick(&[20, 90, 90, 400]);
     for _ in 0..run.dice.below(150) + 30 {
         let pause = run.dice.below(pause_max);
         run.cluster.run_for(Duration::from_millis(pause));
         run.step();
     }
-    run.check_recovery(config.election_timeout)
-}
-
-fn options(seed: u64, trace: bool, dice: &mut Dice) -> Options {
-    let mut config = Config::new(node(1));
-    config.pre_vote = dice.chance(750);
-    config.check_quorum = dice.chance(750);
-    config.forward_proposals = dice.chance(800);
-    config.commit_notice_delay = Duration::from_millis(dice.pick(&[0, 0, 2, 60]));
-    config.log_retention_bytes = dice.pick(&[0, 0, 80, 300, 1500]);
-    config.disk_stall_timeout = Duration::from_millis(dice.pick(&[300, 3000]));
-    if config.check_quorum && dice.chance(400) {
-        let margin = Duration::from_millis(dice.pick(&[0, 0, 100, 600]));
-        let clock_error_ppm = dice.pick(&[0, 500, 100_000, 100_000]);
-        config.lease = Some(Lease { clock_error_ppm, margin });
+    if settings.protect_leaders() && run.dice.chance(700) {
+        run.check_progress_of_majority();
     }
-    if dice.chance(600) {
-        // Use very small limits, so that the run reaches them.
-        config.append_bytes_max = dice.pick(&[1, 150, 400, 1 << 20]);
-        config.inflight_appends_max = dice.pick(&[1, 2, 5, 256]);
-        config.inflight_bytes_max = dice.pick(&[1, 300, 1000, 16 << 20]);
-        config.uncommitted_bytes_max = dice.pick(&[1, 500, 3000, 64 << 20]);
-        config.recent_bytes_max = dice.pick(&[1, 100, 500, 32 << 20]);
-        config.entry_bytes_max = dice.pick(&[6, 1 << 20]);
-    }
-    let nodes = dice.pick(&[1, 2, 3, 3, 3, 4, 5, 5, 7]);
-    let snapshot_every = dice.pick(&[None, Some(1), Some(4), Some(4), Some(15)]);
-    Options { nodes, seed, config, conditions: conditions(dice), snapshot_every, trace, sink: None }
-}
-
-/// Gives clocks different rates, within the error that the lease allows.
-fn set_clock_errors(cluster: &mut CoreCluster, config: &Config, dice: &mut Dice) {
-    let Some(lease) = config.lease else { return };
-    let most = i64::from(lease.clock_error_ppm);
-    for id in cluster.ids() {
-        let ppm = dice.pick(&[-most, -most, 0, most, most]);
-        cluster.set_clock_rate(id, ppm);
-    }
+    run.check_recovery(ELECTION_TIMEOUT_MAX)
 }
 
 fn conditions(dice: &mut Dice) -> Conditions {
@@ -172,15 +127,43 @@ struct RandomRun {
     skipped_per_mille: u64,
     /// The faults that occur more often than usual.
     extra_faults: ExtraFaults,
-    /// Leases are enabled, so clocks must not jump.
-    has_leases: bool,
-    /// Some nodes campaign without pre-vote.
-    without_pre_vote: bool,
+    settings: Settings,
     /// The membership changes.
     changes_members: bool,
 }
 
 impl RandomRun {
+    /// Gives each node its settings, and a clock within the error that leases allow.
+    fn prepare(&mut self) {
+        let most = i64::from(self.settings.clock_error_ppm.unwrap_or(0));
+        for id in self.cluster.ids() {
+            self.cluster.set_clock_rate(id, self.dice.pick(&[-most, -most, 0, most, most]));
+            self.cluster.crash(id, 0);
+            self.start(id);
+        }
+        if self.dice.chance(800) {
+            // Usually start the faults with a leader in place.
+            self.cluster.run_for(Duration::from_secs(4));
+        }
+        if self.settings.has_leases() && self.dice.chance(700) {
+            self.isolate_leader(); // Later faults rarely leave a lease in place.
+        }
+        if self.settings.protect_leaders() && self.dice.chance(400) {
+            // Later faults rarely leave a leader that can still commit its priorities.
+            self.check_progress_of_majority();
+            self.repair_for_now();
+            self.cluster.set_conditions(conditions(&mut self.dice));
+        }
+    }
+
+    /// Starts a node with new settings, if it is stopped.
+    fn start(&mut self, id: NodeId) {
+        if self.cluster.member(id).raft().is_none() {
+            self.cluster.configure(id, |config| *config = self.settings.draw(id, &mut self.dice));
+            self.cluster.restart(id);
+        }
+    }
+
     fn random_node(&mut self) -> NodeId {
         let ids = self.cluster.ids();
         self.dice.pick(&ids)
@@ -224,7 +207,7 @@ impl RandomRun {
             }
             500..560 => self.repeat(),
             560..620 => self.crash(id),
-            620..700 => self.cluster.restart(id),
+            620..700 => self.start(id),
             700..730 => self.separate(&[id], &self.cluster.ids()),
             730..760 => self.split(),
             760..870 => self.change_link(id),
@@ -234,12 +217,11 @@ impl RandomRun {
             905..930 => self.resume(id),
             930..945 => self.cluster.set_disk(id, DiskMode::Stalled),
             945..965 => self.cluster.set_disk(id, DiskMode::Working),
-            965..975 if self.has_leases => {}
+            965..990 if self.settings.has_leases() => {} // Clocks must not jump.
             965..975 => {
                 let by = Duration::from_millis(self.dice.below(1500));
                 self.cluster.skip_clock(id, by);
             }
-            975..990 if self.has_leases => {}
             975..990 => self.cluster.campaign(id),
             990..995 => self.cluster.fail_storage(id),
             995..1000 => {
@@ -261,7 +243,7 @@ impl RandomRun {
         for id in self.cluster.ids() {
             self.cluster.resume(id, Wake::MessagesFirst);
             self.cluster.set_disk(id, DiskMode::Working);
-            self.cluster.restart(id);
+            self.start(id);
         }
         if self.dice.chance(500) {
             self.cluster.run_for(Duration::from_millis(1500));
@@ -285,6 +267,7 @@ impl RandomRun {
         match self.dice.below(10) {
             0..3 => self.cluster.network().cut(link),
             3..6 => self.cluster.network().hold(link),
+            6 => self.cluster.network().narrow(link),
             _ => self.cluster.network().heal(link),
         }
     }

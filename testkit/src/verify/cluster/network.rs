@@ -1,11 +1,12 @@
 //! A simulated network that loses, duplicates, delays and reorders messages on each link.
 //!
 //! A message stays in the network from the moment it is sent. Cut links drop their messages, held
-//! links keep them until the link is repaired, and all others deliver after a random delay.
+//! links keep them until the link is repaired, and all others deliver after a random delay. A narrow
+//! link drops the appends that carry commands, as a wrong MTU drops large packets.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use kontiki_core::{Envelope, Instant, NodeId};
+use kontiki_core::{Envelope, Instant, Message, NodeId, Payload};
 
 /// A direction between two nodes: the sender and the receiver.
 pub type Link = (NodeId, NodeId);
@@ -19,6 +20,7 @@ pub struct Network {
     waiting: BTreeMap<Slot, Envelope>,
     cut: BTreeSet<Link>,
     held: BTreeSet<Link>,
+    narrow: BTreeSet<Link>,
     last_number: u64,
     /// The newest messages, including lost ones, kept for duplicate delivery.
     archive: VecDeque<Envelope>,
@@ -35,7 +37,9 @@ impl Network {
         }
         self.archive.push_back(envelope.clone());
         self.last_number += 1;
-        if !self.is_cut((envelope.from, envelope.to)) {
+        let link = (envelope.from, envelope.to);
+        let is_too_large = self.narrow.contains(&link) && has_commands(&envelope.message);
+        if !self.is_cut(link) && !is_too_large {
             self.waiting.insert((due, self.last_number), envelope);
         }
     }
@@ -56,10 +60,16 @@ impl Network {
         self.held.insert(link);
     }
 
+    /// Drops all future appends on the link that carry commands.
+    pub fn narrow(&mut self, link: Link) {
+        self.narrow.insert(link);
+    }
+
     /// Repairs the link and releases held messages.
     pub fn heal(&mut self, link: Link) {
         self.cut.remove(&link);
         self.held.remove(&link);
+        self.narrow.remove(&link);
     }
 
     /// Returns the newest messages, including lost ones, oldest first.
@@ -71,6 +81,7 @@ impl Network {
     pub fn heal_all(&mut self) {
         self.cut.clear();
         self.held.clear();
+        self.narrow.clear();
     }
 
     /// Returns whether the link is held.
@@ -114,4 +125,9 @@ impl Network {
     pub fn peek(&self, slot: Slot) -> Option<&Envelope> {
         self.waiting.get(&slot)
     }
+}
+
+fn has_commands(message: &Message) -> bool {
+    let Message::Append(append) = message else { return false };
+    append.entries.iter().any(|entry| matches!(entry.payload, Payload::Command(_)))
 }

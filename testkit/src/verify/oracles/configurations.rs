@@ -109,6 +109,15 @@ pub(crate) fn check_in_use(raft: &Raft, log: &Image) {
     assert_eq!(used, log.membership(), "{id:?} uses another configuration than its log contains");
 }
 
+/// Checks that only a voter of the newest or the previous configuration campaigns (thesis §4.2.2).
+pub(crate) fn check_candidate(raft: &Raft, log: &Image) {
+    let id = raft.id();
+    if raft.role() == RoleKind::Candidate && !raft.membership().is_voter(id) {
+        let (_, previous) = log.membership_at(raft.membership_index().prev());
+        assert!(previous.is_voter(id), "{id:?} campaigns although it is no voter");
+    }
+}
+
 /// Returns whether a leader may append a configuration now, after the one at `before`.
 fn may_follow(raft: &Raft, before: Index, reverts_joint: bool) -> bool {
     let commit = raft.commit_index();

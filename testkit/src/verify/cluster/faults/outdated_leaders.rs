@@ -49,7 +49,7 @@ impl RandomRun {
             self.cluster.lease_read(id);
         } else if self.dice.chance(isolations) {
             self.isolate_leader();
-        } else if !self.has_leases && self.dice.chance(isolations) {
+        } else if !self.settings.has_leases() && self.dice.chance(isolations) {
             self.reelect_leader();
         } else {
             return false;
@@ -68,8 +68,9 @@ impl RandomRun {
         votes.into_iter().for_each(|vote| self.cluster.deliver(vote));
     }
 
-    /// Isolates the leader. Responses from its followers arrive late, then none arrive.
-    fn isolate_leader(&mut self) {
+    /// Isolates the leader. Responses from its followers arrive late, then none arrive. The followers may
+    /// restart meanwhile.
+    pub(super) fn isolate_leader(&mut self) {
         let Some(leader) = self.cluster.leader() else { return };
         let others = self.others(leader);
         for &other in &others {
@@ -78,6 +79,12 @@ impl RandomRun {
         self.send_requests_during(leader, STEP * 5);
         for &other in &others {
             self.cluster.network().cut((leader, other));
+        }
+        if self.dice.chance(300) {
+            for &other in &others {
+                self.crash(other);
+                self.start(other);
+            }
         }
         let late = Duration::from_millis(self.dice.below(1200));
         self.send_requests_during(leader, late);

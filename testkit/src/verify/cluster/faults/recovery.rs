@@ -20,10 +20,10 @@ impl RandomRun {
         self.repair_all();
         let cluster = &mut self.cluster;
         let floor = cluster.oracles().ledger().committed();
-        let elections = if self.without_pre_vote {
-            RECOVERY_ELECTIONS_WITHOUT_PRE_VOTE_MAX
-        } else {
+        let elections = if self.settings.all_pre_vote() {
             RECOVERY_ELECTIONS_MAX
+        } else {
+            RECOVERY_ELECTIONS_WITHOUT_PRE_VOTE_MAX
         };
         let most = election_timeout * elections;
         let recovery = cluster.run_until(most, |cluster| committing_leader(cluster).is_some());
@@ -69,18 +69,23 @@ impl RandomRun {
 
     /// Repairs all faults. Damaged or replaced disks stay as they are.
     fn repair_all(&mut self) {
-        let cluster = &mut self.cluster;
-        cluster.network().heal_all();
-        cluster.set_conditions(Conditions::default());
-        for id in cluster.ids() {
-            cluster.resume(id, Wake::MessagesFirst);
-            cluster.set_disk(id, DiskMode::Working);
-            let failed = cluster.member(id).raft().is_some_and(|raft| raft.deadline().is_none());
-            if failed {
-                cluster.crash(id, 0); // The restart uses working storage.
-            }
-            cluster.restart(id);
+        self.cluster.network().heal_all();
+        self.cluster.set_conditions(Conditions::default());
+        for id in self.cluster.ids() {
+            self.repair_node(id);
         }
+    }
+
+    /// Lets a node run on a working disk.
+    pub(super) fn repair_node(&mut self, id: NodeId) {
+        let cluster = &mut self.cluster;
+        cluster.resume(id, Wake::MessagesFirst);
+        cluster.set_disk(id, DiskMode::Working);
+        if let Some(raft) = cluster.member(id).raft().filter(|raft| raft.deadline().is_none()) {
+            assert_eq!(raft.contradiction(), None, "{id:?} stops although all disks are honest");
+            cluster.crash(id, 0); // The restart uses working storage.
+        }
+        self.start(id);
     }
 
     /// Stops removed nodes that could disturb the group. A removed node that does not know of its
@@ -89,9 +94,7 @@ impl RandomRun {
         let ledger = self.cluster.oracles().ledger();
         let members = ledger.membership_at(ledger.committed()).1.clone();
         for id in self.cluster.ids() {
-            let config = self.cluster.member(id).config();
-            let is_harmless = config.pre_vote && config.check_quorum;
-            if members.member(id).is_none() && !is_harmless {
+            if members.member(id).is_none() && !self.settings.protect_leaders() {
                 self.cluster.crash(id, 0);
             }
         }
