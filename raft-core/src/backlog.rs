@@ -48,6 +48,10 @@ impl Backlog {
         }
     }
 
+    pub(crate) fn is_behind(&self, now: Instant, config: &Config) -> bool {
+        self.behind_from(config).is_some_and(|at| at <= now)
+    }
+
     /// Returns the time from which the node is behind, unless it applies further entries.
     pub(crate) fn behind_from(&self, config: &Config) -> Option<Instant> {
         let Round { began, follows_long_one, .. } = self.0?;

@@ -13,8 +13,7 @@
 use alloc::collections::BTreeSet;
 
 use crate::node::{Node, Promise};
-use crate::untracked::Untracked;
-use crate::{Instant, Message, NodeId};
+use crate::{Message, NodeId};
 
 /// The voters that granted their vote. Rejections are not recorded: a rejection may answer an
 /// earlier request, and the same voter may still grant this one.
@@ -38,8 +37,8 @@ impl Votes {
 /// Asks the voters whether they would vote for this node. Its term and vote are unchanged.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct PreCandidate {
-    pub(crate) retry_at: Untracked<Instant>,
     votes: Votes,
+    /// Set if this round was given up in favour of another pre-candidate.
     pub(crate) has_withdrawn: bool,
     /// The election of the current term, if this node was a candidate in it.
     pub(crate) candidacy: Option<Candidate>,
@@ -53,12 +52,7 @@ impl PreCandidate {
         for peer in node.other_voters() {
             node.send(peer, Message::PreVote { last });
         }
-        Self { retry_at: Untracked(node.next_election()), votes, has_withdrawn: false, candidacy }
-    }
-
-    /// Gives up this round in favour of another pre-candidate. The next one starts at `retry_at`.
-    pub(crate) fn withdraw_until(&mut self, retry_at: Instant) {
-        (self.has_withdrawn, self.retry_at.0) = (true, retry_at);
+        Self { votes, has_withdrawn: false, candidacy }
     }
 
     pub(crate) fn record_vote(&mut self, voter: NodeId, granted: bool) {
@@ -82,7 +76,6 @@ pub(crate) enum CampaignReason {
 /// Requests votes in a new term, after voting for itself (Raft §5.2).
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Candidate {
-    pub(crate) retry_at: Untracked<Instant>,
     votes: Votes,
 }
 
@@ -102,7 +95,7 @@ impl Candidate {
                 Promise::VoteRequest { last, transfer: reason == CampaignReason::Transfer },
             );
         }
-        Self { retry_at: Untracked(node.next_election()), votes: Votes::default() }
+        Self { votes: Votes::default() }
     }
 
     pub(crate) fn record_vote(&mut self, voter: NodeId, granted: bool) {

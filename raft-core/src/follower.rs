@@ -1,6 +1,7 @@
 //! The follower: accepts the leader's entries and heartbeats, and forwards requests to it.
 
 use crate::backlog;
+use crate::election_timer::Input;
 use crate::node::{Node, Promise};
 use crate::reads::FollowerReads;
 use crate::untracked::Untracked;
@@ -13,8 +14,6 @@ use crate::{
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Follower {
     pub(crate) leader: Option<NodeId>,
-    /// The time of the next election. With a leader, the time at which it counts as lost.
-    pub(crate) election_at: Untracked<Instant>,
     /// The time of the last message from the leader.
     pub(crate) heard_at: Untracked<Instant>,
     /// The earliest time at which this node declines the leadership again.
@@ -23,10 +22,9 @@ pub(crate) struct Follower {
 }
 
 impl Follower {
-    pub(crate) fn new(node: &mut Node, leader: Option<NodeId>) -> Self {
+    pub(crate) fn new(node: &Node, leader: Option<NodeId>) -> Self {
         Self {
             leader,
-            election_at: Untracked(node.next_election()),
             heard_at: node.now,
             decline_after: node.now,
             reads: FollowerReads::default(),
@@ -36,18 +34,15 @@ impl Follower {
     /// Returns whether this follower hears from the leader. It then rejects candidates, so that they
     /// cannot disrupt the leader (thesis §4.2.3).
     pub(crate) fn hears_leader(&self, node: &Node) -> bool {
-        self.leader.is_some() && node.now.0 < self.election_at.0
+        self.leader.is_some() && !node.has_timed_out()
     }
 
     #[inline(always)]
     fn on_leader(&mut self, node: &mut Node, leader: NodeId) {
         debug_assert!(self.leader.is_none_or(|known| known == leader), "one leader per term");
-        if self.leader.is_some() {
-            node.pauses.record(node.now.since(self.heard_at.0), node.now.0, &node.config);
-        }
+        node.tell_timer(Input::LeaderHeard(self.leader.map(|_| node.now.since(self.heard_at.0))));
         self.leader = Some(leader);
         self.heard_at = node.now;
-        self.election_at = Untracked(node.now.0 + node.pauses.allowed);
         node.on_leader_heard();
     }
 
@@ -137,7 +132,7 @@ impl Follower {
 
     pub(crate) fn deadline(&self, node: &Node) -> Instant {
         let times = [self.reads.expires_at(), self.decline_at(node)];
-        times.into_iter().flatten().fold(self.election_at.0, Instant::min)
+        times.into_iter().flatten().fold(node.election_timer.deadline(), Instant::min)
     }
 
     /// Returns when to tell the leader that this node is behind. That has a timer of its own, because

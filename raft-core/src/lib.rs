@@ -10,7 +10,7 @@
 //! |---|---|
 //! | Terms: newer ones are adopted, older messages rejected (§5.1) | `raft/receive.rs` |
 //! | Transitions between the roles (§5.2) | `raft/roles.rs` |
-//! | Elections: when a follower gives up on a silent leader | `pauses.rs` |
+//! | Elections: when a node campaigns | `election_timer.rs` |
 //! | Elections: the candidate, PreVote | `candidate.rs` |
 //! | Elections: the conditions for granting a vote (§5.4.1) | `vote.rs` |
 //! | Votes and acknowledgements are durable before they are sent | `node/outbox.rs` |
@@ -25,7 +25,7 @@
 //! | Pausing the heartbeats of idle groups | `raft/sleep.rs`, `leader/quiet.rs` |
 //! | Outcomes of proposals | `proposals.rs`, `forwarded.rs` |
 //! | A state machine that lags behind the commit index | `backlog.rs` |
-//! | Slow and stalled disks | `pace.rs`, `node/ballot.rs`, `leader/disks.rs` |
+//! | Slow and stalled disks | `pace.rs`, `election_timer/ballot.rs`, `leader/disks.rs` |
 //! | Invariants, checked after each event | `invariants.rs` |
 // The `inline`, `cold` and `repr` attributes in this crate keep the path of a write short. Measure
 // changes to them with `benches/pump.rs`.
@@ -38,6 +38,7 @@ mod backlog;
 mod candidate;
 mod config;
 mod configurations;
+mod election_timer;
 mod entry;
 mod event;
 mod follower;

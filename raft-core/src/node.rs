@@ -3,7 +3,6 @@
 //! Everything that an event changes goes to storage in one atomic write at the end of the event
 //! ([`Node::end_event`]), so that term, vote and entries change together.
 
-mod ballot;
 mod disks;
 mod history;
 mod lost;
@@ -18,17 +17,16 @@ use core::time::Duration;
 use rand::{Rng, SeedableRng};
 use rand_pcg::Pcg32;
 
-use self::ballot::Ballot;
 use self::outbox::Deferred;
 pub(crate) use self::outbox::Promise;
 use crate::admin::{AdminOutcome, Caller};
-use crate::backlog::{self, Backlog};
+use crate::backlog::Backlog;
 use crate::configurations::Configurations;
+use crate::election_timer::{ElectionTimer, Input, Situation};
 use crate::event::emit;
 use crate::forwarded::Forwarded;
 use crate::log::{Log, LogChange};
 use crate::pace::{self, OwnPace, PeerPace};
-use crate::pauses::Pauses;
 use crate::proposals::Proposals;
 use crate::raft::Inquiry;
 use crate::retention::Retention;
@@ -56,7 +54,7 @@ pub(crate) struct Node {
     pub(crate) membership: Arc<Membership>,
     pub(crate) term: Term,
     pub(crate) vote: Option<NodeId>,
-    ballot: Untracked<Ballot>,
+    pub(crate) election_timer: Untracked<ElectionTimer>,
     pub(crate) log: Log,
     pub(crate) pace: Untracked<OwnPace>,
     /// The time until entries are committed, which shows a follower the disks of the others.
@@ -102,15 +100,9 @@ pub(crate) struct Node {
     pub(crate) session: Untracked<u64>,
     /// The number of the last read request to a leader.
     pub(crate) last_read_request: Untracked<u64>,
-    /// The pauses between the messages of leaders.
-    pub(crate) pauses: Untracked<Pauses>,
-    /// The number of elections that may still start early, because the last leader is lost. Zero as
-    /// soon as there is another leader.
-    pub(crate) early_elections: Untracked<u8>,
     /// The last leader, from its loss until this node has a leader again.
     pub(crate) lost_leader: Untracked<Option<NodeId>>,
     pub(crate) now: Untracked<Instant>,
-    rng: Untracked<Pcg32>,
     /// The hard state in storage, including the write in progress.
     written_state: HardState,
     /// The change of the log by the current event.
@@ -167,7 +159,6 @@ impl Node {
             applying: saved.applied,
             applied: saved.applied,
             backlog: Untracked::default(),
-            ballot: Untracked::default(),
             log,
             pace: Untracked::default(),
             commit_pace: Untracked::default(),
@@ -187,11 +178,9 @@ impl Node {
             failed: false,
             session: Untracked(rng.next_u64()),
             last_read_request: Untracked(rng.next_u64() >> 1),
-            pauses: Untracked(Pauses::new(&config)),
-            early_elections: Untracked(0),
+            election_timer: Untracked(ElectionTimer::new(&config, rng)),
             lost_leader: Untracked(None),
             now: Untracked(now),
-            rng: Untracked(rng),
             written_state: saved.hard_state,
             change: None,
             mark: None,
@@ -249,15 +238,13 @@ impl Node {
 
     /// Returns whether committed entries wait long for the state machine.
     pub(crate) fn is_behind(&self) -> bool {
-        self.backlog.behind_from(&self.config).is_some_and(|at| at <= self.now.0)
+        self.backlog.is_behind(self.now.0, &self.config)
     }
 
     /// Handles a message from the leader of the current term.
     pub(crate) fn on_leader_heard(&mut self) {
         // A majority has voted in this term, so this node may send messages of it.
         self.term_ticket = Ticket::ZERO;
-        self.early_elections.0 = 0;
-        self.close_ballot();
         if let Some(until) = &mut self.lease_granted_until {
             until.0 = self.now.0 + self.config.election_timeout; // The leader may rely on it.
         }
@@ -288,30 +275,27 @@ impl Node {
         }
     }
 
-    /// Returns a random time between one and two election timeouts from now (Raft §5.2).
-    pub(crate) fn next_election(&mut self) -> Instant {
-        let timeout = self.config.election_timeout;
-        self.now.0 + timeout + self.random_up_to(timeout)
+    /// Passes an input to the election timer.
+    #[inline(always)]
+    pub(crate) fn tell_timer(&mut self, input: Input) {
+        let situation = Situation {
+            now: self.now.0,
+            config: &self.config,
+            backlog: &self.backlog,
+            promised_until: self.lease_granted_until(),
+        };
+        self.election_timer.handle(input, situation);
     }
 
-    /// Returns a random time soon after now, if the last leader is lost. The time is after the
-    /// leader's lease, because other voters may still rely on it.
-    ///
-    /// The other nodes notice the loss at nearly the same time, so one of them should win before the
-    /// next one starts: elections take much less than a heartbeat interval. A node whose state machine
-    /// is behind lets the others try first.
-    pub(crate) fn early_election(&mut self) -> Option<Instant> {
-        self.early_elections.0 = self.early_elections.0.checked_sub(1)?;
-        let shortest = self.config.heartbeat_interval / 10;
-        let delay = if self.is_behind() { backlog::patience(&self.config) } else { Duration::ZERO };
-        let start = self.lease_granted_until().max(self.now.0) + delay;
-        Some(start + shortest + self.random_up_to(shortest * 2))
+    pub(crate) fn has_timed_out(&self) -> bool {
+        self.election_timer.deadline() <= self.now.0
     }
 
-    fn random_up_to(&mut self, max: Duration) -> Duration {
-        let nanos = u64::try_from(max.as_nanos()).unwrap_or(u64::MAX).max(1);
-        // The bias of the remainder is less than a nanosecond.
-        Duration::from_nanos(self.rng.next_u64() % nanos)
+    /// Votes for a candidate, in the write at the end of this event.
+    pub(crate) fn cast_vote(&mut self, candidate: NodeId) {
+        if self.vote.replace(candidate) != Some(candidate) {
+            self.tell_timer(Input::VoteCast(self.newest_ticket.next()));
+        }
     }
 
     /// Returns when a request ends as unknown after its leader was lost.
@@ -370,8 +354,7 @@ impl Node {
     /// Starts a new term, in which this candidate votes for itself (Raft §5.2).
     pub(crate) fn begin_term(&mut self) {
         self.advance_term(self.term.next());
-        self.vote = Some(self.id());
-        self.open_ballot();
+        self.cast_vote(self.id());
         self.term_ticket = self.newest_ticket.next(); // The write at the end of this event.
     }
 
@@ -405,7 +388,7 @@ impl Node {
             self.pace.on_durable(since, self.now.0);
         }
         self.durable_ticket = self.durable_ticket.max(ticket);
-        self.advance_ballot();
+        self.tell_timer(Input::Persisted(self.durable_ticket, self.pace.usual(&self.config)));
         self.log.on_persisted(ticket);
         self.log.evict(self.config.recent_bytes_max);
         // The log is repaired once it reaches its former end again, or has entries of a later term:

@@ -14,6 +14,7 @@ pub(crate) use self::reports::Inquiry;
 use crate::admin::Caller;
 use crate::candidate::{Candidate, PreCandidate};
 use crate::configurations::Configurations;
+use crate::election_timer::Input;
 use crate::follower::Follower;
 use crate::invariants::Summary;
 use crate::leader::Leader;
@@ -23,9 +24,6 @@ use crate::{
     AdminRequest, Config, ConfigError, Effect, Entries, Event, Index, Instant, NodeId, Refusal,
     RequestId, Requests, RoleChange, RoleKind, Saved, Ticket,
 };
-
-/// The maximum number of early elections after the loss of a leader, if all fail.
-const EARLY_ELECTIONS_MAX: u8 = 4;
 
 /// A node of a Raft group.
 ///
@@ -132,9 +130,10 @@ impl Raft {
         let configurations =
             Configurations::new(saved.memberships.clone()).ok_or(RestoreError::NoMembership)?;
         let mut node = Node::restore(config, saved, configurations, seed, now);
-        let mut follower = Follower::new(&mut node, None);
+        let follower = Follower::new(&node, None);
+        node.tell_timer(Input::Reset);
         if node.membership.voters().eq([node.id()]) && !node.membership.is_joint() {
-            follower.election_at.0 = now; // No other node can lead.
+            node.tell_timer(Input::OnlyVoter);
         }
         let (term, last) = (node.term, node.log.last());
         let reported_role = RoleChange { term, role: RoleKind::Follower, leader: None, last };
@@ -209,8 +208,7 @@ impl Raft {
         }
         let role = match &self.role {
             Role::Follower(follower) => follower.deadline(&self.node),
-            Role::PreCandidate(candidate) => candidate.retry_at.0,
-            Role::Candidate(candidate) => candidate.retry_at.0,
+            Role::PreCandidate(_) | Role::Candidate(_) => self.node.election_timer.deadline(),
             Role::Leader(leader) => leader.deadline(&self.node),
         };
         let unapplied = self.node.has_unapplied().then_some(self.node.now.0);
@@ -335,30 +333,22 @@ impl Raft {
             role.on_timer(&mut self.node);
         }
         match &mut self.role {
-            Role::Follower(role) if now < role.election_at.0 => {}
-            &mut Role::Follower(Follower { leader: Some(leader), heard_at, .. }) => {
-                self.node.pauses.on_silent(leader, heard_at.0);
-                self.on_lost(leader);
-            }
-            Role::Follower(role) if self.node.has_granted_lease() => {
-                role.election_at.0 = self.node.next_election();
-            }
-            // A node that may not campaign waits for another leader.
-            Role::Follower(_) if !self.node.may_campaign() => self.become_follower(None),
-            Role::PreCandidate(role) if now < role.retry_at.0 => {}
-            Role::Candidate(role) if now < role.retry_at.0 => {}
-            // A candidate waits for its vote, however long the disk takes.
-            Role::PreCandidate(_) | Role::Candidate(_)
-                if !self.node.may_campaign() && !self.node.is_ballot_open() =>
-            {
-                self.become_follower(None);
-            }
-            Role::Follower(_) | Role::PreCandidate(_) | Role::Candidate(_) => self.campaign(),
             Role::Leader(role) => {
                 if !role.on_timer(&mut self.node) {
                     self.become_follower(None);
                 }
             }
+            _ if !self.node.has_timed_out() => {}
+            &mut Role::Follower(Follower { leader: Some(leader), heard_at, .. }) => {
+                self.node.tell_timer(Input::LeaderSilent(leader, heard_at.0));
+                self.on_lost(leader);
+            }
+            // A candidate waits for its vote, however long the disk takes.
+            _ if self.node.may_campaign() || self.node.election_timer.is_syncing_vote() => {
+                self.campaign()
+            }
+            // A node that may not campaign waits for another leader.
+            _ => self.become_follower(None),
         }
     }
 
@@ -366,10 +356,9 @@ impl Raft {
     /// leader, the next election starts soon instead of after an election timeout.
     fn on_lost(&mut self, peer: NodeId) {
         if matches!(&self.role, Role::Follower(role) if role.leader == Some(peer)) {
-            self.node.early_elections.0 = EARLY_ELECTIONS_MAX;
             self.node.lost_leader.0 = Some(peer);
             self.become_follower(None);
-            self.campaign_early();
+            self.node.tell_timer(Input::LeaderLost);
         }
     }
 

@@ -17,10 +17,7 @@ impl Node {
             self.send(candidate, Message::VoteReply { granted: false });
             return Verdict::Refused;
         }
-        if self.vote != Some(candidate) {
-            self.open_ballot();
-        }
-        self.vote = Some(candidate);
+        self.cast_vote(candidate);
         self.send_when_durable(candidate, Promise::Vote);
         Verdict::Granted
     }
@@ -39,7 +36,8 @@ impl Node {
         hears_leader: bool,
     ) -> Verdict {
         // With a stalled disk, this node could not make a vote durable.
-        let may_vote = !hears_leader && !self.is_stalled() && !self.is_ballot_open();
+        let may_vote =
+            !hears_leader && !self.is_stalled() && !self.election_timer.is_syncing_vote();
         let granted = may_vote && asked >= self.term && self.is_up_to_date(last);
         self.send(candidate, Message::PreVoteReply { asked, granted });
         if granted { Verdict::Granted } else { Verdict::Refused }

@@ -3,6 +3,7 @@
 use super::{Raft, Role};
 use crate::admin::Caller;
 use crate::candidate::CampaignReason;
+use crate::election_timer::{Input, Previously};
 use crate::follower::{self, Follower};
 use crate::reads::Reader;
 use crate::vote::Verdict;
@@ -37,7 +38,7 @@ impl Raft {
         if self.node.inquiry.is_some() {
             return; // This node does not know yet what it has promised; see `reports.rs`.
         }
-        self.node.pauses.on_message(from, self.node.now.0, &self.node.config);
+        self.node.tell_timer(Input::Message(from));
         // Vote requests do not depose a leader that this node hears from (thesis §4.2.3). Pre-votes
         // and their granted replies change no term (thesis §9.6).
         match envelope.message {
@@ -89,15 +90,14 @@ impl Raft {
     /// Adopts a newer term and becomes a follower in it (Raft §5.1).
     #[cold]
     pub(super) fn enter_term(&mut self, term: Term) {
-        // Keep the election timeout. Only a message from the leader or a granted vote resets it
-        // (Raft §5.2). Otherwise a candidate that cannot win could keep others from campaigning
-        // forever.
-        let election_at = self.next_campaign();
+        let previously = match self.role {
+            Role::Leader(_) => Previously::Leading,
+            Role::Follower(_) | Role::PreCandidate(_) | Role::Candidate(_) => Previously::Waiting,
+        };
         self.leave_role();
         self.node.advance_term(term);
-        let mut follower = Follower::new(&mut self.node, None);
-        follower.election_at.0 = election_at.unwrap_or(follower.election_at.0);
-        self.role = Role::Follower(follower);
+        self.role = Role::Follower(Follower::new(&self.node, None));
+        self.node.tell_timer(Input::NewerTerm(previously));
     }
 
     /// Handles TimeoutNow: starts an election at once and without a pre-vote, because the leader
@@ -162,7 +162,7 @@ impl Raft {
                 if let Some(role) = self.role.candidacy() {
                     role.record_vote(from, granted);
                     if !granted {
-                        self.campaign_early();
+                        self.node.tell_timer(Input::Refused);
                     }
                     self.try_become_leader();
                 }
@@ -242,7 +242,7 @@ impl Raft {
         }
         match &mut self.role {
             // Raft §5.2: granting a vote resets the election timeout.
-            Role::Follower(role) => role.election_at.0 = self.node.next_election(),
+            Role::Follower(_) => self.node.tell_timer(Input::Reset),
             Role::PreCandidate(_) => self.become_follower(None),
             Role::Candidate(_) | Role::Leader(_) => {} // Unreachable: they voted for themselves.
         }
@@ -257,7 +257,7 @@ impl Raft {
                 self.become_candidate(CampaignReason::Timeout);
             } else if !granted {
                 // The voter has not noticed the end of the leader yet, or has a longer log.
-                self.campaign_early();
+                self.node.tell_timer(Input::Refused);
             }
         }
     }
@@ -267,15 +267,10 @@ impl Raft {
     /// would split the vote.
     fn postpone_early_election(&mut self, candidate: NodeId) {
         match &mut self.role {
-            Role::Follower(role) => {
-                if let Some(at) = self.node.early_election() {
-                    role.election_at.0 = role.election_at.0.max(at);
-                }
-            }
+            Role::Follower(_) => self.node.tell_timer(Input::PreVoteGranted),
             Role::PreCandidate(role) if candidate < self.node.id() && !role.has_withdrawn => {
-                if let Some(at) = self.node.early_election() {
-                    role.withdraw_until(at);
-                }
+                role.has_withdrawn = self.node.election_timer.has_early_elections();
+                self.node.tell_timer(Input::Withdrawn);
             }
             Role::PreCandidate(_) | Role::Candidate(_) | Role::Leader(_) => {}
         }

@@ -3,11 +3,12 @@
 use alloc::boxed::Box;
 
 use super::{Raft, Role};
+use crate::NodeId;
 use crate::candidate::{CampaignReason, Candidate, PreCandidate};
+use crate::election_timer::Input;
 use crate::follower::Follower;
 use crate::leader::Leader;
 use crate::node::Node;
-use crate::{Instant, NodeId};
 
 impl Role {
     /// Returns the election that this node can still win in its term.
@@ -21,35 +22,6 @@ impl Role {
 }
 
 impl Raft {
-    /// Returns when this node starts an election if it hears from no leader. `None` for a leader.
-    pub(super) fn next_campaign(&self) -> Option<Instant> {
-        match &self.role {
-            Role::Follower(role) => Some(role.election_at.0),
-            Role::PreCandidate(role) => Some(role.retry_at.0),
-            Role::Candidate(role) => Some(role.retry_at.0),
-            Role::Leader(_) => None,
-        }
-    }
-
-    /// Starts the next election soon, if the last leader is lost.
-    pub(super) fn campaign_early(&mut self) {
-        let soon = self.node.now.0 + self.node.config.heartbeat_interval;
-        if self.next_campaign().is_none_or(|at| at <= soon) {
-            return;
-        }
-        let Some(at) = self.node.early_election() else { return };
-        self.set_next_campaign(at);
-    }
-
-    fn set_next_campaign(&mut self, at: Instant) {
-        match &mut self.role {
-            Role::Follower(role) => role.election_at.0 = at,
-            Role::PreCandidate(role) => role.retry_at.0 = at,
-            Role::Candidate(role) => role.retry_at.0 = at,
-            Role::Leader(_) => {}
-        }
-    }
-
     /// Returns whether there is a live leader, as far as this node knows: it hears from one, or is
     /// the leader itself.
     pub(super) fn hears_leader(&self) -> bool {
@@ -85,10 +57,13 @@ impl Raft {
         }
     }
 
+    /// Starts an election, unless the expired timer postpones it.
     pub(super) fn campaign(&mut self) {
-        if let Some(at) = self.node.postponed_campaign() {
-            self.set_next_campaign(at);
-        } else if self.node.config.pre_vote {
+        self.node.tell_timer(Input::Expired);
+        if !self.node.has_timed_out() {
+            return;
+        }
+        if self.node.config.pre_vote {
             self.become_pre_candidate();
         } else {
             self.become_candidate(CampaignReason::Timeout);
@@ -98,7 +73,7 @@ impl Raft {
     #[cold]
     pub(super) fn try_become_leader(&mut self) {
         if self.role.candidacy().is_some_and(|role| role.wins(&self.node)) {
-            self.node.close_ballot();
+            self.node.tell_timer(Input::Elected);
             self.role = Role::Leader(Box::new(Leader::new(&mut self.node)));
         }
     }
@@ -106,7 +81,8 @@ impl Raft {
     #[cold]
     pub(super) fn become_follower(&mut self, leader: Option<NodeId>) {
         self.leave_role();
-        self.role = Role::Follower(Follower::new(&mut self.node, leader));
+        self.role = Role::Follower(Follower::new(&self.node, leader));
+        self.node.tell_timer(Input::Reset);
     }
 
     pub(super) fn become_pre_candidate(&mut self) {
@@ -114,6 +90,7 @@ impl Raft {
         let role = PreCandidate::new(&mut self.node, self.role.candidacy().cloned());
         let wins = role.wins(&self.node);
         self.role = Role::PreCandidate(role);
+        self.node.tell_timer(Input::Reset);
         if wins {
             self.become_candidate(CampaignReason::Timeout); // A single voter is its own majority.
         }
@@ -123,6 +100,7 @@ impl Raft {
     pub(super) fn become_candidate(&mut self, reason: CampaignReason) {
         self.leave_role();
         self.role = Role::Candidate(Candidate::new(&mut self.node, reason));
+        self.node.tell_timer(Input::Reset);
     }
 
     pub(super) fn leave_role(&mut self) {

@@ -7,7 +7,8 @@
 //! votes; Raft tolerates both. Neither changes a term, a commit index or a read round. Neither
 //! touches a lease, which expires during sleep, so that the next read takes a round of heartbeats.
 
-use super::{EARLY_ELECTIONS_MAX, Raft, Role};
+use super::{Raft, Role};
+use crate::election_timer::Input;
 use crate::node::Node;
 use crate::{Entries, Instant, NodeId};
 
@@ -46,7 +47,7 @@ impl Raft {
             Role::Follower(role) if self.node.is_informed() => {
                 let Some(at) = role.leader.and_then(heard) else { return };
                 role.heard_at.0 = role.heard_at.0.max(at);
-                role.election_at.0 = role.election_at.0.max(at + self.node.config.election_timeout);
+                self.node.tell_timer(Input::Vouched(at));
             }
             Role::Follower(_) | Role::PreCandidate(_) | Role::Candidate(_) => {}
         }
@@ -55,7 +56,7 @@ impl Raft {
     /// Restarts the election timeout of a node without a leader. The voter with the highest
     /// priority campaigns at once, so that the group need not transfer its leadership afterwards.
     pub fn expect_election(&mut self, now: Instant) {
-        if self.leader().is_some() {
+        if self.leader().is_some() || matches!(self.role, Role::Candidate(_)) {
             return;
         }
         let node = &mut self.node;
@@ -66,18 +67,7 @@ impl Raft {
                 .membership
                 .voters()
                 .all(|id| id == node.id() || priority(id) < priority(node.id()));
-        let at = if is_preferred {
-            // A voter that has started a moment later still refuses, because of leases.
-            node.early_elections.0 = EARLY_ELECTIONS_MAX;
-            node.lease_granted_until().max(now)
-        } else {
-            node.next_election()
-        };
-        match &mut self.role {
-            Role::Follower(role) => role.election_at.0 = at,
-            Role::PreCandidate(role) => role.retry_at.0 = at,
-            Role::Candidate(_) | Role::Leader(_) => {}
-        }
+        node.tell_timer(if is_preferred { Input::PreferredVoter } else { Input::Reset });
     }
 
     /// Lets the node keep only a few of the entries that are applied and replicated, because it is one

@@ -33,7 +33,6 @@ const IGNORED: &[&str] = &[
     "effects",
     "reported_role",
     "election_at",
-    "retry_at",
     "heartbeat_at",
     "preferred_transfer_at", // The members of the model have no priorities.
     "ballot", // It only postpones a timer, or refuses a pre-vote that could as well be lost.

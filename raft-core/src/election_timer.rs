@@ -1,0 +1,244 @@
+//! The election timer (Raft §5.2). Only this type decides when a node campaigns.
+//!
+//! A *random timeout* is between one and two election timeouts. An *early election* waits only for a
+//! fraction of a heartbeat interval, and a node has a few of them after it has lost its leader.
+//!
+//! | [`Input`] | the timer expires |
+//! |---|---|
+//! | the leader is heard | after the [pause](crate::pauses) that is allowed on its link |
+//! | a host vouches for the leader, during [sleep](crate::Raft::vouch) | no sooner than an election timeout later |
+//! | the leader is lost | early |
+//! | the node starts, changes its role, or grants a vote | after a random timeout |
+//! | it starts as the only voter, or as the preferred one | at once |
+//! | it learns of a newer term | as before, so that a candidate that cannot win delays no other |
+//! | a voter refuses it | early |
+//! | it grants a pre-vote, or withdraws for another pre-candidate | no sooner than early |
+//!
+//! | while | a campaign is postponed |
+//! |---|---|
+//! | a leader's lease may rely on this node | until the lease has ended |
+//! | the state machine is [behind](crate::backlog) | if it is early, so that the others try first |
+//! | the votes of the last election are being synced | see [`ballot`] |
+//! | several elections in a row have failed | by an exponential back-off; see [`ballot`] |
+
+mod ballot;
+
+use core::time::Duration;
+
+use rand::Rng;
+use rand_pcg::Pcg32;
+
+use self::ballot::Ballot;
+use crate::backlog::{self, Backlog};
+use crate::pauses::Pauses;
+use crate::{Config, Instant, NodeId, Ticket};
+
+/// The maximum number of early elections after the loss of a leader, if all fail.
+const EARLY_ELECTIONS_MAX: u8 = 4;
+
+/// The time of a node's next campaign. A leader does not use it.
+#[derive(Clone, Debug)]
+pub(crate) struct ElectionTimer {
+    /// With a leader, this is the time at which the leader counts as lost.
+    election_at: Instant,
+    /// The number of elections that may still start early.
+    early_elections: u8,
+    pauses: Pauses,
+    ballot: Ballot,
+    rng: Pcg32,
+}
+
+/// An event that concerns the timer.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Input {
+    /// A message of any term has arrived from this node.
+    Message(NodeId),
+    /// The leader is heard, after this pause since its previous message.
+    LeaderHeard(Option<Duration>),
+    /// The host of the leader was heard at this time.
+    Vouched(Instant),
+    /// The leader has been silent for too long since this time.
+    LeaderSilent(NodeId, Instant),
+    LeaderLost,
+    /// The node starts, changes its role, or grants a vote.
+    Reset,
+    OnlyVoter,
+    PreferredVoter,
+    NewerTerm(Previously),
+    /// A voter has refused this node its vote or its pre-vote.
+    Refused,
+    /// This follower has granted a pre-vote.
+    PreVoteGranted,
+    /// This pre-candidate gives its round up for another one.
+    Withdrawn,
+    /// This write stores a new vote.
+    VoteCast(Ticket),
+    /// The writes up to this one are durable, on a disk whose writes usually take this long.
+    Persisted(Ticket, Duration),
+    Elected,
+    /// The timer has expired, and the node would campaign unless the timer is set again.
+    Expired,
+}
+
+/// The state of a node before it learned of a newer term.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Previously {
+    Leading,
+    Waiting,
+}
+
+/// The state of the node at an input.
+#[derive(Clone, Copy)]
+pub(crate) struct Situation<'a> {
+    pub(crate) now: Instant,
+    pub(crate) config: &'a Config,
+    pub(crate) backlog: &'a Backlog,
+    /// The time until which a leader's lease may rely on this node.
+    pub(crate) promised_until: Instant,
+}
+
+impl ElectionTimer {
+    pub(crate) fn new(config: &Config, rng: Pcg32) -> Self {
+        Self {
+            election_at: Instant(0),
+            early_elections: 0,
+            pauses: Pauses::new(config),
+            ballot: Ballot::default(),
+            rng,
+        }
+    }
+
+    pub(crate) fn deadline(&self) -> Instant {
+        self.election_at
+    }
+
+    pub(crate) fn has_early_elections(&self) -> bool {
+        self.early_elections > 0
+    }
+
+    /// Returns whether this node's vote is still being synced.
+    pub(crate) fn is_syncing_vote(&self) -> bool {
+        self.ballot.is_syncing()
+    }
+
+    #[inline(always)] // Each caller passes one kind of input, so one branch remains.
+    pub(crate) fn handle(&mut self, input: Input, situation: Situation) {
+        let Situation { now, config, .. } = situation;
+        match input {
+            Input::Message(from) => self.pauses.on_message(from, now, config),
+            Input::LeaderHeard(pause) => {
+                if let Some(pause) = pause {
+                    self.pauses.record(pause, now, config);
+                }
+                self.election_at = now + self.pauses.allowed;
+                self.early_elections = 0;
+                self.ballot = Ballot::default();
+            }
+            Input::Vouched(at) => self.delay_until(at + config.election_timeout),
+            Input::LeaderSilent(leader, since) => self.pauses.on_silent(leader, since),
+            Input::LeaderLost => {
+                self.early_elections = EARLY_ELECTIONS_MAX;
+                self.hurry(situation);
+            }
+            Input::Reset => self.reset(situation),
+            Input::OnlyVoter => self.election_at = now,
+            Input::PreferredVoter => {
+                // A voter that has started a moment later still refuses, because of leases.
+                self.early_elections = EARLY_ELECTIONS_MAX;
+                self.election_at = situation.promised_until.max(now);
+            }
+            Input::NewerTerm(previously) => self.on_newer_term(previously, situation),
+            Input::Refused => self.hurry(situation),
+            Input::PreVoteGranted => {
+                if let Some(at) = self.take_early_election(situation) {
+                    self.delay_until(at);
+                }
+            }
+            Input::Withdrawn => self.expire_early(situation),
+            Input::VoteCast(write) => self.ballot.on_vote(write),
+            Input::Persisted(ticket, usual) => self.ballot.on_persisted(ticket, usual, now, config),
+            Input::Elected => self.ballot = Ballot::default(),
+            Input::Expired => self.postpone(situation),
+        }
+    }
+
+    fn reset(&mut self, situation: Situation) {
+        self.election_at = situation.random_timeout(self.jitter());
+    }
+
+    fn delay_until(&mut self, at: Instant) {
+        self.election_at = self.election_at.max(at);
+    }
+
+    fn on_newer_term(&mut self, previously: Previously, situation: Situation) {
+        let jitter = self.jitter();
+        match previously {
+            Previously::Leading => self.election_at = situation.random_timeout(jitter),
+            // Raft §5.2: only a message from the leader or a granted vote resets the timer.
+            Previously::Waiting => {}
+        }
+    }
+
+    /// Starts an early election, unless the timer is about to expire anyway.
+    fn hurry(&mut self, situation: Situation) {
+        if self.election_at > situation.now + situation.config.heartbeat_interval {
+            self.expire_early(situation);
+        }
+    }
+
+    fn expire_early(&mut self, situation: Situation) {
+        self.election_at = self.take_early_election(situation).unwrap_or(self.election_at);
+    }
+
+    fn take_early_election(&mut self, situation: Situation) -> Option<Instant> {
+        self.early_elections = self.early_elections.checked_sub(1)?;
+        let jitter = self.jitter();
+        Some(self.soon_after(situation.now, jitter, situation))
+    }
+
+    /// Returns the time of an early election after a leader was lost at `loss`.
+    ///
+    /// The other nodes notice the loss at nearly the same time, so one of them should win before the
+    /// next one starts: elections take much less than a heartbeat interval.
+    fn soon_after(&self, loss: Instant, jitter: Jitter, situation: Situation) -> Instant {
+        let Situation { now, config, backlog, promised_until } = situation;
+        let is_reluctant = backlog.is_behind(now, config);
+        let delay = if is_reluctant { backlog::patience(config) } else { Duration::ZERO };
+        let shortest = config.heartbeat_interval / 10;
+        promised_until.max(loss) + delay + shortest + jitter.up_to(shortest * 2)
+    }
+
+    /// Sets the expired timer again, if a lease or the last election needs more time.
+    fn postpone(&mut self, situation: Situation) {
+        let Situation { now, config, promised_until, .. } = situation;
+        let until = self.ballot.ends_at(config);
+        if now < promised_until || self.ballot.is_syncing() {
+            self.reset(situation);
+        } else if now < until {
+            let spread = until.since(now).min(config.election_timeout);
+            self.election_at = until + self.jitter().up_to(spread);
+        }
+    }
+
+    fn jitter(&mut self) -> Jitter {
+        Jitter(self.rng.next_u64())
+    }
+}
+
+impl Situation<'_> {
+    fn random_timeout(&self, jitter: Jitter) -> Instant {
+        let timeout = self.config.election_timeout;
+        self.now + timeout + jitter.up_to(timeout)
+    }
+}
+
+/// A random number that keeps the timers of different nodes apart.
+struct Jitter(u64);
+
+impl Jitter {
+    fn up_to(self, max: Duration) -> Duration {
+        let nanos = u64::try_from(max.as_nanos()).unwrap_or(u64::MAX).max(1);
+        // The bias of the remainder is less than a nanosecond.
+        Duration::from_nanos(self.0 % nanos)
+    }
+}
