@@ -208,12 +208,13 @@ impl Node {
     /// Returns whether this node may start an election. It must be a voter with a complete log and
     /// a working disk.
     ///
-    /// A node that its newest configuration removes may still campaign until that configuration is
+    /// A voter that its newest configuration removes may still campaign until that configuration is
     /// committed: if no other node has the entry, no other node can win. It does not count its own
     /// vote (thesis §4.2.2).
     pub(crate) fn may_campaign(&self) -> bool {
         let (index, membership) = self.configurations.newest();
-        let is_entitled = membership.is_voter(self.id()) || index > self.commit;
+        let was_voter = self.configurations.previous().is_some_and(|old| old.is_voter(self.id()));
+        let is_entitled = membership.is_voter(self.id()) || (was_voter && index > self.commit);
         is_entitled && !self.lacks_entries() && !self.is_stalled()
     }
 
