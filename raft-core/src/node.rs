@@ -109,8 +109,10 @@ pub(crate) struct Node {
     change: Option<LogChange>,
     /// The snapshot to be recorded by the current event.
     mark: Option<Box<SnapshotMark>>,
-    /// The write that must be durable before a snapshot may replace the state machine.
-    install_ticket: Ticket,
+    /// The write that must be durable before the state machine advances: the mark of a received snapshot,
+    /// or the current term. Applied entries count as committed after a restart, so the node must not
+    /// return to a term whose leader may lack them (Raft, figure 8).
+    apply_ticket: Ticket,
     newest_ticket: Ticket,
     durable_ticket: Ticket,
     /// The write of a term that this node started itself. Until it is durable, or the term has a
@@ -184,7 +186,7 @@ impl Node {
             written_state: saved.hard_state,
             change: None,
             mark: None,
-            install_ticket: Ticket::ZERO,
+            apply_ticket: Ticket::ZERO,
             newest_ticket: Ticket::ZERO,
             durable_ticket: Ticket::ZERO,
             term_ticket: Ticket::ZERO,
@@ -345,6 +347,7 @@ impl Node {
     pub(crate) fn advance_term(&mut self, term: Term) {
         assert!(term > self.term, "terms only increase");
         (self.term, self.vote) = (term, None);
+        self.apply_ticket = self.newest_ticket.next(); // The write at the end of this event.
         self.commit_pace.on_lost();
         self.term_ticket = Ticket::ZERO;
         self.outbox.clear();
@@ -449,11 +452,11 @@ impl Node {
         if self.deferred_in_event > 0 {
             self.assign_write();
         }
+        if self.apply_ticket > self.durable_ticket {
+            return;
+        }
         if self.applying < self.log.base().index {
             // The log no longer has the next entries for the state machine, so restore a snapshot.
-            if self.install_ticket > self.durable_ticket {
-                return;
-            }
             self.effects.push(Effect::Install { last: self.snapshot });
             self.applying = self.snapshot.index;
             self.backlog.on_requested(self.applying, self.now.0);
@@ -512,8 +515,7 @@ impl Node {
 
     /// Returns whether entries can be applied that no event has returned yet, as after a restart.
     pub(crate) fn has_unapplied(&self) -> bool {
-        let installs = self.applying < self.log.base().index;
-        let waits = installs && self.install_ticket > self.durable_ticket;
+        let waits = self.apply_ticket > self.durable_ticket;
         !self.failed && !waits && self.commit.min(self.log.durable()) > self.applying
     }
 

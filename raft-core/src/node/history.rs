@@ -95,6 +95,6 @@ impl Node {
         self.reconfigure();
         (self.snapshot, self.commit) = (last, last.index);
         self.mark = Some(Box::new(SnapshotMark { snapshot, base: last }));
-        self.install_ticket = self.newest_ticket.next();
+        self.apply_ticket = self.newest_ticket.next();
     }
 }
