@@ -11,6 +11,8 @@
 //! | the node starts, changes its role, or grants a vote | after a random timeout |
 //! | it starts as the only voter, or as the preferred one | at once |
 //! | it learns of a newer term | as before, so that a candidate that cannot win delays no other |
+//! | a newer term ends its leader's | early, counted from the time at which that leader would be lost |
+//! | as a pre-candidate, it refuses a shorter log | early, because the sender would now vote for it |
 //! | a voter refuses it | early |
 //! | it grants a pre-vote, or withdraws for another pre-candidate | no sooner than early |
 //!
@@ -67,6 +69,8 @@ pub(crate) enum Input {
     NewerTerm(Previously),
     /// A voter has refused this node its vote or its pre-vote.
     Refused,
+    /// This pre-candidate has refused another one, whose log is less up to date.
+    RivalBehind,
     /// This follower has granted a pre-vote.
     PreVoteGranted,
     /// This pre-candidate gives its round up for another one.
@@ -84,6 +88,7 @@ pub(crate) enum Input {
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Previously {
     Leading,
+    Following,
     Waiting,
 }
 
@@ -136,7 +141,7 @@ impl ElectionTimer {
             }
             Input::Vouched(at) => self.delay_until(at + config.election_timeout),
             Input::LeaderSilent(leader, since) => self.pauses.on_silent(leader, since),
-            Input::LeaderLost => {
+            Input::LeaderLost | Input::RivalBehind => {
                 self.early_elections = EARLY_ELECTIONS_MAX;
                 self.hurry(situation);
             }
@@ -174,6 +179,11 @@ impl ElectionTimer {
         let jitter = self.jitter();
         match previously {
             Previously::Leading => self.election_at = situation.random_timeout(jitter),
+            // The timers of all followers count from the same heartbeat.
+            Previously::Following => {
+                self.early_elections = EARLY_ELECTIONS_MAX;
+                self.election_at = self.soon_after(self.election_at, jitter, situation);
+            }
             // Raft §5.2: only a message from the leader or a granted vote resets the timer.
             Previously::Waiting => {}
         }

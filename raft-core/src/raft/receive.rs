@@ -42,13 +42,7 @@ impl Raft {
         // Vote requests do not depose a leader that this node hears from (thesis §4.2.3). Pre-votes
         // and their granted replies change no term (thesis §9.6).
         match envelope.message {
-            Message::PreVote { last } => {
-                let hears_leader = self.hears_leader() || self.node.has_granted_lease();
-                if self.node.on_pre_vote(from, term, last, hears_leader) == Verdict::Granted {
-                    self.postpone_early_election(from);
-                }
-                return;
-            }
+            Message::PreVote { last } => return self.on_pre_vote(from, term, last),
             // The leader itself told this candidate to campaign (thesis §3.10).
             Message::Vote { transfer: true, .. } => {}
             Message::Vote { .. } if self.node.has_granted_lease() => return,
@@ -92,6 +86,7 @@ impl Raft {
     pub(super) fn enter_term(&mut self, term: Term) {
         let previously = match self.role {
             Role::Leader(_) => Previously::Leading,
+            Role::Follower(Follower { leader: Some(_), .. }) => Previously::Following,
             Role::Follower(_) | Role::PreCandidate(_) | Role::Candidate(_) => Previously::Waiting,
         };
         self.leave_role();
@@ -245,6 +240,16 @@ impl Raft {
             Role::Follower(_) => self.node.tell_timer(Input::Reset),
             Role::PreCandidate(_) => self.become_follower(None),
             Role::Candidate(_) | Role::Leader(_) => {} // Unreachable: they voted for themselves.
+        }
+    }
+
+    #[cold]
+    fn on_pre_vote(&mut self, candidate: NodeId, term: Term, last: LogPosition) {
+        let hears_leader = self.hears_leader() || self.node.has_granted_lease();
+        if self.node.on_pre_vote(candidate, term, last, hears_leader) == Verdict::Granted {
+            self.postpone_early_election(candidate);
+        } else if matches!(self.role, Role::PreCandidate(_)) && last < self.node.log.last() {
+            self.node.tell_timer(Input::RivalBehind);
         }
     }
 
