@@ -57,7 +57,9 @@ pub struct Config {
     /// campaign. Default 3 s.
     pub disk_stall_timeout: Duration,
     /// Serve reads under a lease (thesis §6.4.1). Safe only if the clocks of all voters are as
-    /// accurate as [`Lease`] says. Set it to the same value on all voters. Default off.
+    /// accurate as [`Lease`] says. A leader has a lease only if it and a majority of the voters have
+    /// this setting. Store the node's [`Knowledge`](crate::Knowledge) if this setting or the election
+    /// timeout may change between its runs. Default off.
     pub lease: Option<Lease>,
     /// The identity of this node's disk, which the leader records in the configuration.
     pub incarnation: Option<Incarnation>,
@@ -68,9 +70,9 @@ pub struct Config {
 
 /// The accuracy of the clocks on which lease reads rely (thesis §6.4.1).
 ///
-/// A voter elects no other leader for an election timeout after it heard from the current one. A
-/// leader that a quorum has answered is therefore the only leader for nearly that long, counted
-/// from when it sent the heartbeat.
+/// A voter promises to elect no other leader for its election timeout after it heard from the current
+/// one. A leader with the promises of a quorum is therefore the only leader for nearly that long,
+/// counted from when it sent the heartbeat.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Lease {
     /// The maximum rate error of a voter's clock, in parts per million. Hardware clocks drift by
@@ -81,13 +83,13 @@ pub struct Lease {
 }
 
 impl Lease {
-    /// Returns the length of the lease by the leader's clock: the election timeout of the voter
+    /// Returns the length of the lease by the leader's clock: the promise of the voter
     /// with the fastest clock, measured by the slowest clock. Zero if nothing remains.
-    pub(crate) fn length(&self, election_timeout: Duration) -> Duration {
+    pub(crate) fn length(&self, promise: Duration) -> Duration {
         // (1 - e) / (1 + e) is at least 1 - 2e.
-        let error = election_timeout.as_nanos() * 2 * u128::from(self.clock_error_ppm);
+        let error = promise.as_nanos() * 2 * u128::from(self.clock_error_ppm);
         let error = Duration::from_nanos(u64::try_from(error / 1_000_000).unwrap_or(u64::MAX));
-        election_timeout.saturating_sub(error).saturating_sub(self.margin)
+        promise.saturating_sub(error).saturating_sub(self.margin)
     }
 }
 

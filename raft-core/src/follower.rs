@@ -1,6 +1,5 @@
 //! The follower: accepts the leader's entries and heartbeats, and forwards requests to it.
 
-use crate::backlog;
 use crate::election_timer::Input;
 use crate::node::{Node, Promise};
 use crate::reads::FollowerReads;
@@ -9,6 +8,7 @@ use crate::{
     AdminRequest, Append, AppendReply, Entries, Entry, Index, Instant, LogPosition, Message,
     NodeId, Payload, Refusal, RequestId, Requests, Round, Snapshot,
 };
+use crate::{backlog, lease};
 
 /// Invariant: a term has one leader, so a known leader never changes within the term (Raft §5.2).
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -99,6 +99,8 @@ impl Follower {
         (round, sent_at): (Round, Instant),
     ) {
         self.on_commit(node, leader, commit);
+        node.confirm_stored_promise();
+        let sent_at = lease::encode_promise(sent_at, node.lease_promise_ms());
         node.send(leader, Message::HeartbeatReply { round, sent_at });
         if commit > node.log.last_index() && node.repair_target.is_none() {
             // This node has lost entries that it had acknowledged. They are of this term or older.

@@ -1,5 +1,6 @@
 //! Facts about the group's past that a node stores beside its log. They protect the group from a
-//! disk that went back in time; `raft/reports.rs` has the rules.
+//! disk that went back in time; `raft/reports.rs` has the rules. One further fact protects leases; see
+//! `lease.rs`.
 
 use alloc::vec::Vec;
 use core::fmt;
@@ -27,6 +28,9 @@ pub struct Knowledge {
     /// a later term.
     #[doc(hidden)]
     pub backup_term: Term,
+    /// The longest time for which a leader may rely on a heartbeat reply of this node, in milliseconds.
+    #[doc(hidden)]
+    pub lease_promise_ms: u32,
     /// The newest leaderships, by ascending term.
     pub(crate) leaderships: Vec<Leadership>,
 }
@@ -73,8 +77,9 @@ impl Knowledge {
     ///   contradiction        leader, index, term; zeros: none
     ///   leaderships          their number, then term and session of each
     ///   backup term          absent if zero, or if the leaderships leave no room
+    ///   lease promise        u32: milliseconds; absent if zero
     ///
-    ///   All numbers are little-endian. A later version may append bytes.
+    ///   All numbers are little-endian. A later version may append bytes, if it omits no field.
     /// ```
     pub fn encode(&self) -> Vec<u8> {
         let mut bytes = Writer::default();
@@ -86,6 +91,9 @@ impl Knowledge {
         bytes.leaderships(&self.leaderships);
         if self.backup_term.0 > 0 && self.leaderships.len() < LEADERSHIPS_MAX {
             bytes.number(self.backup_term.0);
+        }
+        if self.lease_promise_ms > 0 {
+            bytes.0.extend(self.lease_promise_ms.to_le_bytes());
         }
         bytes.0
     }
@@ -102,12 +110,14 @@ impl Knowledge {
         let contradiction = leader.map(|leader| Contradiction { leader, entry });
         let leaderships = bytes.leaderships()?;
         let backup_term = Term(bytes.number().unwrap_or_default());
+        let lease_promise_ms = bytes.0.first_chunk().copied().map_or(0, u32::from_le_bytes);
         Some(Self {
             is_restored,
             repair_target,
             committed,
             contradiction,
             backup_term,
+            lease_promise_ms,
             leaderships,
         })
     }
@@ -207,6 +217,7 @@ mod tests {
             committed: at(3, 4),
             contradiction: Some(Contradiction { leader, entry: at(6, 7) }),
             backup_term: Term(0),
+            lease_promise_ms: 0,
             leaderships: led(1..=LEADERSHIPS_MAX as u64, 8),
         };
         for knowledge in [Knowledge::default(), full] {
@@ -224,6 +235,20 @@ mod tests {
         assert_eq!(restored.encode(), bytes);
         assert_eq!(Knowledge::decode(&bytes), Some(restored));
         assert_eq!(Knowledge::decode(&bytes[..72]), Some(Knowledge::default()));
+    }
+
+    #[test]
+    fn the_lease_promise_is_too_short_to_be_read_as_a_backup_term() {
+        for (backup_term, terms) in [(0, 0), (9, 1), (0, LEADERSHIPS_MAX as u64)] {
+            let leaderships = led(1..=terms, 8);
+            let earlier =
+                Knowledge { backup_term: Term(backup_term), leaderships, ..Knowledge::default() };
+            let bytes = [&earlier.encode()[..], &[2, 1, 0, 0]].concat();
+            let promised = Knowledge { lease_promise_ms: 0x0102, ..earlier };
+            assert!(bytes.len() <= 1100);
+            assert_eq!(promised.encode(), bytes);
+            assert_eq!(Knowledge::decode(&bytes), Some(promised));
+        }
     }
 
     #[test]

@@ -26,7 +26,7 @@ use crate::reads::{LeaderReads, Reader};
 use crate::untracked::Untracked;
 use crate::{
     AdminRequest, AppendReply, Effect, Entries, Entry, Index, Instant, Message, NodeId, Payload,
-    Refusal, Requests, Round,
+    Refusal, Requests, Round, lease,
 };
 
 /// Invariants: `peers` contains every other member, and removed members that may not know of their
@@ -135,7 +135,7 @@ impl Leader {
         // Before the quorum check: the old voters alone may still be a quorum.
         self.revert_joint(node);
         if node.config.check_quorum && now >= self.quorum_until.0 {
-            let quorum_heard = self.quorum_time(node, |peer| peer.heard_at.0);
+            let quorum_heard = self.quorum_time(node, now, |peer| peer.heard_at.0);
             self.quorum_until = Untracked(quorum_heard + node.config.election_timeout);
             if now >= self.quorum_until.0 {
                 return false;
@@ -175,12 +175,10 @@ impl Leader {
     }
 
     fn heartbeat(&self, node: &mut Node) {
+        let sent_at = lease::heartbeat_time(node.now.0, &node.config);
         for (peer, progress) in self.peers.iter() {
             let commit = node.commit.min(progress.matched);
-            node.send(
-                peer,
-                Message::Heartbeat { commit, round: self.reads.newest_round, sent_at: node.now.0 },
-            );
+            node.send(peer, Message::Heartbeat { commit, round: self.reads.newest_round, sent_at });
         }
     }
 
@@ -374,10 +372,13 @@ impl Leader {
     ) {
         let Some(progress) = self.peers.get_mut(peer) else { return };
         // `heard_at` would not show an absence during sleep.
-        progress.pace.on_heard(progress.lease_start.0, node.now.0, &node.config);
+        progress.pace.on_heard(progress.answered.0, node.now.0, &node.config);
         progress.heard_at = node.now;
+        let (sent_at, promise_ms) = lease::decode_promise(sent_at, &node.config);
         if sent_at <= node.now.0 {
-            progress.lease_start.0 = progress.lease_start.0.max(sent_at);
+            let until = lease::reliable_until(sent_at, promise_ms, &node.config);
+            progress.promised_until.0 = progress.promised_until.0.max(until);
+            progress.answered.0 = progress.answered.0.max(sent_at);
         }
         progress.round_acked = progress.round_acked.max(round);
         match &mut progress.state {
@@ -412,6 +413,7 @@ impl Leader {
         match self.lease_until(node) {
             // No other leader can be elected before `until`.
             Some(until) if node.now.0 < until && own => {
+                node.lease_promises.extend(until); // This node may step down before that time.
                 let until = Some(until);
                 node.effects.push(Effect::ReadReady { requests, index, until });
             }
@@ -419,19 +421,21 @@ impl Leader {
         }
     }
 
-    /// Returns the end of the lease (thesis §6.4.1). The lease starts when the leader sent the
-    /// heartbeats that a quorum has answered, because the voters cannot have received them earlier.
+    /// Returns the end of the [lease]: the time until which a quorum has promised to elect no other leader.
     fn lease_until(&mut self, node: &Node) -> Option<Instant> {
-        let lease = node.config.lease.filter(|_| !self.is_lease_revoked)?;
-        let start = self.quorum_time(node, |peer| peer.lease_start.0);
-        Some(start + lease.length(node.config.election_timeout))
+        node.config.lease.filter(|_| !self.is_lease_revoked)?;
+        let own = lease::reliable_until(node.now.0, node.lease_promise_ms(), &node.config);
+        Some(self.quorum_time(node, own, |peer| peer.promised_until.0))
     }
 
-    /// Returns the latest time that a quorum has reached. For this node itself, that is the
-    /// present.
-    fn quorum_time(&mut self, node: &Node, time: impl Fn(&Progress) -> Instant) -> Instant {
-        let (id, now, peers) = (node.id(), node.now.0, &self.peers);
-        let reached = |voter| if voter == id { now } else { time(&peers[voter]) };
+    /// Returns the latest time that a quorum has reached, if this node has reached `own`.
+    fn quorum_time(
+        &mut self,
+        node: &Node,
+        own: Instant,
+        time: impl Fn(&Progress) -> Instant,
+    ) -> Instant {
+        let reached = |voter| if voter == node.id() { own } else { time(&self.peers[voter]) };
         let counted = |voter| if node.counts(voter) { reached(voter) } else { Instant(0) };
         node.membership.quorum_value(&mut self.times, counted).unwrap_or(Instant(0))
     }

@@ -16,7 +16,8 @@
 //! | Votes and acknowledgements are durable before they are sent | `node/outbox.rs` |
 //! | AppendEntries on the follower (§5.3) | `follower.rs`, `log.rs` |
 //! | Replication and the commit index (§5.3, §5.4.2) | `leader.rs`, `leader/replication.rs` |
-//! | Linearizable reads, leases (§8, thesis §6.4) | `reads.rs`, `leader.rs` |
+//! | Linearizable reads (§8, thesis §6.4) | `reads.rs`, `leader.rs` |
+//! | Leases (thesis §6.4.1) | `lease.rs` |
 //! | Membership changes (§6, thesis §4) | `leader/membership.rs`, `membership/change.rs` |
 //! | Leadership transfer (thesis §3.10) | `leader/transfer.rs` |
 //! | Snapshots and log compaction (§7) | `node/history.rs` |
@@ -48,6 +49,7 @@ mod id;
 mod invariants;
 mod knowledge;
 mod leader;
+mod lease;
 mod log;
 mod membership;
 mod message;

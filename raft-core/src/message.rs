@@ -61,14 +61,16 @@ pub enum Message {
         commit: Index,
         /// The newest round in which the leader confirms its leadership (thesis §6.4).
         round: Round,
-        /// The time of sending by the leader's clock. The receiver only returns it.
+        /// The time of sending by the leader's clock.
         sent_at: Instant,
     },
     /// The reply to a heartbeat.
     HeartbeatReply {
         /// The round of the heartbeat.
         round: Round,
-        /// The time at which the heartbeat was sent, by the leader's clock.
+        /// The time at which the heartbeat was sent, by the leader's clock. A follower with
+        /// [leases](crate::Config::lease) subtracts one nanosecond for each millisecond for which it
+        /// promises to elect no other leader, so a transport must not round it.
         sent_at: Instant,
     },
     /// Tells the receiver to start an election at once, to transfer leadership (thesis §3.10).

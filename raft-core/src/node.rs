@@ -7,6 +7,7 @@ mod disks;
 mod history;
 mod lost;
 mod outbox;
+mod promises;
 
 use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, VecDeque};
@@ -25,6 +26,7 @@ use crate::configurations::Configurations;
 use crate::election_timer::{ElectionTimer, Input, Situation};
 use crate::event::emit;
 use crate::forwarded::Forwarded;
+use crate::lease::LeasePromises;
 use crate::log::{Log, LogChange};
 use crate::pace::{self, OwnPace, PeerPace};
 use crate::proposals::Proposals;
@@ -89,10 +91,7 @@ pub(crate) struct Node {
     pub(crate) identified: BTreeMap<NodeId, Incarnation>,
     /// True if a disk counts only after it is recorded; see `disks.rs`.
     pub(crate) needs_records: bool,
-    /// Until then, the last known leader may rely on this node for its lease (thesis §6.4.1). The
-    /// node votes for no other candidate, unless the leader itself told it to campaign. `None`
-    /// without leases.
-    lease_granted_until: Option<Untracked<Instant>>,
+    pub(crate) lease_promises: Untracked<LeasePromises>,
     /// Whether storage has failed, or contradicts a leader. No vote or acknowledgement is sent
     /// afterwards.
     pub(crate) failed: bool,
@@ -148,8 +147,6 @@ impl Node {
         let base = log.base();
         let retention = Retention::restored(base.index, log.last_index(), now);
         let mut rng = Pcg32::seed_from_u64(seed);
-        // This node may have answered a heartbeat before a crash, so a lease may rely on it.
-        let lease_granted_until = config.lease.map(|_| Untracked(now + config.election_timeout));
         Self {
             configurations,
             membership,
@@ -176,7 +173,7 @@ impl Node {
             open_transfer: None,
             identified: BTreeMap::new(),
             needs_records: false,
-            lease_granted_until,
+            lease_promises: Untracked(LeasePromises::new(now, &config)),
             failed: false,
             session: Untracked(rng.next_u64()),
             last_read_request: Untracked(rng.next_u64() >> 1),
@@ -248,17 +245,7 @@ impl Node {
     pub(crate) fn on_leader_heard(&mut self) {
         // A majority has voted in this term, so this node may send messages of it.
         self.term_ticket = Ticket::ZERO;
-        if let Some(until) = &mut self.lease_granted_until {
-            until.0 = self.now.0 + self.config.election_timeout; // The leader may rely on it.
-        }
-    }
-
-    pub(crate) fn has_granted_lease(&self) -> bool {
-        self.now.0 < self.lease_granted_until()
-    }
-
-    pub(crate) fn lease_granted_until(&self) -> Instant {
-        self.lease_granted_until.map_or(Instant(0), |until| until.0)
+        self.lease_promises.renew(self.now.0, &self.config);
     }
 
     /// Returns whether every write is durable, every committed entry applied, and every request
@@ -285,7 +272,7 @@ impl Node {
             now: self.now.0,
             config: &self.config,
             backlog: &self.backlog,
-            promised_until: self.lease_granted_until(),
+            promised_until: self.lease_promises.until(),
         };
         self.election_timer.handle(input, situation);
     }
@@ -501,7 +488,8 @@ impl Node {
             }
         }
         let state = self.hard_state();
-        let hard_state = (self.written_state != state).then_some(state);
+        let is_empty = entries.is_empty() && truncate.is_none() && self.mark.is_none();
+        let hard_state = (self.written_state != state || is_empty).then_some(state);
         self.written_state = state;
         self.newest_ticket = self.newest_ticket.next();
         let snapshot = self.mark.take();

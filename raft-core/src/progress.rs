@@ -38,9 +38,10 @@ pub(crate) struct Progress {
     pub(crate) has_advanced: bool,
     /// The time of the last message from the peer.
     pub(crate) heard_at: Untracked<Instant>,
-    /// The send time of the newest heartbeat that the peer has answered. The leader's lease counts
-    /// from it (thesis §6.4.1).
-    pub(crate) lease_start: Untracked<Instant>,
+    /// The send time of the newest heartbeat that the peer has answered.
+    pub(crate) answered: Untracked<Instant>,
+    /// The time until which the leader may rely on the peer's [promise](crate::lease).
+    pub(crate) promised_until: Untracked<Instant>,
     /// The time until which the peer declines the leadership, because its state machine is behind.
     pub(crate) declines_until: Untracked<Instant>,
     pub(crate) pace: Untracked<PeerPace>,
@@ -175,7 +176,8 @@ impl Progress {
             loading: false,
             has_advanced: false,
             heard_at: Untracked(now),
-            lease_start: Untracked(Instant(0)),
+            answered: Untracked(Instant(0)),
+            promised_until: Untracked(Instant(0)),
             declines_until: Untracked(Instant(0)),
             pace: Untracked::default(),
             catch_up: None,

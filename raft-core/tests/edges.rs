@@ -89,12 +89,13 @@ impl Hand {
         self.step(Event::Receive(Envelope { from, to, term: Term(term), message }))
     }
 
-    /// Answers the heartbeats among these effects.
+    /// Answers the heartbeats among these effects, with the promise of a second for a lease.
     fn echo(&mut self, effects: &[Effect]) {
         for effect in effects {
             if let Effect::Send(Envelope { to, term, message, .. }) = effect
                 && let Message::Heartbeat { round, sent_at, .. } = *message
             {
+                let sent_at = sent_at - Duration::from_nanos(1000);
                 self.receive(to.get(), term.0, Message::HeartbeatReply { round, sent_at });
             }
         }

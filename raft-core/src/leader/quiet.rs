@@ -12,11 +12,11 @@ impl Leader {
         let last = node.log.last_index();
         // Only the reply to a heartbeat proves that the peer has received the commit index.
         let is_informed =
-            |peer: &Progress| peer.matched == last && peer.lease_start.0 > self.advanced_at.0;
+            |peer: &Progress| peer.matched == last && peer.answered.0 > self.advanced_at.0;
         // A live host is no proof of a follower: the whole group may have moved on.
         let has_answered = |id| {
             let is_recent =
-                |peer: &Progress| node.now.since(peer.lease_start.0) < node.config.election_timeout;
+                |peer: &Progress| node.now.since(peer.answered.0) < node.config.election_timeout;
             id == node.id() || is_live(id) && self.peers.get(id).is_some_and(is_recent)
         };
         let is_open = !self.reads.is_empty()

@@ -85,6 +85,7 @@ impl Raft {
         if let Some(target) = knowledge.repair_target {
             node.require_repair(target.last);
         }
+        node.lease_promises.restore(knowledge.lease_promise_ms);
         node.failed = knowledge.contradiction.is_some();
         node.inquiry = knowledge.is_restored.then(|| {
             let reported = BTreeSet::from([node.id()]);
@@ -143,9 +144,10 @@ impl Raft {
     }
 
     /// Returns the knowledge if it has changed since the last call. Store it after all writes that
-    /// were requested so far.
+    /// were requested so far, and before a later write is reported as durable.
     pub fn take_knowledge(&mut self) -> Option<Knowledge> {
         let node = &mut self.node;
+        node.update_stored_promise();
         core::mem::take(&mut node.is_knowledge_new).then(|| Knowledge {
             is_restored: node.inquiry.is_some(),
             repair_target: node.repair_target,

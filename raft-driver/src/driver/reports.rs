@@ -92,7 +92,8 @@ impl<W> Driver<W> {
         self.exchanges.as_mut()?.questions.take()
     }
 
-    /// Returns the knowledge if it must be stored, after all writes that were returned so far.
+    /// Returns the knowledge if it must be stored: after all writes that were returned so far, and
+    /// before a later write is reported as durable.
     pub fn take_knowledge(&mut self) -> Option<Knowledge> {
         self.raft.take_knowledge()
     }

@@ -338,6 +338,7 @@ impl CoreCluster {
         let member = self.member_mut(id);
         if member.raft.take().is_some() {
             member.store.crash(kept);
+            member.unsynced_promise_ms = None;
             member.backlog.clear();
             (member.paused, member.is_building) = (false, false);
             self.cancel_snapshots(id);

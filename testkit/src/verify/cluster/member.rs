@@ -26,8 +26,10 @@ pub struct Member {
     pub(super) run: u64,
     pub(super) raft: Option<Raft>,
     pub(super) store: Store,
-    /// The stored knowledge. It stays empty unless disks may go back in time.
+    /// The stored knowledge. It has only the promise for leases, unless disks may go back in time.
     pub(super) knowledge: Knowledge,
+    /// A promise for leases that the next sync stores.
+    pub(super) unsynced_promise_ms: Option<u32>,
     pub(super) disk: DiskMode,
     /// The number of replaced disks.
     pub(super) disks: u64,
@@ -53,6 +55,7 @@ impl Member {
             raft: None,
             store,
             knowledge: Knowledge::default(),
+            unsynced_promise_ms: None,
             disk: DiskMode::Working,
             disks: 0,
             clock: Clock::default(),

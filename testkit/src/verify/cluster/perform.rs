@@ -56,10 +56,9 @@ impl CoreCluster {
             self.log(id, || format!("   -> {effect:?}"));
             self.perform(id, effect);
         }
+        self.store_knowledge(id);
         let member = &self.members[&id];
-        if self.has_restored_disks {
-            self.store_knowledge(id);
-        } else if let Some(raft) = member.raft() {
+        if let Some(raft) = member.raft().filter(|_| !self.has_restored_disks) {
             self.oracles.after(raft, member);
         }
     }
@@ -175,6 +174,9 @@ impl CoreCluster {
         let member = self.member_mut(id);
         if member.raft.is_some() {
             member.store.sync(ticket);
+            if let Some(promise_ms) = member.unsynced_promise_ms.take() {
+                member.knowledge.lease_promise_ms = promise_ms;
+            }
             self.handle_event(id, Event::Persisted(ticket));
         }
     }

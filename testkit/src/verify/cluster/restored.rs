@@ -39,9 +39,13 @@ impl CoreCluster {
     }
 
     pub(super) fn store_knowledge(&mut self, id: NodeId) {
+        let stores_all = self.has_restored_disks;
         let member = self.member_mut(id);
-        if let Some(knowledge) = member.raft.as_mut().and_then(Raft::take_knowledge) {
+        let Some(knowledge) = member.raft.as_mut().and_then(Raft::take_knowledge) else { return };
+        if stores_all {
             member.knowledge = knowledge;
+        } else {
+            member.unsynced_promise_ms = Some(knowledge.lease_promise_ms);
         }
     }
 }

@@ -38,6 +38,8 @@ const IGNORED: &[&str] = &[
     "ballot", // It only postpones a timer, or refuses a pre-vote that could as well be lost.
     "pace",   // It only lengthens timeouts.
     "commit_pace",
+    "lease_promises", // The model has no leases.
+    "promised_until",
     "indexes",
     "times",
     "restored",
@@ -250,20 +252,29 @@ impl<'a> Scan<'a> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::action::Action;
+    use kontiki_core::{Envelope, Message, Term};
+
+    use super::super::action::{Action, Packet};
     use super::super::bounds::Bounds;
     use super::super::local::{Local, Timing};
     use super::*;
+    use crate::cluster::node;
 
     #[test]
     fn the_ignored_and_unordered_fields_exist() {
         let mut all_roles = String::new();
-        for founders in [1, 3] {
+        for founders in [1, 2] {
             let bounds = Bounds { founders, ..Bounds::default() };
             let follower = Local::new(&bounds, 1);
-            // A single node becomes the leader, and one of three a candidate.
+            // A single node becomes the leader, and one of two a candidate.
             let next = follower.after(&bounds, (Action::Timeout, Timing::AtOnce), None).local;
             all_roles += &format!("{:?} {:?}", follower.raft, next.raft);
+            let message = Message::VoteReply { granted: true };
+            let vote =
+                Packet::Message(Envelope { from: node(2), to: node(1), term: Term(1), message });
+            let leader =
+                next.after(&bounds, (Action::Receive(0), Timing::AtOnce), Some(&vote)).local;
+            all_roles += &format!("{:?}", leader.raft);
         }
         for name in IGNORED.iter().chain(UNORDERED).chain(&["writing"]) {
             assert!(all_roles.contains(&format!(" {name}: ")), "no field is named {name}");

@@ -1,0 +1,181 @@
+//! Leader leases (thesis §6.4.1). **A lease is what a majority has promised**, whatever the settings and
+//! releases of the members are.
+//!
+//! - A node with [`Config::lease`] promises to elect no other leader for its own election timeout, unless
+//!   the leader itself asks for that. Each of its heartbeat replies states the duration.
+//! - The leader counts each promise from the time at which it sent the heartbeat. Without a majority of
+//!   promises, a read uses ReadIndex.
+//! - A node stores the duration in its [`Knowledge`](crate::Knowledge) before it states it. After a
+//!   restart, it keeps that promise once more, even if its settings have changed.
+//!
+//! A message cannot get a new field, because programs match on it, and carry it in their own transports.
+//! So a leader with leases rounds `sent_at` down to a millisecond, and the reply subtracts one nanosecond
+//! for each millisecond that it promises. A follower of an earlier release returns the time unchanged, and
+//! so promises nothing. A leader of an earlier release merely sees a slightly older heartbeat.
+
+use core::time::Duration;
+
+use crate::{Config, Instant, Ticket};
+
+const NANOS_PER_MILLI: u32 = 1_000_000;
+/// The longest promise that a reply can state: almost 17 minutes.
+const PROMISE_MS_MAX: u32 = NANOS_PER_MILLI - 1;
+
+/// Returns the `sent_at` of a heartbeat that is sent now.
+pub(crate) fn heartbeat_time(now: Instant, config: &Config) -> Instant {
+    match config.lease {
+        Some(_) => Instant(now.0 - now.0 % u64::from(NANOS_PER_MILLI)),
+        None => now,
+    }
+}
+
+/// Returns the `sent_at` of a reply that makes a promise.
+pub(crate) fn encode_promise(heartbeat: Instant, promise_ms: u32) -> Instant {
+    heartbeat - Duration::from_nanos(promise_ms.into())
+}
+
+/// Returns the time of the heartbeat that a reply answers, and its promise in milliseconds.
+pub(crate) fn decode_promise(reply: Instant, config: &Config) -> (Instant, u32) {
+    match config.lease.and(reply.0.checked_next_multiple_of(NANOS_PER_MILLI.into())) {
+        Some(heartbeat) => (Instant(heartbeat), (heartbeat - reply.0) as u32),
+        None => (reply, 0),
+    }
+}
+
+/// Returns the time until which a leader may rely on a promise that began no earlier than `start`.
+pub(crate) fn reliable_until(start: Instant, promise_ms: u32, config: &Config) -> Instant {
+    let promise = millis(promise_ms).min(config.election_timeout);
+    start + config.lease.map_or(Duration::ZERO, |lease| lease.length(promise))
+}
+
+/// The promises that this node makes, and those that bind it.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct LeasePromises {
+    /// The time until which a leader may rely on this node.
+    until: Instant,
+    started: Instant,
+    /// The promise that the settings ask for.
+    wanted_ms: u32,
+    /// The part of it that was stored before this run.
+    stored_ms: u32,
+    /// A write whose completion proves that the whole promise is stored.
+    proof: Option<Ticket>,
+}
+
+impl LeasePromises {
+    /// Assumes that all runs have the same settings, until [`restore`](Self::restore) is called.
+    pub(crate) fn new(now: Instant, config: &Config) -> Self {
+        let wanted_ms = config.lease.map_or(0, |_| config.election_timeout.as_millis());
+        let wanted_ms = wanted_ms.min(PROMISE_MS_MAX.into()) as u32;
+        let mut promises =
+            Self { until: Instant(0), started: now, wanted_ms, stored_ms: wanted_ms, proof: None };
+        promises.renew(now, config); // This node may have answered a heartbeat just before it stopped.
+        promises
+    }
+
+    /// Takes over the longest promise that an earlier run may have made.
+    pub(crate) fn restore(&mut self, stored_ms: u32) {
+        self.extend(self.started + millis(stored_ms));
+        self.stored_ms = stored_ms.min(self.wanted_ms);
+    }
+
+    pub(crate) fn until(&self) -> Instant {
+        self.until
+    }
+
+    /// Begins a new promise, if leases are on.
+    #[inline]
+    pub(crate) fn renew(&mut self, now: Instant, config: &Config) {
+        if config.lease.is_some() {
+            self.extend(now + config.election_timeout);
+        }
+    }
+
+    pub(crate) fn extend(&mut self, until: Instant) {
+        self.until = self.until.max(until);
+    }
+
+    /// Returns the promise that this node may state, because it would keep it after a restart.
+    pub(crate) fn stated_ms(&self, durable: Ticket) -> u32 {
+        let is_stored = self.proof.is_some_and(|write| write <= durable);
+        if is_stored { self.wanted_ms } else { self.stored_ms }
+    }
+
+    /// Returns a promise to store in place of `stored_ms`, before the write `next` completes. A shorter
+    /// one has to wait until the promises of the earlier runs have ended.
+    pub(crate) fn take_update(
+        &mut self,
+        stored_ms: u32,
+        next: Ticket,
+        now: Instant,
+    ) -> Option<u32> {
+        if self.wanted_ms > stored_ms {
+            self.proof = Some(next);
+        } else if self.wanted_ms == stored_ms || now < self.started + millis(stored_ms) {
+            return None;
+        }
+        Some(self.wanted_ms)
+    }
+
+    /// Returns whether a longer promise waits for a write that was not requested yet.
+    pub(crate) fn needs_write(&self, newest: Ticket) -> bool {
+        self.proof > Some(newest)
+    }
+}
+
+fn millis(count: u32) -> Duration {
+    Duration::from_millis(count.into())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{Lease, NodeId};
+
+    fn config(election_timeout_ms: u32) -> Config {
+        Config {
+            election_timeout: millis(election_timeout_ms),
+            lease: Some(Lease { clock_error_ppm: 0, margin: Duration::ZERO }),
+            ..Config::new(NodeId::new(1).expect("not zero"))
+        }
+    }
+
+    fn at(ms: u32) -> Instant {
+        Instant(0) + millis(ms)
+    }
+
+    #[test]
+    fn a_reply_states_its_promise_and_an_echo_promises_nothing() {
+        let config = &config(1000);
+        let sent_at = heartbeat_time(Instant(7_654_321), config);
+        assert_eq!(decode_promise(sent_at, config), (at(7), 0));
+        for promise_ms in [1, 1500, PROMISE_MS_MAX] {
+            let reply = encode_promise(sent_at, promise_ms);
+            assert_eq!(decode_promise(reply, config), (at(7), promise_ms));
+        }
+        assert_eq!(decode_promise(encode_promise(at(0), 1500), config), (at(0), 0));
+        assert_eq!(decode_promise(Instant(u64::MAX), config).1, 0);
+    }
+
+    #[test]
+    fn a_longer_promise_is_stated_only_once_it_is_stored() {
+        let mut promises = LeasePromises::new(at(0), &config(3000));
+        promises.restore(1000);
+        assert_eq!(promises.stated_ms(Ticket(4)), 1000);
+        assert_eq!(promises.take_update(1000, Ticket(5), at(0)), Some(3000));
+        assert_eq!(promises.stated_ms(Ticket(4)), 1000);
+        assert_eq!(promises.stated_ms(Ticket(5)), 3000);
+        assert_eq!(promises.take_update(3000, Ticket(6), at(9000)), None);
+    }
+
+    #[test]
+    fn a_shorter_promise_is_stored_only_after_the_longer_one_has_ended() {
+        let mut promises = LeasePromises::new(at(50), &config(1000));
+        promises.restore(3000);
+        promises.renew(at(100), &config(1000));
+        assert_eq!(promises.until(), at(3050));
+        assert_eq!(promises.stated_ms(Ticket::ZERO), 1000);
+        assert_eq!(promises.take_update(3000, Ticket(1), at(3049)), None);
+        assert_eq!(promises.take_update(3000, Ticket(1), at(3050)), Some(1000));
+    }
+}

@@ -1,0 +1,32 @@
+//! Connects the [promises for leases](crate::lease) with the node's writes.
+
+use super::Node;
+
+impl Node {
+    /// Returns whether a leader may rely on this node, which must then help no other candidate.
+    pub(crate) fn has_granted_lease(&self) -> bool {
+        self.now.0 < self.lease_promises.until()
+    }
+
+    /// Returns the promise that this node may state now.
+    pub(crate) fn lease_promise_ms(&self) -> u32 {
+        self.lease_promises.stated_ms(self.durable_ticket)
+    }
+
+    /// Updates the promise in the knowledge, which is about to be taken for storage.
+    pub(crate) fn update_stored_promise(&mut self) {
+        let stored_ms = &mut self.knowledge.lease_promise_ms;
+        let next = self.newest_ticket.next();
+        if let Some(promise_ms) = self.lease_promises.take_update(*stored_ms, next, self.now.0) {
+            *stored_ms = promise_ms;
+            self.is_knowledge_new = true;
+        }
+    }
+
+    /// Requests the write that shows when the promise is stored. An idle group would make none.
+    pub(crate) fn confirm_stored_promise(&mut self) {
+        if self.lease_promises.needs_write(self.newest_ticket) {
+            self.write();
+        }
+    }
+}
