@@ -19,7 +19,8 @@ pub struct Config {
     pub election_timeout: Duration,
     /// Ask the voters before starting an election (PreVote, thesis §9.6). Default on.
     pub pre_vote: bool,
-    /// A leader that hears from no quorum steps down (thesis §6.2), and voters that hear from a
+    /// A leader steps down if it hears from no quorum (thesis §6.2), or if its entries make no progress
+    /// for longer than [`disk_stuck_timeout`](Self::disk_stuck_timeout). Voters that hear from a
     /// leader reject other candidates (thesis §4.2.3). Default on. When off, a leader without a
     /// quorum leads until it learns of a newer term, and its requests wait until then.
     pub check_quorum: bool,

@@ -20,6 +20,8 @@
 //! |---|---|
 //! | a leader's lease may rely on this node | until the lease has ended |
 //! | the state machine is [behind](crate::backlog) | if it is early, so that the others try first |
+//! | it has just resigned because it [could not commit](crate::leader::Stall) | until the others have had their election |
+//! | it is on *probation*, for some minutes after that | if it is early, so that the others try first |
 //! | the votes of the last election are being synced | see [`ballot`] |
 //! | several elections in a row have failed | by an exponential back-off; see [`ballot`] |
 
@@ -37,6 +39,12 @@ use crate::{Config, Instant, NodeId, Ticket};
 
 /// The maximum number of early elections after the loss of a leader, if all fail.
 const EARLY_ELECTIONS_MAX: u8 = 4;
+/// The election timeouts for which a leader that could not commit does not campaign: one in which the
+/// others notice its loss, and two for their election.
+const SIT_OUT_TIMEOUTS: u32 = 3;
+/// The length of its probation, in [stuck timeouts](Config::disk_stuck_timeout). If its fault lasts and
+/// its priority keeps bringing the leadership back, the group still works for nine tenths of the time.
+const PROBATION_TIMEOUTS: u32 = 10;
 
 /// The time of a node's next campaign. A leader does not use it.
 #[derive(Clone, Debug)]
@@ -47,6 +55,8 @@ pub(crate) struct ElectionTimer {
     early_elections: u8,
     pauses: Pauses,
     ballot: Ballot,
+    /// The number of times that this node has resigned because it could not commit, and the last time.
+    resigned: Option<(u32, Instant)>,
     rng: Pcg32,
 }
 
@@ -80,6 +90,8 @@ pub(crate) enum Input {
     /// The writes up to this one are durable, on a disk whose writes usually take this long.
     Persisted(Ticket, Duration),
     Elected,
+    /// This leader steps down because it cannot commit.
+    Resigned,
     /// The timer has expired, and the node would campaign unless the timer is set again.
     Expired,
 }
@@ -109,6 +121,7 @@ impl ElectionTimer {
             early_elections: 0,
             pauses: Pauses::new(config),
             ballot: Ballot::default(),
+            resigned: None,
             rng,
         }
     }
@@ -124,6 +137,20 @@ impl ElectionTimer {
     /// Returns whether this node's vote is still being synced.
     pub(crate) fn is_syncing_vote(&self) -> bool {
         self.ballot.is_syncing()
+    }
+
+    /// Returns the number of times that this node has resigned because it could not commit.
+    pub(crate) fn resignations(&self) -> u32 {
+        self.resigned.map_or(0, |(count, _)| count)
+    }
+
+    /// Returns whether this node has resigned so recently that another one should lead.
+    pub(crate) fn is_on_probation(&self, now: Instant, config: &Config) -> bool {
+        now < self.after_resignation(config.disk_stuck_timeout().saturating_mul(PROBATION_TIMEOUTS))
+    }
+
+    fn after_resignation(&self, time: Duration) -> Instant {
+        self.resigned.map_or(Instant(0), |(_, at)| at + time)
     }
 
     #[inline(always)] // Each caller passes one kind of input, so one branch remains.
@@ -163,6 +190,7 @@ impl ElectionTimer {
             Input::VoteCast(write) => self.ballot.on_vote(write),
             Input::Persisted(ticket, usual) => self.ballot.on_persisted(ticket, usual, now, config),
             Input::Elected => self.ballot = Ballot::default(),
+            Input::Resigned => self.resigned = Some((self.resignations().saturating_add(1), now)),
             Input::Expired => self.postpone(situation),
         }
     }
@@ -212,16 +240,17 @@ impl ElectionTimer {
     /// next one starts: elections take much less than a heartbeat interval.
     fn soon_after(&self, loss: Instant, jitter: Jitter, situation: Situation) -> Instant {
         let Situation { now, config, backlog, promised_until } = situation;
-        let is_reluctant = backlog.is_behind(now, config);
+        let is_reluctant = backlog.is_behind(now, config) || self.is_on_probation(now, config);
         let delay = if is_reluctant { backlog::patience(config) } else { Duration::ZERO };
         let shortest = config.heartbeat_interval / 10;
         promised_until.max(loss) + delay + shortest + jitter.up_to(shortest * 2)
     }
 
-    /// Sets the expired timer again, if a lease or the last election needs more time.
+    /// Sets the expired timer again, if a lease or another election needs more time.
     fn postpone(&mut self, situation: Situation) {
         let Situation { now, config, promised_until, .. } = situation;
-        let until = self.ballot.ends_at(config);
+        let sits_out_until = self.after_resignation(config.election_timeout * SIT_OUT_TIMEOUTS);
+        let until = self.ballot.ends_at(config).max(sits_out_until);
         if now < promised_until || self.ballot.is_syncing() {
             self.reset(situation);
         } else if now < until {

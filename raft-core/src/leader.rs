@@ -5,6 +5,7 @@ mod disks;
 mod membership;
 mod quiet;
 mod replication;
+mod stall;
 mod transfer;
 
 use alloc::collections::VecDeque;
@@ -17,8 +18,10 @@ use self::replication::{
     CommitNotice, Rejected, has_room, on_reject, send_append, send_appends, send_commit,
     send_or_delay_commit,
 };
+pub(crate) use self::stall::Stall;
 use self::transfer::Transfer;
 use crate::admin::Caller;
+use crate::election_timer::Input;
 use crate::node::Node;
 use crate::peers::Peers;
 use crate::progress::{Progress, ProgressState};
@@ -149,6 +152,12 @@ impl Leader {
             return false;
         }
         if now >= self.heartbeat_at.0 {
+            self.track_stalls(node);
+            if node.config.check_quorum && self.cannot_commit(node) {
+                self.resign(node);
+                node.tell_timer(Input::Resigned);
+                return false;
+            }
             self.heartbeat_at = Untracked(now + node.config.heartbeat_interval);
             self.lag_threshold.advance(node.log.last_index(), now, self.quorum_patience(node));
             self.expire_pending_joint(node);
@@ -489,6 +498,7 @@ impl Leader {
     pub(crate) fn on_snapshot_sent(&mut self, node: &mut Node, peer: NodeId, last: Option<Index>) {
         let Some(progress) = self.peers.get_mut(peer) else { return };
         progress.on_snapshot_sent(last, &node.log, node.now.0);
+        stall::on_transfer_ended(progress, node, last);
         send_appends(node, peer, progress);
     }
 

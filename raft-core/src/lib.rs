@@ -27,6 +27,7 @@
 //! | Outcomes of proposals | `proposals.rs`, `forwarded.rs` |
 //! | A state machine that lags behind the commit index | `backlog.rs` |
 //! | Slow and stalled disks | `pace.rs`, `election_timer/ballot.rs`, `leader/disks.rs` |
+//! | A leader that is heard, but cannot commit | `leader/stall.rs` |
 //! | Invariants, checked after each event | `invariants.rs` |
 // The `inline`, `cold` and `repr` attributes in this crate keep the path of a write short. Measure
 // changes to them with `benches/pump.rs`.

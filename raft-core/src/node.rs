@@ -39,9 +39,6 @@ use crate::{
     Ticket, TransferError, Write,
 };
 
-/// The speed of the slowest link that needs no settings: 1 Mbit/s.
-const SLOW_BYTES_PER_SECOND: u64 = 125_000;
-
 /// Invariants:
 /// - `applied <= applying <= commit <= last` and `applying <= durable`, except that `applying` may
 ///   be ahead after the start on a damaged log.
@@ -304,7 +301,7 @@ impl Node {
     pub(crate) fn forward(&mut self, leader: NodeId, requests: Requests, entries: Entries) {
         // One election timeout for the reply, and another one to notice that the leader has failed.
         // Large entries get their time on a slow link too, because a retry would send them again.
-        let on_the_wire = Duration::from_secs(entries.size_bytes() as u64 / SLOW_BYTES_PER_SECOND);
+        let on_the_wire = pace::on_slow_link(entries.size_bytes());
         let unknown_at = self.unknown_at() + self.config.election_timeout + on_the_wire;
         self.proposals.on_forwarded(requests, unknown_at);
         let (session, requests) = (self.session.0, requests.shifted(self.forwarded_id_offset()));

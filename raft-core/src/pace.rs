@@ -9,6 +9,14 @@ const USUAL_TIMEOUTS_MAX: u32 = 10;
 /// The number of writes in a row that a transfer or a step of a membership change may need.
 const WRITES_PER_STEP: u32 = 6;
 
+/// The speed of the slowest link that needs no settings: 1 Mbit/s.
+const SLOW_BYTES_PER_SECOND: u64 = 125_000;
+
+/// Returns the whole seconds that these bytes take on the slowest supported link.
+pub(crate) fn on_slow_link(bytes: usize) -> Duration {
+    Duration::from_secs(bytes as u64 / SLOW_BYTES_PER_SECOND)
+}
+
 /// Returns the time for a step that needs the disks, if their writes take `usual`.
 pub(crate) fn patience(usual: Duration, config: &Config) -> Duration {
     config.election_timeout.max(usual * WRITES_PER_STEP)

@@ -13,6 +13,7 @@
 use alloc::collections::VecDeque;
 use core::time::Duration;
 
+use crate::leader::Stall;
 use crate::log::Log;
 use crate::pace::PeerPace;
 use crate::untracked::Untracked;
@@ -45,6 +46,7 @@ pub(crate) struct Progress {
     /// The time until which the peer declines the leadership, because its state machine is behind.
     pub(crate) declines_until: Untracked<Instant>,
     pub(crate) pace: Untracked<PeerPace>,
+    pub(crate) stall: Untracked<Option<Stall>>,
     /// The catch-up rounds of a learner; `None` for a voter.
     pub(crate) catch_up: Option<CatchUp>,
     /// The catch-up rounds after a snapshot was sent.
@@ -147,6 +149,11 @@ impl Window {
         self.appends.is_empty()
     }
 
+    /// Returns the size of the append that the peer acknowledges next.
+    pub(crate) fn oldest_bytes(&self) -> usize {
+        self.appends.front().map_or(0, |&(_, bytes)| bytes)
+    }
+
     pub(crate) fn push(&mut self, last: Index, bytes: usize) {
         self.appends.push_back((last, bytes));
         self.bytes += bytes;
@@ -180,6 +187,7 @@ impl Progress {
             promised_until: Untracked(Instant(0)),
             declines_until: Untracked(Instant(0)),
             pace: Untracked::default(),
+            stall: Untracked(None),
             catch_up: None,
             rejoin: None,
             untrack_at: None,

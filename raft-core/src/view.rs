@@ -137,6 +137,12 @@ impl Raft {
         self.node.is_stuck()
     }
 
+    /// Returns how often this node has resigned in this run because its entries reached no majority.
+    #[doc(hidden)]
+    pub fn resignations(&self) -> u32 {
+        self.node.election_timer.resignations()
+    }
+
     /// Returns the last index that this node knows to be committed.
     pub fn commit_index(&self) -> Index {
         self.node.commit

@@ -40,6 +40,7 @@ const IGNORED: &[&str] = &[
     "commit_pace",
     "lease_promises", // The model has no leases.
     "promised_until",
+    "stall", // No run of the model reaches its timeout.
     "indexes",
     "times",
     "restored",
