@@ -1,8 +1,11 @@
 //! The follower: accepts the leader's entries and heartbeats, and forwards requests to it.
 
+use alloc::boxed::Box;
+
 use crate::election_timer::Input;
 use crate::node::{Node, Promise};
 use crate::reads::FollowerReads;
+use crate::straw_poll::StrawPoll;
 use crate::untracked::Untracked;
 use crate::{
     AdminRequest, Append, AppendReply, Entries, Entry, Index, Instant, LogPosition, Message,
@@ -18,6 +21,8 @@ pub(crate) struct Follower {
     pub(crate) heard_at: Untracked<Instant>,
     /// The earliest time at which this node declines the leadership again.
     decline_after: Untracked<Instant>,
+    /// Set once the leader has asked whether this node could win an election.
+    pub(crate) poll: Option<Box<StrawPoll>>,
     reads: FollowerReads,
 }
 
@@ -27,6 +32,7 @@ impl Follower {
             leader,
             heard_at: node.now,
             decline_after: node.now,
+            poll: None,
             reads: FollowerReads::default(),
         }
     }

@@ -3,6 +3,7 @@
 
 mod disks;
 mod membership;
+mod priority;
 mod quiet;
 mod replication;
 mod stall;
@@ -14,6 +15,7 @@ use alloc::vec::Vec;
 use core::time::Duration;
 
 use self::membership::{OpenChange, PendingJoint};
+use self::priority::Preference;
 use self::replication::{
     CommitNotice, Rejected, has_room, on_reject, send_append, send_appends, send_commit,
     send_or_delay_commit,
@@ -61,10 +63,7 @@ pub(crate) struct Leader {
     /// Set once another node was told to campaign. It may win at any time in this term, so the
     /// lease is no longer valid.
     is_lease_revoked: bool,
-    /// The earliest time of the next transfer to a member with a higher priority.
-    preferred_transfer_at: Untracked<Instant>,
-    /// A commit index that the member with a higher priority has not reached yet, and its time.
-    preferred_target: Untracked<Option<(Index, Instant)>>,
+    preference: Untracked<Preference>,
     indexes: Untracked<Vec<Index>>,
     times: Untracked<Vec<Instant>>,
 }
@@ -111,8 +110,7 @@ impl Leader {
             open_change: None,
             transfer: None,
             is_lease_revoked: false,
-            preferred_transfer_at: Untracked(now + node.config.election_timeout * 2),
-            preferred_target: Untracked(None),
+            preference: Untracked(Preference::new(node)),
             indexes: Untracked::default(),
             times: Untracked::default(),
         };
@@ -162,7 +160,7 @@ impl Leader {
             self.lag_threshold.advance(node.log.last_index(), now, self.quorum_patience(node));
             self.expire_pending_joint(node);
             self.continue_change(node);
-            self.transfer_to_preferred(node);
+            self.poll_preferred(node);
             self.heartbeat(node);
             self.confirm_round(node); // A membership change may have made the quorum smaller.
         }

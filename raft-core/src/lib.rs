@@ -20,6 +20,7 @@
 //! | Leases (thesis §6.4.1) | `lease.rs` |
 //! | Membership changes (§6, thesis §4) | `leader/membership.rs`, `membership/change.rs` |
 //! | Leadership transfer (thesis §3.10) | `leader/transfer.rs` |
+//! | Transfers by priority | `leader/priority.rs`, `straw_poll.rs` |
 //! | Snapshots and log compaction (§7) | `node/history.rs` |
 //! | Offering, resuming and publishing a snapshot | `transfer.rs` |
 //! | Detecting a disk that was restored from an older copy | `raft/reports.rs` |
@@ -68,6 +69,7 @@ mod retention;
 mod revision;
 pub mod run;
 mod saved;
+mod straw_poll;
 mod successor;
 pub mod transfer;
 mod untracked;

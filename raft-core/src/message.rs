@@ -27,6 +27,9 @@ pub struct Envelope {
 pub enum Message {
     /// Asks whether the receiver would vote for the sender in the next term (thesis §9.6). Changes
     /// no state.
+    ///
+    /// Before a transfer by priority, the leader and its successor send this with an empty log, to find out
+    /// whether the successor reaches a majority.
     PreVote {
         /// The last entry of the sender's log.
         last: LogPosition,

@@ -45,6 +45,8 @@ pub(crate) struct Progress {
     pub(crate) promised_until: Untracked<Instant>,
     /// The time until which the peer declines the leadership, because its state machine is behind.
     pub(crate) declines_until: Untracked<Instant>,
+    /// The time until which other successors are preferred, because the peer has failed a straw poll.
+    pub(crate) passed_over_until: Untracked<Instant>,
     pub(crate) pace: Untracked<PeerPace>,
     pub(crate) stall: Untracked<Option<Stall>>,
     /// The catch-up rounds of a learner; `None` for a voter.
@@ -186,6 +188,7 @@ impl Progress {
             answered: Untracked(Instant(0)),
             promised_until: Untracked(Instant(0)),
             declines_until: Untracked(Instant(0)),
+            passed_over_until: Untracked(Instant(0)),
             pace: Untracked::default(),
             stall: Untracked(None),
             catch_up: None,

@@ -425,7 +425,9 @@ fn a_transfer_to_a_higher_priority_is_repeated_after_ten_election_timeouts() {
     while told.len() < 3 {
         let effects = hand.time_out();
         let stands = |it: &Effect| matches!(it, Effect::Send(envelope) if envelope.message == Message::TimeoutNow);
-        told.extend(effects.iter().any(stands).then_some(hand.now));
+        let reply = Message::PreVoteReply { asked: hand.raft.term(), granted: false };
+        let after_poll = hand.receive(2, hand.raft.term().0, reply);
+        told.extend(after_poll.iter().any(stands).then_some(hand.now));
         hand.echo(&effects); // Node 2 never campaigns.
         assert_eq!(hand.raft.role(), RoleKind::Leader);
     }

@@ -10,10 +10,7 @@ use super::disks::patience_with;
 use crate::admin::{AdminOutcome, Caller};
 use crate::node::{Node, OpenTransfer};
 use crate::untracked::Untracked;
-use crate::{ChangeError, Index, Instant, Message, NodeId, Refusal, TransferError};
-
-/// The pause between two transfers to a member with a higher priority, in election timeouts.
-const PREFERRED_TRANSFER_PAUSE: u32 = 10;
+use crate::{ChangeError, Instant, Message, NodeId, Refusal, TransferError};
 
 /// The transfer in progress.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -138,11 +135,17 @@ impl Leader {
     }
 
     /// Returns the most suitable next leader among the other voters that are live and up to date:
-    /// one that does not decline, then the one with the highest priority, then with the longest log.
+    /// one that has not just failed a poll, then one that does not decline, then the one with the highest
+    /// priority, then with the longest log.
     pub(super) fn best_successor(&self, node: &Node) -> Option<NodeId> {
         let rank = |id: &NodeId| {
             let priority = node.membership.member(*id).map(|member| member.priority);
-            (!self.declines(node, *id), priority, self.peers[*id].matched)
+            (
+                !self.is_passed_over(node, *id),
+                !self.declines(node, *id),
+                priority,
+                self.peers[*id].matched,
+            )
         };
         let is_able = |id: &NodeId| {
             // Exclude voters that leave with the joint phase.
@@ -161,42 +164,8 @@ impl Leader {
 
     /// Returns whether the peer is behind, while this leader or another able voter is not. A load
     /// that is too much for all members therefore prevents no transfer.
-    fn is_slower_than_others(&self, node: &Node, peer: NodeId) -> bool {
+    pub(super) fn is_slower_than_others(&self, node: &Node, peer: NodeId) -> bool {
         let has_better = || self.best_successor(node).is_some_and(|id| !self.declines(node, id));
         self.declines(node, peer) && (!node.is_behind() || has_better())
-    }
-
-    /// Transfers leadership to an up-to-date member with a higher priority. A pause after each
-    /// election and attempt prevents the leadership from moving back and forth.
-    pub(super) fn transfer_to_preferred(&mut self, node: &mut Node) {
-        let is_busy = self.transfer.is_some() || self.pending_joint.is_some();
-        if node.now.0 < self.preferred_transfer_at.0 || is_busy || node.membership.is_joint() {
-            return;
-        }
-        let priority = |id| node.membership.member(id).map_or(0, |member| member.priority);
-        let Some(best) =
-            self.best_successor(node).filter(|best| priority(*best) > priority(node.id()))
-        else {
-            return;
-        };
-        if self.has_worse_disk(node, best) {
-            return;
-        }
-        if !self.is_slower_than_others(node, best) && self.is_close(node, self.peers[best].matched)
-        {
-            self.preferred_transfer_at.0 =
-                node.now.0 + node.config.election_timeout * PREFERRED_TRANSFER_PAUSE;
-            self.start_transfer(node, best, None);
-        }
-    }
-
-    /// Returns whether the preferred member, whose log ends at `matched`, gets committed entries within
-    /// half an election timeout. Under steady writes, a distant member never has the newest one.
-    fn is_close(&mut self, node: &Node, matched: Index) -> bool {
-        let now = node.now.0;
-        self.preferred_target.get_or_insert((node.commit, now));
-        let reached = self.preferred_target.take_if(|(target, _)| *target <= matched);
-        let is_recent = |(_, since)| now.since(since) <= node.config.election_timeout / 2;
-        matched >= node.commit || reached.is_some_and(is_recent)
     }
 }

@@ -6,6 +6,7 @@ use crate::candidate::CampaignReason;
 use crate::election_timer::{Input, Previously};
 use crate::follower::{self, Follower};
 use crate::reads::Reader;
+use crate::straw_poll::{self, POLL};
 use crate::vote::Verdict;
 use crate::{
     Contradiction, Envelope, Instant, LogPosition, Message, NodeId, Refusal, Requests, Round,
@@ -42,6 +43,11 @@ impl Raft {
         // Vote requests do not depose a leader that this node hears from (thesis §4.2.3). Pre-votes
         // and their granted replies change no term (thesis §9.6).
         match envelope.message {
+            Message::PreVote { .. } | Message::PreVoteReply { .. }
+                if self.takes_as_poll(&envelope) =>
+            {
+                return;
+            }
             Message::PreVote { last } => return self.on_pre_vote(from, term, last),
             // The leader itself told this candidate to campaign (thesis §3.10).
             Message::Vote { transfer: true, .. } => {}
@@ -241,6 +247,35 @@ impl Raft {
             Role::PreCandidate(_) => self.become_follower(None),
             Role::Candidate(_) | Role::Leader(_) => {} // Unreachable: they voted for themselves.
         }
+    }
+
+    /// Handles a message if it belongs to a [straw poll](straw_poll), and returns whether it does.
+    #[cold]
+    fn takes_as_poll(&mut self, envelope: &Envelope) -> bool {
+        let node = &mut self.node;
+        let from = envelope.from;
+        let is_current = envelope.term == node.term;
+        let is_poll = is_current && envelope.message == POLL;
+        let is_reply =
+            matches!(envelope.message, Message::PreVoteReply { asked, .. } if asked == node.term);
+        match &mut self.role {
+            Role::Follower(role) if is_poll && role.leader == Some(from) => {
+                role.poll.get_or_insert_default().on_asked(node, from);
+            }
+            // A voter in a later term could not vote, and must not depose the leader either.
+            Role::Follower(Follower { leader: Some(leader), poll: Some(poll), .. }) if is_reply => {
+                if envelope.term <= node.term {
+                    poll.on_reply(node, *leader, from);
+                }
+            }
+            Role::Leader(role) if is_reply && is_current => role.on_poll_reply(node, from),
+            // In the first election, all logs are empty.
+            _ if envelope.message == POLL
+                && node.log.last() > LogPosition::ZERO
+                && !straw_poll::could_vote(node) => {}
+            _ => return false,
+        }
+        true
     }
 
     #[cold]

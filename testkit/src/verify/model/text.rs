@@ -34,7 +34,8 @@ const IGNORED: &[&str] = &[
     "reported_role",
     "election_at",
     "heartbeat_at",
-    "preferred_transfer_at", // The members of the model have no priorities.
+    "preference", // The members of the model have no priorities.
+    "passed_over_until",
     "ballot", // It only postpones a timer, or refuses a pre-vote that could as well be lost.
     "pace",   // It only lengthens timeouts.
     "commit_pace",
