@@ -21,7 +21,7 @@
 //! | a leader's lease may rely on this node | until the lease has ended |
 //! | the state machine is [behind](crate::backlog) | if it is early, so that the others try first |
 //! | it has just resigned because it [could not commit](crate::leader::Stall) | until the others have had their election |
-//! | it is on *probation*, for some minutes after that | if it is early, so that the others try first |
+//! | it is on *probation*, for some minutes after that | because it has no early elections |
 //! | the votes of the last election are being synced | see [`ballot`] |
 //! | several elections in a row have failed | by an exponential back-off; see [`ballot`] |
 
@@ -168,6 +168,12 @@ impl ElectionTimer {
             }
             Input::Vouched(at) => self.delay_until(at + config.election_timeout),
             Input::LeaderSilent(leader, since) => self.pauses.on_silent(leader, since),
+            Input::LeaderLost | Input::RivalBehind if self.is_on_probation(now, config) => {}
+            Input::NewerTerm(Previously::Following) | Input::PreferredVoter
+                if self.is_on_probation(now, config) =>
+            {
+                self.reset(situation)
+            }
             Input::LeaderLost | Input::RivalBehind => {
                 self.early_elections = EARLY_ELECTIONS_MAX;
                 self.hurry(situation);
@@ -186,11 +192,16 @@ impl ElectionTimer {
                     self.delay_until(at);
                 }
             }
-            Input::Withdrawn => self.expire_early(situation),
+            Input::Withdrawn => {
+                self.election_at = self.take_early_election(situation).unwrap_or(self.election_at);
+            }
             Input::VoteCast(write) => self.ballot.on_vote(write),
             Input::Persisted(ticket, usual) => self.ballot.on_persisted(ticket, usual, now, config),
             Input::Elected => self.ballot = Ballot::default(),
-            Input::Resigned => self.resigned = Some((self.resignations().saturating_add(1), now)),
+            Input::Resigned => {
+                self.resigned = Some((self.resignations().saturating_add(1), now));
+                self.early_elections = 0;
+            }
             Input::Expired => self.postpone(situation),
         }
     }
@@ -210,7 +221,7 @@ impl ElectionTimer {
             // The timers of all followers count from the same heartbeat.
             Previously::Following => {
                 self.early_elections = EARLY_ELECTIONS_MAX;
-                self.election_at = self.soon_after(self.election_at, jitter, situation);
+                self.election_at = situation.soon_after(self.election_at, jitter);
             }
             // Raft §5.2: only a message from the leader or a granted vote resets the timer.
             Previously::Waiting => {}
@@ -219,31 +230,16 @@ impl ElectionTimer {
 
     /// Starts an early election, unless the timer is about to expire anyway.
     fn hurry(&mut self, situation: Situation) {
-        if self.election_at > situation.now + situation.config.heartbeat_interval {
-            self.expire_early(situation);
+        if self.election_at > situation.now + situation.config.heartbeat_interval
+            && let Some(at) = self.take_early_election(situation)
+        {
+            self.election_at = at;
         }
-    }
-
-    fn expire_early(&mut self, situation: Situation) {
-        self.election_at = self.take_early_election(situation).unwrap_or(self.election_at);
     }
 
     fn take_early_election(&mut self, situation: Situation) -> Option<Instant> {
         self.early_elections = self.early_elections.checked_sub(1)?;
-        let jitter = self.jitter();
-        Some(self.soon_after(situation.now, jitter, situation))
-    }
-
-    /// Returns the time of an early election after a leader was lost at `loss`.
-    ///
-    /// The other nodes notice the loss at nearly the same time, so one of them should win before the
-    /// next one starts: elections take much less than a heartbeat interval.
-    fn soon_after(&self, loss: Instant, jitter: Jitter, situation: Situation) -> Instant {
-        let Situation { now, config, backlog, promised_until } = situation;
-        let is_reluctant = backlog.is_behind(now, config) || self.is_on_probation(now, config);
-        let delay = if is_reluctant { backlog::patience(config) } else { Duration::ZERO };
-        let shortest = config.heartbeat_interval / 10;
-        promised_until.max(loss) + delay + shortest + jitter.up_to(shortest * 2)
+        Some(situation.soon_after(situation.now, self.jitter()))
     }
 
     /// Sets the expired timer again, if a lease or another election needs more time.
@@ -265,6 +261,18 @@ impl ElectionTimer {
 }
 
 impl Situation<'_> {
+    /// Returns the time of an early election after a leader was lost at `loss`.
+    ///
+    /// The other nodes notice the loss at nearly the same time, so one of them should win before the
+    /// next one starts: elections take much less than a heartbeat interval.
+    fn soon_after(&self, loss: Instant, jitter: Jitter) -> Instant {
+        let Self { now, config, backlog, promised_until } = *self;
+        let delay =
+            if backlog.is_behind(now, config) { backlog::patience(config) } else { Duration::ZERO };
+        let shortest = config.heartbeat_interval / 10;
+        promised_until.max(loss) + delay + shortest + jitter.up_to(shortest * 2)
+    }
+
     fn random_timeout(&self, jitter: Jitter) -> Instant {
         let timeout = self.config.election_timeout;
         self.now + timeout + jitter.up_to(timeout)

@@ -152,7 +152,6 @@ impl Leader {
         if now >= self.heartbeat_at.0 {
             self.track_stalls(node);
             if node.config.check_quorum && self.cannot_commit(node) {
-                self.resign(node);
                 node.tell_timer(Input::Resigned);
                 return false;
             }

@@ -1,6 +1,7 @@
 //! **A leader must be able to commit.** Heartbeats pass neither a disk nor the stream of entries, so they
 //! can keep a leader in place whose entries are lost, or whose only quorum has a hung disk. A leader
-//! therefore resigns when its entries have made no progress toward a majority for a long time.
+//! therefore resigns when its entries have made no progress toward a majority for a long time. It names
+//! no successor, because the voter that has its entries may share its fault.
 //!
 //! Slow is not dead, so a peer has the sum of these times to acknowledge any further entry:
 //!
