@@ -77,6 +77,8 @@ pub(crate) struct Replica<R> {
     commits: CommitTimer,
     /// Returns the id by which an operator knows the process of a member.
     process_of: fn(NodeId) -> NodeId,
+    /// The number of resignations of which the log has warned.
+    resignations: u32,
 }
 
 /// A shutdown in progress.

@@ -36,6 +36,10 @@ impl<R: Send + 'static> Replica<R> {
                 holds = %regression.holds, "a peer has lost entries that it acknowledged");
         }
         for change in work.role_changes.drain(..) {
+            if self.resignations < self.driver.raft().resignations() {
+                self.resignations += 1;
+                warn_of_resignation();
+            }
             log_role(&RoleChange { leader: change.leader.map(process_of), ..change });
             if change.role == RoleKind::PreCandidate {
                 self.driver.raft().unrecorded_voters().for_each(warn_of_late_founder);
@@ -86,6 +90,13 @@ fn log_role(change: &RoleChange) {
     let leader = change.leader.map(|leader| leader.display().to_string());
     tracing::info!(term = %change.term, role = ?change.role,
         leader = leader.as_deref().unwrap_or("none"), last = ?change.last, "role changed");
+}
+
+fn warn_of_resignation() {
+    tracing::warn!(
+        "the leader resigns because no majority stores its entries; check the disks of the voters, \
+         and whether large packets reach them (MTU)"
+    );
 }
 
 fn warn_of_late_founder(voter: NodeId) {

@@ -259,6 +259,7 @@ impl<R: Send + 'static> Replica<R> {
             shutting_down: None,
             views: Views { leadership, members, applied, is_removed, status },
             commits,
+            resignations: 0,
             process_of: if hosted.is_some() { NodeId::host } else { |id| id },
         };
         Ok((replica, link, stopped))

@@ -117,8 +117,8 @@ impl Builder {
 
     /// Allows reads under a [lease](crate::Consistency::Lease), which need no message to other
     /// nodes. They are linearizable only while the clocks of all nodes gain or lose less than
-    /// `clock_error_ppm` parts per million; `margin` shortens the lease in addition. Give the same
-    /// values on all nodes. Off by default.
+    /// `clock_error_ppm` parts per million; `margin` shortens the lease in addition. A leader has a
+    /// lease only if it and a majority of the voters have this setting. Off by default.
     #[must_use]
     pub fn lease_reads(mut self, clock_error_ppm: u32, margin: Duration) -> Self {
         self.settings.engine.lease = Some(Lease { clock_error_ppm, margin });
