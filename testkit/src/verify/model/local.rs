@@ -178,10 +178,7 @@ impl Local {
         let mut step = Outcome { local: self.clone(), sent, facts, synced: false, timing };
         match action {
             Action::Receive(_) => step.receive(bounds, packet.expect("a received packet is given")),
-            Action::Timeout => {
-                step.local.clock = step.local.clock + LONG;
-                step.handle_event(bounds, Event::Timer);
-            }
+            Action::Timeout => step.time_out(bounds),
             Action::Heartbeat => {
                 step.local.clock = step.local.clock + HEARTBEAT;
                 step.handle_event(bounds, Event::Timer);
@@ -235,6 +232,17 @@ impl Outcome {
         let request = RequestId(self.local.requests);
         self.local.open.insert(request, open);
         Requests::one(request)
+    }
+
+    /// A follower needs one timeout to give its leader up, and another one to campaign. The state in
+    /// between changes its votes only with CheckQuorum.
+    fn time_out(&mut self, bounds: &Bounds) {
+        let follows = self.local.raft.leader().is_some_and(|leader| leader != self.local.id());
+        let timers = if follows && !bounds.check_quorum { 2 } else { 1 };
+        for _ in 0..timers {
+            self.local.clock = self.local.clock + LONG;
+            self.handle_event(bounds, Event::Timer);
+        }
     }
 
     fn administer(&mut self, bounds: &Bounds, open: Open, operation: AdminRequest) {
