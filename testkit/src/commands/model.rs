@@ -56,14 +56,14 @@ pub(crate) fn run(arguments: &Arguments) -> super::Outcome {
 
 fn check(mut configuration: Configuration, arguments: &Arguments) -> Option<Figures> {
     configuration.bounds.symmetry &= !arguments.no_symmetry;
-    let Configuration { name, about, bounds, .. } = configuration;
+    let Configuration { name, about, bounds, .. } = &configuration;
     println!("{name}: {about}\n  {bounds}");
     let watch = |figures: &Figures| {
         if arguments.progress {
             println!("  … {figures}");
         }
     };
-    match model::check_watched(&bounds, arguments.states_max, watch) {
+    match configuration.check(arguments.states_max, watch) {
         Ok(figures) => {
             println!("  {figures}");
             Some(figures)

@@ -44,7 +44,7 @@
 //!
 //! # Limitations
 //!
-//! The model does not cover leases and leaders with stalled disks (both depend on durations),
+//! The model does not cover leases, priorities and leaders that resign (all depend on durations),
 //! forwarded proposals, loading entries from storage concurrently with other events, and slow state
 //! machines. The simulators cover these with random runs.
 //!
@@ -71,6 +71,7 @@ mod search;
 mod space;
 mod text;
 
+use bounds::Counting;
 pub use bounds::{Bounds, Disks, Opening};
 pub use configurations::{Configuration, Size, configurations};
 pub use search::{Counterexample, Figures};
@@ -93,7 +94,7 @@ pub type Violation = Counterexample;
 /// # Errors
 /// Returns the first violation with a shortest sequence of actions that leads to it.
 pub fn check(bounds: &Bounds, states_max: u64) -> Result<Figures, Box<Counterexample>> {
-    search::search(bounds, states_max, |_| {})
+    search::search(bounds, Counting::AllVoters, states_max, |_| {})
 }
 
 /// Like [`check`], and calls `watch` with the statistics after each depth.
@@ -105,7 +106,7 @@ pub fn check_watched(
     states_max: u64,
     watch: impl FnMut(&Figures),
 ) -> Result<Figures, Box<Counterexample>> {
-    search::search(bounds, states_max, watch)
+    search::search(bounds, Counting::AllVoters, states_max, watch)
 }
 
 /// Runs all configurations, small ones first, up to `states_max` states in total.
@@ -120,7 +121,7 @@ pub fn hunt(states_max: u64) -> Result<Figures, Box<Counterexample>> {
             all.is_exhausted = false;
             break;
         }
-        match check(&configuration.bounds, left) {
+        match configuration.check(left, |_| {}) {
             Ok(figures) => all = all.and(figures),
             Err(mut violation) => {
                 violation.states += all.states;

@@ -201,7 +201,7 @@ fn model(states_max: u64) -> Option<Found> {
         if most == 0 {
             return None;
         }
-        let checked = panic::catch_unwind(|| model::check(&configuration.bounds, most));
+        let checked = panic::catch_unwind(|| configuration.check(most, |_| {}));
         let (states, words) = match checked {
             Ok(Ok(figures)) => {
                 before += figures.states;

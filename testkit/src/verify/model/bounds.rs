@@ -75,6 +75,14 @@ pub enum Opening {
     Led,
 }
 
+/// The voters that count for a majority.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Counting {
+    AllVoters,
+    /// Only those whose disks the group has recorded, as in the engine.
+    RecordedDisks,
+}
+
 /// The behavior of the disks. Tests use the faulty ones to show that the checker detects them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Disks {

@@ -2,7 +2,8 @@
 
 use kontiki_core::{Change, NewMember};
 
-use super::bounds::{Bounds, Opening};
+use super::bounds::{Bounds, Counting, Opening};
+use super::search::{Counterexample, Figures, search};
 use crate::cluster::node;
 
 /// A predefined search.
@@ -16,6 +17,23 @@ pub struct Configuration {
     pub size: Size,
     /// The bounds of the search.
     pub bounds: Bounds,
+}
+
+impl Configuration {
+    /// Runs the search like [`check_watched`](super::check_watched). Some searches also record the disks of
+    /// the members, which their bounds do not show.
+    ///
+    /// # Errors
+    /// Returns the first violation with a shortest sequence of actions that leads to it.
+    pub fn check(
+        &self,
+        states_max: u64,
+        watch: impl FnMut(&Figures),
+    ) -> Result<Figures, Box<Counterexample>> {
+        let records = recorded_disks().iter().any(|other| other.name == self.name);
+        let counting = if records { Counting::RecordedDisks } else { Counting::AllVoters };
+        search(&self.bounds, counting, states_max, watch)
+    }
 }
 
 /// The duration of a search in a release build.
@@ -33,6 +51,8 @@ pub fn configurations() -> Vec<Configuration> {
     all.extend(replication());
     all.extend(members());
     all.extend(requests());
+    all.extend(pre_votes());
+    all.extend(recorded_disks());
     all.sort_by_key(|configuration| configuration.size);
     all
 }
@@ -201,6 +221,69 @@ fn requests() -> Vec<Configuration> {
             "reads",
             "a read during a leader change",
             Bounds { reads: 1, timeouts: Some(1), ..led() },
+        ),
+    ]
+}
+
+/// Returns bounds with a leader and the default settings. One follower needs two timeouts to campaign, and
+/// another node one to grant its pre-vote.
+fn led_with_pre_vote() -> Bounds {
+    Bounds { pre_vote: true, check_quorum: true, timeouts: Some(3), ..led() }
+}
+
+fn pre_votes() -> Vec<Configuration> {
+    let written = || Bounds { last_max: 3, proposals: 1, ..led_with_pre_vote() };
+    let named = || Bounds { symmetry: false, ..led_with_pre_vote() };
+    let learner = Change::AddLearner(NewMember { id: node(3), address: String::new() });
+    vec![
+        small("pre-vote-replication", "an entry and a second leader, with PreVote", written()),
+        small(
+            "pre-vote-learner",
+            "two voters get a learner and lose their leader, with PreVote",
+            Bounds { founders: 2, others: 1, last_max: 3, changes: vec![vec![learner]], ..named() },
+        ),
+        small(
+            "pre-vote-transfer",
+            "a leadership transfer, with PreVote",
+            Bounds { transfers: 1, timeouts: Some(2), ..named() },
+        ),
+        small(
+            "pre-vote-crash",
+            "a second leader, a crash and a delayed write, with PreVote",
+            Bounds { stalls: 1, crashes: 1, timeouts: Some(2), ..led_with_pre_vote() },
+        ),
+        large(
+            "pre-vote-restore",
+            "one log is damaged or restored from a copy, with PreVote",
+            Bounds { damages: 1, timeouts: Some(2), repeats: false, ..written() },
+        ),
+        large(
+            "pre-vote-removal",
+            "three voters become two, with PreVote",
+            Bounds { last_max: 4, changes: vec![vec![Change::Remove(node(3))]], ..named() },
+        ),
+    ]
+}
+
+/// Returns the searches in which only recorded disks count. The first record takes an entry, and so does
+/// that of a late founder.
+fn recorded_disks() -> Vec<Configuration> {
+    let founding = || Bounds { opening: Opening::Start, last_max: 3, ..led_with_pre_vote() };
+    vec![
+        small(
+            "recorded-founding",
+            "the first leader records the disks, also that of a late founder",
+            Bounds { term_max: 1, timeouts: Some(1), ..founding() },
+        ),
+        large(
+            "recorded-elections",
+            "a second election while the disks are being recorded",
+            Bounds { timeouts: Some(2), ..founding() },
+        ),
+        large(
+            "recorded-crash",
+            "a crash while the disks are being recorded",
+            Bounds { term_max: 1, timeouts: Some(1), crashes: 1, ..founding() },
         ),
     ]
 }

@@ -4,12 +4,13 @@ use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;
 use kontiki_core::{
-    AdminRequest, ChangeSet, Effect, Entries, Event, Index, Instant, Knowledge, Membership,
-    Message, NodeId, Raft, RequestId, Requests, RoleKind, Saved, Snapshot, Term, Ticket,
+    AdminRequest, ChangeSet, Config, Effect, Entries, Event, Incarnation, Index, Instant,
+    Knowledge, Membership, Message, NodeId, Raft, RequestId, Requests, RoleKind, Saved, Snapshot,
+    Term, Ticket,
 };
 
 use super::action::{Action, Machine, Packet};
-use super::bounds::{Bounds, Disks, HEARTBEAT, LONG};
+use super::bounds::{Bounds, Counting, Disks, HEARTBEAT, LONG};
 use super::rules::{self, Facts};
 use super::text::Text;
 use crate::cluster::{Image, SnapshotFile, Store, node};
@@ -32,6 +33,7 @@ pub(super) struct Local {
     /// on it.
     run: u64,
     clock: Instant,
+    pub(super) counting: Counting,
 }
 
 /// An open request.
@@ -66,7 +68,7 @@ pub(super) enum Timing {
 }
 
 impl Local {
-    pub(super) fn new(bounds: &Bounds, number: u64) -> Self {
+    pub(super) fn new(bounds: &Bounds, counting: Counting, number: u64) -> Self {
         let founders = (1..=bounds.founders).map(node);
         let known = if number <= bounds.founders {
             Membership::new(founders).expect("the group has founders")
@@ -76,7 +78,7 @@ impl Local {
         let image = Image::new(known.clone(), Default::default(), Vec::new());
         let config = bounds.config(node(number));
         let saved = Saved::first_start(known);
-        let raft = Raft::restore(config, saved, 0, Instant(0)).expect("the configuration is valid");
+        let raft = start(config, counting, saved, 0, Instant(0));
         Self {
             raft,
             store: Store::new(image),
@@ -87,6 +89,7 @@ impl Local {
             requests: 0,
             run: 0,
             clock: Instant(0),
+            counting,
         }
     }
 
@@ -252,7 +255,13 @@ impl Outcome {
 
     fn receive(&mut self, bounds: &Bounds, packet: &Packet) {
         let event = match packet {
-            Packet::Message(envelope) => Event::Receive(envelope.clone()),
+            Packet::Message(envelope) => {
+                if self.local.counting == Counting::RecordedDisks {
+                    let handshake = Event::Identified { peer: envelope.from, incarnation: disk() };
+                    self.handle_event(bounds, handshake);
+                }
+                Event::Receive(envelope.clone())
+            }
             Packet::Snapshot { from, term, snapshot, .. } => {
                 self.receive_snapshot(*from, *term, snapshot)
             }
@@ -363,9 +372,8 @@ impl Outcome {
         local.run += u64::from(bounds.reads > 0);
         let (saved, seed) = (local.store.durable().saved(local.machine), local.run);
         let config = bounds.config(local.raft.id());
-        let raft = Raft::restore(config, saved, seed, local.clock);
-        local.raft =
-            raft.expect("the saved state is valid").with_knowledge(local.knowledge.clone());
+        let raft = start(config, local.counting, saved, seed, local.clock);
+        local.raft = raft.with_knowledge(local.knowledge.clone());
         if local.raft.deadline() == Some(local.clock) {
             self.handle_event(bounds, Event::Timer); // Entries can be applied immediately.
         }
@@ -402,4 +410,16 @@ impl Outcome {
         self.sent.push(Packet::Sent { to: from, peer, last });
         Event::SnapshotReceived { from, term, snapshot: snapshot.clone() }
     }
+}
+
+fn start(mut config: Config, counting: Counting, saved: Saved, seed: u64, now: Instant) -> Raft {
+    let records = counting == Counting::RecordedDisks;
+    config.incarnation = records.then(disk);
+    let raft = Raft::restore(config, saved, seed, now).expect("the saved state is valid");
+    if records { raft.counting_recorded_disks() } else { raft }
+}
+
+/// Returns the identity of every disk. No disk is replaced, and different ones would break the symmetry.
+fn disk() -> Incarnation {
+    Incarnation::new(1).expect("not zero")
 }

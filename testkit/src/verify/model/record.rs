@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use kontiki_core::{Index, LogPosition, Membership, NodeId, Outcome as End, Term};
 
+use super::bounds::Counting;
 use super::local::Local;
 use super::rules::{Commit, Elected, Facts};
 
@@ -173,6 +174,15 @@ fn check_counted(nodes: &[&Local], moved: usize, commit: &Commit) {
     };
     let voters = |id| nodes.iter().find(|local| local.id() == id).is_some_and(|it| holds(&it));
     assert!(membership.has_quorum(voters), "{at:?} is committed, but not durable on a majority");
+    if nodes[moved].counting == Counting::RecordedDisks {
+        let is_recorded =
+            |id| membership.member(id).is_some_and(|member| member.incarnation.is_some());
+        let counts = |id| voters(id) && is_recorded(id);
+        assert!(
+            membership.has_quorum(counts),
+            "{at:?} is committed by a disk that is not recorded"
+        );
+    }
     for local in nodes {
         let newer = local.raft.role() == kontiki_core::RoleKind::Leader
             && local.raft.term() > commit.within;

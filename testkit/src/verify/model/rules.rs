@@ -12,7 +12,7 @@ use kontiki_core::{
 };
 
 use super::local::{Local, Open, Outcome};
-use crate::oracles::configurations::{check_changes, check_in_use};
+use crate::oracles::configurations::{check_candidate, check_changes, check_in_use};
 use crate::oracles::local::{Before, check_applying, check_promises};
 
 /// The facts of a step that the other nodes must agree with.
@@ -59,6 +59,7 @@ pub(super) fn observe(before: &Before, local: &mut Local, effects: &[Effect], fa
     // The terms of entries that a snapshot has replaced are not part of a state.
     check_promises(raft, durable, effects, |index| durable.term_at(index));
     check_changes(raft, local.store.live(), effects, |_, _, _| {});
+    check_candidate(raft, local.store.live());
     check_applying(raft.id(), durable, local.machine, effects, |at| facts.applied.push(at));
     leads(before, local, facts);
     commits(before, local, facts);

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::fmt;
 
 use super::action::Action;
-use super::bounds::{Bounds, Opening};
+use super::bounds::{Bounds, Counting, Opening};
 use super::describe;
 use super::intern::Seen;
 use super::local::Timing;
@@ -106,10 +106,11 @@ pub(super) struct Search<'a> {
 /// Explores all states within `bounds`, up to `states_max` states. Calls `watch` after each depth.
 pub(super) fn search(
     bounds: &Bounds,
+    counting: Counting,
     states_max: u64,
     mut watch: impl FnMut(&Figures),
 ) -> Result<Figures, Box<Counterexample>> {
-    let mut search = Search::new(bounds)?;
+    let mut search = Search::new(bounds, counting)?;
     let mut seen = Seen::new();
     let mut layer = vec![search.root];
     let print = search.space.fingerprint(&search.root);
@@ -149,9 +150,9 @@ pub(super) fn search(
 }
 
 impl<'a> Search<'a> {
-    fn new(bounds: &'a Bounds) -> Result<Self, Box<Counterexample>> {
+    fn new(bounds: &'a Bounds, counting: Counting) -> Result<Self, Box<Counterexample>> {
         let mut space = Space::new(bounds);
-        let root = space.root();
+        let root = space.root(counting);
         let (origins, figures) = (Vec::new(), Figures::default());
         let mut search = Self { space, root, opening: Vec::new(), origins, figures };
         if bounds.opening == Opening::Led {
@@ -179,7 +180,7 @@ impl<'a> Search<'a> {
             let raft = &self.space.local_at(&self.root, node).raft;
             let is_led = raft.leader() == Some(cluster::node(1));
             assert!(
-                is_led && raft.commit_index().0 == 1,
+                is_led && raft.term_at(raft.commit_index()) == Some(raft.term()),
                 "N1 leads in the initial state: {raft:?}"
             );
         }

@@ -8,7 +8,7 @@
 mod work;
 
 use super::action::{Action, Cost, Packet};
-use super::bounds::Bounds;
+use super::bounds::{Bounds, Counting};
 use super::intern::{Map, Pool};
 use super::local::{Local, Timing};
 use super::names::Names;
@@ -134,11 +134,11 @@ impl<'a> Space<'a> {
     }
 
     /// Returns the state before the initial actions.
-    pub(super) fn root(&mut self) -> State {
+    pub(super) fn root(&mut self, counting: Counting) -> State {
         let inbox = self.network.inbox(Vec::new(), self.names.len());
         let mut nodes = [NodeSlot::default(); NODES_MAX];
         for (place, number) in nodes.iter_mut().zip(1..=self.bounds.nodes() as u64) {
-            let local = self.local(Local::new(self.bounds, number));
+            let local = self.local(Local::new(self.bounds, counting, number));
             *place = NodeSlot { local, inbox };
         }
         let record = self.records.number(Record::default(), self.names.all(), &mut self.text);

@@ -257,7 +257,7 @@ mod tests {
     use kontiki_core::{Envelope, Message, Term};
 
     use super::super::action::{Action, Packet};
-    use super::super::bounds::Bounds;
+    use super::super::bounds::{Bounds, Counting};
     use super::super::local::{Local, Timing};
     use super::*;
     use crate::cluster::node;
@@ -267,7 +267,7 @@ mod tests {
         let mut all_roles = String::new();
         for founders in [1, 2] {
             let bounds = Bounds { founders, ..Bounds::default() };
-            let follower = Local::new(&bounds, 1);
+            let follower = Local::new(&bounds, Counting::AllVoters, 1);
             // A single node becomes the leader, and one of two a candidate.
             let next = follower.after(&bounds, (Action::Timeout, Timing::AtOnce), None).local;
             all_roles += &format!("{:?} {:?}", follower.raft, next.raft);
