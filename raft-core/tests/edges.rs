@@ -397,6 +397,39 @@ fn uncommitted_entries_are_limited_except_for_a_single_proposal() {
 }
 
 #[test]
+fn a_large_append_gets_the_time_of_a_slow_link_and_more_after_each_resignation() {
+    let mut hand = Hand::leader();
+    let entries = Entries::proposal([Bytes::from(vec![0; 1_250_000])]);
+    hand.step(Event::Propose { requests: requests(1, 1), entries });
+    // The entry takes ten seconds for each of the two peers.
+    for seconds in [31 + 20, 31 + 40, 31 + 80] {
+        hand.persist();
+        let began = hand.now;
+        while hand.raft.role() == RoleKind::Leader && hand.now.since(began).as_secs() < 200 {
+            let heartbeats = hand.time_out();
+            hand.echo(&heartbeats);
+        }
+        assert_eq!(hand.now.since(began).as_secs(), seconds);
+
+        let asked = hand.raft.term();
+        while hand.raft.role() == RoleKind::Follower {
+            hand.time_out();
+        }
+        hand.receive(2, asked.0, Message::PreVoteReply { asked, granted: true });
+        hand.persist();
+        let previous = hand.raft.last().index;
+        let hint = LogPosition { term: Term(1), index: Index(1) };
+        for message in [
+            Message::VoteReply { granted: true },
+            Message::AppendReply(AppendReply::Reject { previous, hint, repairing: false }),
+            Message::AppendReply(AppendReply::Accept { matched: hint.index }),
+        ] {
+            hand.receive(2, asked.0 + 1, message);
+        }
+    }
+}
+
+#[test]
 fn a_lease_ends_on_time() {
     let lease = Lease { clock_error_ppm: 500, margin: Duration::from_millis(100) };
     let mut hand = Hand::leader_of(group(3), |config| config.lease = Some(lease));

@@ -96,3 +96,15 @@ story! { a_node_with_failed_storage_stops_participating, r#"
     > N2 follower t2 of N3, commit 2, last 2:t2
     > N3 leader t2, commit 2, last 2:t2
 "# }
+
+story! { nothing_is_applied_before_the_term_of_its_commit_is_durable, r#"
+    nodes 3
+    restore N2 term 1 log t1=a
+    stall-disk N2
+    send N1>N2 t3 append after 1:t1 commit 1
+    applied N2
+    > N2 has applied 0:
+    sync-disk N2
+    applied N2
+    > N2 has applied 1: a
+"# }

@@ -61,6 +61,7 @@
 //! partition N1-N2                    disconnects links
 //! partition N1 N2 | N3               disconnects groups of nodes from each other
 //! hold N1-N2                         keeps messages in flight until `deliver` names them or `heal`
+//! narrow N1                          loses the appends of N1 that carry commands, until `heal`
 //! heal [N1-N2]                       restores links and releases held messages
 //! ```
 //!
@@ -194,6 +195,11 @@ impl Interpreter {
             "duplicate" => self.cores().duplicate(&pattern),
             "partition" => self.cores().cut(&pattern),
             "hold" => self.cores().hold(&pattern),
+            "narrow" => {
+                let from = self.nodes(words).next().expect("a node");
+                let cluster = self.cores().cluster();
+                cluster.ids().into_iter().for_each(|to| cluster.network().narrow((from, to)));
+            }
             "heal" => self.cores().heal(&pattern),
             "send" => self.cores().receive(envelope(words)),
             "status" => return self.nodes(words).map(|it| self.cores().status(it.get())).collect(),
@@ -445,12 +451,14 @@ fn set(config: &mut Config, setting: &str) {
         "tail" => config.log_retention_bytes = (number() * (Entry::OVERHEAD_BYTES + 1)) as u64,
         "retention" => config.log_retention = duration(value),
         "stall-disk" => config.disk_stall_timeout = duration(value),
+        "lease" if value == "off" => config.lease = None,
         "lease" => {
             let (margin, error) = value.split_once('+').unwrap_or((value, "0ppm"));
             let error = error.strip_suffix("ppm").and_then(|error| error.parse().ok());
             let clock_error_ppm = error.expect("a clock error in ppm");
             config.lease = Some(Lease { clock_error_ppm, margin: duration(margin) });
         }
+        "election" => config.election_timeout = duration(value),
         "heartbeat" => config.heartbeat_interval = Duration::from_millis(number() as u64),
         _ => panic!("unknown setting `{name}`"),
     }

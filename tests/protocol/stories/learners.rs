@@ -279,3 +279,19 @@ story! { a_learner_that_has_only_some_entries_has_not_caught_up, r#"
     > N3 active, match 6
     > N4 active, match 6
 "# }
+
+story! { a_learner_does_not_campaign_during_a_change, r#"
+    nodes 3
+    elect N1
+    start N4
+    change N1 c +N4-learner
+    run 500ms
+    > N1: c committed at 2
+    change N1 d N2=at:elsewhere
+    deliver append N1>N4
+    crash N1
+    campaign N4
+    status N4
+    > N4 follower t1, commit 2, last 3:t1
+    messages pre-vote
+"# }

@@ -327,3 +327,57 @@ story! { the_lease_allows_for_clock_drift, r#"
     > N1 is follower t1
     > N1 is pre-candidate t1
 "# }
+
+story! { a_lease_lasts_as_long_as_the_followers_have_promised, r#"
+    nodes 3 lease=100ms
+    config N1 election=3s
+    advance-clock * 3s
+    elect N1
+    run 250ms
+    partition N1
+    run 840ms
+    lease-read N1 a
+    > N1: read a served at 1 under the lease
+    run 20ms
+    lease-read N1 b
+    run 1s
+    > N3 is pre-candidate t1
+    > N3 is candidate t2
+    > N3 is leader t2
+"# }
+
+story! { followers_without_the_setting_give_no_lease, r#"
+    nodes 3
+    config N1 lease=100ms
+    elect N1
+    run 250ms
+    lease-read N1 a
+    run 50ms
+    > N1: read a served at 1
+    # One follower completes a majority, although the group is idle.
+    config N2 lease=100ms
+    run 350ms
+    lease-read N1 b
+    > N1: read b served at 1 under the lease
+"# }
+
+story! { a_promise_survives_restarts_with_other_settings, r#"
+    nodes 3 lease=100ms election=3s
+    advance-clock * 3s
+    elect N1
+    run 250ms
+    partition N1
+    config N2 lease=off election=500ms
+    config N3 lease=off election=500ms
+    run 100ms
+    config N2 lease=off
+    config N3 lease=off
+    run 2700ms
+    lease-read N1 a
+    > N1: read a served at 1 under the lease
+    run 1500ms
+    > N1 is follower t1
+    > N2 is pre-candidate t1
+    > N2 is candidate t2
+    > N2 is leader t2
+"# }
