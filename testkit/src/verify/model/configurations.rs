@@ -273,17 +273,17 @@ fn recorded_disks() -> Vec<Configuration> {
         small(
             "recorded-founding",
             "the first leader records the disks, also that of a late founder",
-            Bounds { term_max: 1, timeouts: Some(1), ..founding() },
+            Bounds { term_max: 1, timeouts: Some(1), heartbeats: true, ..founding() },
         ),
-        large(
+        small(
             "recorded-elections",
             "a second election while the disks are being recorded",
             Bounds { timeouts: Some(2), ..founding() },
         ),
-        large(
+        small(
             "recorded-crash",
             "a crash while the disks are being recorded",
-            Bounds { term_max: 1, timeouts: Some(1), crashes: 1, ..founding() },
+            Bounds { timeouts: Some(2), crashes: 1, ..founding() },
         ),
     ]
 }

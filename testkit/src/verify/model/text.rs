@@ -41,7 +41,11 @@ const IGNORED: &[&str] = &[
     "commit_pace",
     "lease_promises", // The model has no leases.
     "promised_until",
-    "stall", // No run of the model reaches its timeout.
+    "stall",         // No run of the model reaches its timeout.
+    "pauses",        // They only move the election timer.
+    "lost_leader",   // It concerns only forwarded proposals.
+    "advanced_at",   // It only decides when a leader may sleep.
+    "decline_after", // No state machine of the model is behind.
     "indexes",
     "times",
     "restored",
@@ -60,6 +64,8 @@ pub(super) struct Text {
     now: u64,
     newest: u64,
     durable: u64,
+    /// Without pre-votes, no candidate withdraws, so early elections only move the timer.
+    has_pre_votes: bool,
 }
 
 impl Text {
@@ -80,6 +86,7 @@ impl Text {
         let newest = number("newest_ticket: w").expect("the core has this field");
         let durable = number("durable_ticket: w").expect("the core has this field");
         (self.now, self.newest, self.durable) = (now, newest, durable);
+        self.has_pre_votes = self.text.contains("pre_vote: true");
     }
 
     pub(super) fn fingerprint(&self, names: &Renaming) -> u128 {
@@ -186,7 +193,7 @@ impl<'a> Scan<'a> {
         while self.peek() != b'}' {
             let name = std::str::from_utf8(self.word()).unwrap_or_default();
             self.eat(b": ");
-            if IGNORED.contains(&name) {
+            if IGNORED.contains(&name) || (name == "early_elections" && !self.of.has_pre_votes) {
                 self.skip();
             } else {
                 let value = self.value(name);
@@ -278,7 +285,9 @@ mod tests {
                 next.after(&bounds, (Action::Receive(0), Timing::AtOnce), Some(&vote)).local;
             all_roles += &format!("{:?}", leader.raft);
         }
-        for name in IGNORED.iter().chain(UNORDERED).chain(&["writing"]) {
+        for name in
+            IGNORED.iter().chain(UNORDERED).chain(&["writing", "early_elections", "pre_vote"])
+        {
             assert!(all_roles.contains(&format!(" {name}: ")), "no field is named {name}");
         }
     }
