@@ -118,7 +118,7 @@ declare! {
         /// Leadership priority; the up-to-date member with the highest one leads [default: unchanged]
         priority: u8, "0-255" => Option<u8>, optional;
         /// Serve linearizable reads under a leader lease, without a quorum round trip; relies on
-        /// clocks, and must be set alike on all members
+        /// clocks, and takes effect once the leader and a majority have it
         lease_reads: bool, "BOOL" = false;
         /// Maximum clock drift for leader leases, in parts per million
         lease_clock_error: u32, "PPM" = 1000;
