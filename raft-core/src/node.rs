@@ -88,6 +88,8 @@ pub(crate) struct Node {
     pub(crate) identified: BTreeMap<NodeId, Incarnation>,
     /// True if a disk counts only after it is recorded; see `disks.rs`.
     pub(crate) needs_records: bool,
+    /// True if the messages of other groups may be queued before those of this node.
+    pub(crate) shares_links: bool,
     pub(crate) lease_promises: Untracked<LeasePromises>,
     /// Whether storage has failed, or contradicts a leader. No vote or acknowledgement is sent
     /// afterwards.
@@ -170,6 +172,7 @@ impl Node {
             open_transfer: None,
             identified: BTreeMap::new(),
             needs_records: false,
+            shares_links: false,
             lease_promises: Untracked(LeasePromises::new(now, &config)),
             failed: false,
             session: Untracked(rng.next_u64()),

@@ -101,6 +101,17 @@ impl Hand {
         }
     }
 
+    /// Answers only the heartbeats of this leader, for at most a thousand seconds.
+    fn seconds_until_resignation(&mut self) -> u64 {
+        self.persist();
+        let began = self.now;
+        while self.raft.role() == RoleKind::Leader && self.now.since(began).as_secs() < 1000 {
+            let heartbeats = self.time_out();
+            self.echo(&heartbeats);
+        }
+        self.now.since(began).as_secs()
+    }
+
     /// Lets the timer expire on time.
     fn time_out(&mut self) -> Vec<Effect> {
         self.now = self.raft.deadline().expect("a deadline");
@@ -403,13 +414,7 @@ fn a_large_append_gets_the_time_of_a_slow_link_and_more_after_each_resignation()
     hand.step(Event::Propose { requests: requests(1, 1), entries });
     // The entry takes ten seconds for each of the two peers.
     for seconds in [31 + 20, 31 + 40, 31 + 80] {
-        hand.persist();
-        let began = hand.now;
-        while hand.raft.role() == RoleKind::Leader && hand.now.since(began).as_secs() < 200 {
-            let heartbeats = hand.time_out();
-            hand.echo(&heartbeats);
-        }
-        assert_eq!(hand.now.since(began).as_secs(), seconds);
+        assert_eq!(hand.seconds_until_resignation(), seconds);
 
         let asked = hand.raft.term();
         while hand.raft.role() == RoleKind::Follower {
@@ -427,6 +432,19 @@ fn a_large_append_gets_the_time_of_a_slow_link_and_more_after_each_resignation()
             hand.receive(2, asked.0 + 1, message);
         }
     }
+}
+
+#[test]
+fn a_hosted_leader_allows_for_other_groups_also_after_a_broken_connection() {
+    let mut hand = Hand::leader();
+    hand.raft = hand.raft.sharing_memory();
+    let entries = Entries::proposal([Bytes::from(vec![0; 125_000])]);
+    hand.step(Event::Propose { requests: requests(1, 1), entries });
+    hand.time_out();
+    let hint = LogPosition { term: Term(1), index: Index(1) };
+    let reject = AppendReply::Reject { previous: Index(2), hint, repairing: false };
+    hand.receive(2, 1, Message::AppendReply(reject));
+    assert_eq!(hand.seconds_until_resignation(), 31 + 2 * 16);
 }
 
 #[test]

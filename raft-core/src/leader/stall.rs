@@ -8,7 +8,8 @@
 //! - the time after which a disk counts as [stuck](crate::Config::disk_stuck_timeout);
 //! - several of the usual writes of its disk, or of the leader's;
 //! - the time of its oldest append on the slowest supported link, shared by all peers. The core cannot see
-//!   a part of a message arrive, so this time doubles with each resignation of the node.
+//!   a part of a message arrive, so this time doubles with each resignation of the node. The groups of a
+//!   host share their links, and get the longest time from the start.
 //!
 //! The transport does see the bytes of a snapshot, and fails a transfer that stalls. So a peer is not
 //! judged during a transfer. All of this runs with the heartbeats, and costs a write nothing.
@@ -32,6 +33,8 @@ pub(crate) struct Stall {
     began: Instant,
     /// The last time at which the peer was not being sent a snapshot.
     judged: Instant,
+    /// The size of the append for which the peer waits. It outlasts the probe after a broken connection.
+    bytes: usize,
 }
 
 impl Leader {
@@ -46,9 +49,9 @@ impl Leader {
     /// this leader.
     pub(super) fn cannot_commit(&self, node: &Node) -> bool {
         let advances = |id| match self.peers.get(id) {
-            Some(peer) => peer
-                .stall
-                .is_none_or(|stall| stall.judged < stall.began + self.stall_timeout(node, peer)),
+            Some(peer) => peer.stall.is_none_or(|stall| {
+                stall.judged < stall.began + self.stall_timeout(node, peer, stall.bytes)
+            }),
             None => !node.is_stuck(), // This node.
         };
         node.commit < node.log.last_index()
@@ -56,12 +59,10 @@ impl Leader {
             && node.has_quorum(|id| id != node.id())
     }
 
-    fn stall_timeout(&self, node: &Node, peer: &Progress) -> Duration {
-        let bytes = match &peer.state {
-            ProgressState::Replicate(window) => window.oldest_bytes(),
-            ProgressState::Probe { .. } | ProgressState::Snapshot => 0,
-        };
-        let doublings = node.election_timer.resignations().min(DOUBLINGS_MAX);
+    fn stall_timeout(&self, node: &Node, peer: &Progress, bytes: usize) -> Duration {
+        let resignations = node.election_timer.resignations();
+        let doublings =
+            if node.shares_links { DOUBLINGS_MAX } else { resignations.min(DOUBLINGS_MAX) };
         let on_the_wire =
             pace::on_slow_link(bytes.saturating_mul(self.peers.values().count() << doublings));
         node.config.disk_stuck_timeout().saturating_add(patience_with(node, peer) + on_the_wire)
@@ -80,8 +81,12 @@ fn track(peer: &mut Progress, node: &Node) {
     let now = node.now.0;
     peer.stall.take_if(|stall| stall.commit != node.commit || stall.matched != peer.matched);
     if node.commit.max(peer.matched) < node.log.last_index() {
-        let new = Stall { commit: node.commit, matched: peer.matched, began: now, judged: now };
+        let new =
+            Stall { commit: node.commit, matched: peer.matched, began: now, judged: now, bytes: 0 };
         let stall = peer.stall.get_or_insert(new);
+        if let ProgressState::Replicate(window) = &peer.state {
+            stall.bytes = stall.bytes.max(window.oldest_bytes());
+        }
         if peer.state != ProgressState::Snapshot {
             stall.judged = now;
         }

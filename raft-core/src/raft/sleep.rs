@@ -71,10 +71,11 @@ impl Raft {
     }
 
     /// Lets the node keep only a few of the entries that are applied and replicated, because it is one
-    /// of many in its process.
+    /// of many in its process. As a leader, it also allows for the traffic of the others on its links.
     #[must_use]
     pub fn sharing_memory(mut self) -> Self {
         self.node.log.share_memory();
+        self.node.shares_links = true;
         self
     }
 
