@@ -6,7 +6,7 @@
 //!          once a majority has replied
 //! ```
 //!
-//! A poll is a pre-vote for an empty log. Nodes of all releases refuse it, and that reply proves the link.
+//! A poll is a pre-vote for an empty log. Nodes of all releases reply to it, which proves the link.
 //! A target of an earlier release replies at once, and so gets the leadership without a poll of its own.
 
 use alloc::vec::Vec;

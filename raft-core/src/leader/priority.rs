@@ -11,6 +11,8 @@ use crate::{Index, Instant, NodeId};
 
 /// The pause after an election, in election timeouts. It keeps the leadership from moving back and forth.
 const FIRST_PAUSE: u32 = 2;
+/// The time for a poll, in election timeouts: one for each of its round trips.
+const POLL_TIMEOUTS: u32 = 2;
 /// The pause after a transfer or a poll that has failed, in election timeouts.
 const RETRY_PAUSE: u32 = 10;
 
@@ -57,7 +59,7 @@ impl Leader {
         if self.preference.poll.is_some()
             || self.preference.is_close(node, self.peers[target].matched)
         {
-            self.preference.poll.get_or_insert((target, now + timeout));
+            self.preference.poll.get_or_insert((target, now + timeout * POLL_TIMEOUTS));
             node.send(target, POLL);
         }
     }
