@@ -1,5 +1,5 @@
 //! Leader leases (thesis §6.4.1). **A lease is what a majority has promised**, whatever the settings and
-//! releases of the members are.
+//! releases of the followers are.
 //!
 //! - A node with [`Config::lease`] promises to elect no other leader for its own election timeout, unless
 //!   the leader itself asks for that. Each of its heartbeat replies states the duration.

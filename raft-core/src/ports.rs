@@ -30,7 +30,8 @@ pub trait LogStore: Send + 'static {
     }
 
     /// Makes `knowledge` durable, in place of the previous one. The default implementation forgets
-    /// it, so a node that was restored from an old copy is protected only until its next start.
+    /// it, so a node that was restored from an old copy is protected only until its next start, and
+    /// the settings for [leases](crate::Config::lease) must not change from one run to the next.
     fn remember(&mut self, knowledge: &Knowledge) -> Result<(), Self::Error> {
         let _ = knowledge;
         Ok(())
