@@ -37,7 +37,10 @@ impl Leader {
     fn has_duties(&self, node: &Node, is_live: impl Fn(NodeId) -> bool) -> bool {
         let membership = &node.membership;
         let priority = |id| membership.member(id).map(|member| member.priority);
-        let is_preferred = |id| priority(id) > priority(node.id()) && is_live(id);
+        // A voter that has failed its poll may do so for minutes. It is asked again when the group wakes.
+        let is_preferred = |id| {
+            priority(id) > priority(node.id()) && is_live(id) && !self.is_passed_over(node, id)
+        };
         membership.is_joint()
             || !membership.is_voter(node.id())
             || membership.voters().any(is_preferred)
