@@ -34,7 +34,7 @@ use std::time::Duration;
 
 use kontiki_core::{Envelope, Instant, Knowledge, NodeId, Raft};
 use kontiki_driver::threshold::Threshold;
-use kontiki_platform::Threads;
+use kontiki_platform::{Platform, Threads};
 use tokio::sync::{mpsc, oneshot};
 use tokio::{task, time};
 
@@ -102,13 +102,17 @@ struct Drained {
 impl<R: Send + 'static> Engine<R> {
     /// Runs until the root stops, then waits for the threads.
     pub(crate) async fn run(mut self, threads: [Threads; 2]) -> StopReason {
+        let platform = Platform::current();
         let mut drained = Drained::default();
         let mut timer = pin!(time::sleep(Duration::ZERO));
         let mut checked_at = self.root.now();
         let reason = loop {
             self.wait(&mut drained, timer.as_mut()).await;
             let now = self.root.now();
-            if let Some(reason) = self.root_turn(now, &mut drained) {
+            platform.allow_preemption().await;
+            let reason = self.begin_root_turn(now, &mut drained);
+            platform.allow_preemption().await;
+            if let Some(reason) = self.finish_root_turn(now, reason) {
                 break reason;
             }
             if now.since(checked_at) >= PRESENCE_INTERVAL {
@@ -118,6 +122,7 @@ impl<R: Send + 'static> Engine<R> {
             if self.groups.as_mut().is_some_and(|groups| groups.shed_log(now)) {
                 self.root.completions().send(completion::Completion::LogIsFull);
             }
+            platform.allow_preemption().await;
             let (root, gone) = (self.root.driver.raft(), &drained.gone);
             let groups = self.groups.as_mut();
             let has_worked = groups.is_some_and(|it| it.turn(now, root, gone, &self.writes));

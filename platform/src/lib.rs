@@ -20,8 +20,8 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 pub use pool::{Pool, Threads};
-pub use simulated::{Boxed, Listener, Simulated, Socket, Work};
-pub use task::{JoinSet, in_task, spawn, spawn_blocking, spawn_pipe_thread};
+pub use simulated::{Boxed, Listener, Preemption, Simulated, Socket, Work};
+pub use task::{JoinSet, in_task, spawn, spawn_blocking, spawn_pipe_thread, spawn_steps};
 
 thread_local! {
     static CURRENT: RefCell<Platform> = const { RefCell::new(Platform(None)) };

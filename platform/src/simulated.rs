@@ -54,6 +54,11 @@ pub trait Simulated: Debug + Send + Sync {
         None
     }
 
+    /// Returns the time for which the calling thread stands still at this point, if it does.
+    fn preemption(&self, _point: Preemption) -> Option<Duration> {
+        None
+    }
+
     /// Returns the host that a name stands for now.
     fn resolve<'a>(&'a self, name: &'a str) -> Boxed<'a, io::Result<String>> {
         Box::pin(std::future::ready(Ok(name.to_owned())))
@@ -79,6 +84,17 @@ pub enum Work {
     Apply,
     /// Any other job, such as reading or writing a snapshot.
     Background,
+}
+
+/// A point at which a simulated thread can stand still while others run. A real one can do so anywhere.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Preemption {
+    /// Between two parts of the engine's turn.
+    InTurn,
+    /// Before a job, or between its end and the report of its result.
+    AroundJob,
+    /// Between two [steps](crate::spawn_steps) of a job.
+    InJob,
 }
 
 /// A byte stream between two machines.

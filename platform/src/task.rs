@@ -1,15 +1,15 @@
 //! Spawns tasks that belong to a platform.
 
 use std::future::poll_fn;
-use std::ops::{Deref, DerefMut};
+use std::ops::{ControlFlow, Deref, DerefMut};
 use std::sync::Arc;
 use std::task::Poll;
 use std::{io, thread};
 
 use tokio::task::JoinHandle;
-use tokio::time::sleep_until;
+use tokio::time::{sleep, sleep_until};
 
-use crate::{Boxed, Platform, Simulated, Work};
+use crate::{Boxed, Platform, Preemption, Simulated, Work};
 
 impl Platform {
     /// Spawns a task on this platform, like [`tokio::spawn`].
@@ -43,6 +43,14 @@ impl Platform {
         let Some(process) = self.0.clone() else { return tokio::task::spawn_blocking(job) };
         self.spawn(async move { simulate_job(&*process, Work::Background, job).await })
     }
+
+    /// Lets a simulation pause the calling task. On the real machine, it returns at once.
+    #[inline]
+    pub async fn allow_preemption(&self) {
+        if let Some(process) = self.simulated() {
+            preempt(process, Preemption::InTurn).await;
+        }
+    }
 }
 
 /// Spawns a task on the current platform.
@@ -64,6 +72,24 @@ pub fn spawn_blocking<T: Send + 'static>(
     job: impl FnOnce() -> T + Send + 'static,
 ) -> JoinHandle<T> {
     Platform::current().spawn_blocking(job)
+}
+
+/// Runs a job that may block, by calling `step` until it breaks. A simulation can run other work between
+/// two steps, as other threads do on the real machine.
+pub fn spawn_steps(mut step: impl FnMut() -> ControlFlow<()> + Send + 'static) -> JoinHandle<()> {
+    let Some(process) = Platform::current().0 else {
+        return spawn_blocking(move || while step().is_continue() {});
+    };
+    spawn(async move {
+        process.work(Work::Background).await;
+        while step().is_continue() {
+            if let Some(pause) = process.preemption(Preemption::InJob) {
+                wait_while_busy(&*process).await;
+                sleep(pause).await;
+            }
+        }
+        wait_while_busy(&*process).await;
+    })
 }
 
 /// Starts a real thread on any platform, for an encoder or a decoder at one end of a pipe. The job
@@ -131,11 +157,23 @@ pub(crate) async fn simulate_job<T>(
     job: impl FnOnce() -> T,
 ) -> T {
     process.work(kind).await;
+    preempt(process, Preemption::AroundJob).await;
     let output = job();
+    wait_while_busy(process).await;
+    preempt(process, Preemption::AroundJob).await;
+    output
+}
+
+async fn preempt(process: &dyn Simulated, point: Preemption) {
+    if let Some(pause) = process.preemption(point) {
+        sleep(pause).await;
+    }
+}
+
+async fn wait_while_busy(process: &dyn Simulated) {
     if let Some(end) = process.take_busy_until() {
         sleep_until(end).await;
     }
-    output
 }
 
 /// Runs a future as a task of a simulated process.

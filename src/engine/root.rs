@@ -14,7 +14,11 @@ use crate::peers::{Notice, Peers, ask_for_report};
 
 impl<R: Send + 'static> Engine<R> {
     /// Passes the inputs to the root. Returns the reason if it must stop.
-    pub(super) fn root_turn(&mut self, now: Instant, drained: &mut Drained) -> Option<StopReason> {
+    pub(super) fn begin_root_turn(
+        &mut self,
+        now: Instant,
+        drained: &mut Drained,
+    ) -> Option<StopReason> {
         let root = &mut self.root;
         for envelope in drained.control.drain(..).chain(drained.bulk.drain(..)).flatten() {
             let (from, term) = (envelope.from, envelope.term);
@@ -33,7 +37,16 @@ impl<R: Send + 'static> Engine<R> {
         }
         reason = root.take_mail(now).or(reason);
         self.route(); // Before entries are applied, because other nodes wait for the messages.
-        reason = self.root.perform_tasks(now).or(reason);
+        reason
+    }
+
+    /// Performs the tasks of the root. Returns the reason if it must stop, which may be the given one.
+    pub(super) fn finish_root_turn(
+        &mut self,
+        now: Instant,
+        reason: Option<StopReason>,
+    ) -> Option<StopReason> {
+        let reason = self.root.perform_tasks(now).or(reason);
         self.route();
         reason.or_else(|| self.root.has_finished(now))
     }

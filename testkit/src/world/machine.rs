@@ -216,6 +216,13 @@ impl Machine {
         self.process().workers.set_count(count.max(1));
     }
 
+    /// Lets the threads of the process stand still at random, until it ends: for up to `longest` inside
+    /// a turn of the engine and around a job, and ten times as long inside a flush of tables.
+    #[doc(hidden)] // For the search of the engine.
+    pub fn preempt_threads(&self, longest: Duration) {
+        self.process().set_preemption_max(longest);
+    }
+
     /// Lets the clock of the next process gain this many parts per million, or lose them.
     pub fn set_clock_error(&self, ppm: i16) {
         self.note(format_args!("gets a clock error of {ppm} ppm"));

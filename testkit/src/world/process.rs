@@ -5,7 +5,7 @@ use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 use std::{fmt, io, mem};
 
-use kontiki_platform::{Boxed, Listener, Simulated, Socket, Work};
+use kontiki_platform::{Boxed, Listener, Preemption, Simulated, Socket, Work};
 use kontiki_storage::Options;
 use tokio::sync::{Notify, SetOnce};
 use tokio::task::AbortHandle;
@@ -15,8 +15,8 @@ use super::network::Network;
 use super::threads::{self, Workers};
 use super::timeline::Timeline;
 use crate::disk::SimDisk;
-use crate::panics;
 use crate::seeded::{self, Seeded, lock};
+use crate::{Dice, panics};
 
 /// The number of polls without a step of the clock at which a task counts as spinning.
 const POLLS_MAX: u64 = 2_000_000;
@@ -50,6 +50,7 @@ struct State {
     frozen: Option<Vec<Waker>>,
     disk_delay: Duration,
     sync_time: Duration,
+    preemption_max: Duration,
     /// The number of syncs for which a thread has waited.
     syncs: u64,
 }
@@ -147,6 +148,10 @@ impl Process {
         lock(&self.state).sync_time = time;
     }
 
+    pub(super) fn set_preemption_max(&self, time: Duration) {
+        lock(&self.state).preemption_max = time;
+    }
+
     /// Keeps the thread busy for the syncs of the code that has just run.
     fn wait_for_syncs(&self) {
         let mut state = lock(&self.state);
@@ -233,6 +238,20 @@ impl Simulated for Process {
     fn take_busy_until(&self) -> Option<Instant> {
         self.wait_for_syncs();
         threads::take_busy_until()
+    }
+
+    fn preemption(&self, point: Preemption) -> Option<Duration> {
+        let longest = lock(&self.state).preemption_max;
+        if longest.is_zero() {
+            return None;
+        }
+        // Jobs with steps are rare, and each step stands for much work.
+        let (per_mille, longest) = match point {
+            Preemption::InTurn | Preemption::AroundJob => (20, longest),
+            Preemption::InJob => (800, longest.saturating_mul(10)),
+        };
+        let mut dice = Dice::new(self.random());
+        dice.chance(per_mille).then(|| dice.within((Duration::ZERO, longest)))
     }
 
     fn resolve<'a>(&'a self, name: &'a str) -> Boxed<'a, io::Result<String>> {
