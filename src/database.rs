@@ -26,7 +26,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use kontiki_driver::protocol::{Database, Direction, Saving, Store, StoreView};
-use kontiki_platform::spawn_blocking;
+use kontiki_platform::{spawn_blocking, spawn_steps};
 use kontiki_storage::Disk;
 use tokio::sync::Notify;
 use tokio::time::{sleep, timeout};
@@ -168,7 +168,7 @@ impl Worker {
             // Either outcome ends the wait.
             let _ = timeout(SAVE_INTERVAL, self.until(|| self.database.is_urgent())).await;
             let database = Arc::clone(&self.database);
-            drop(spawn_blocking(move || database.save(Saving::Worthwhile)).await);
+            drop(spawn_steps(database.save_in_steps(Saving::Worthwhile)).await);
         }
     }
 

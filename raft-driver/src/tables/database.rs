@@ -7,6 +7,7 @@
 //! The engine calls [`save`](Database::save) and [`collect`](Database::collect) on other threads.
 
 mod copy;
+mod flush;
 mod head;
 mod pin;
 mod received;
@@ -14,7 +15,6 @@ mod store;
 
 use std::collections::BTreeMap;
 use std::io::{Cursor, Read};
-use std::mem;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
@@ -23,6 +23,7 @@ use kontiki_core::{GroupId, Index, NodeId, ReplicaId};
 use super::rows::{Base, Contents, Frozen, Rows};
 use super::stream;
 use crate::threshold::Threshold;
+use flush::Flush;
 use head::{HEADS, Head, is_received, key_of, replica_of};
 pub(crate) use pin::{Pin, RowsView};
 pub(crate) use received::Received;
@@ -42,8 +43,8 @@ const COLLECT_BYTES: Threshold = Threshold { usual: 8 << 20, shrunk: 64 << 10 };
 pub struct Database {
     shared: Arc<Shared>,
     state: Mutex<State>,
-    /// Held while heads are written. It is taken before the lock of any replica.
-    writer: Mutex<()>,
+    /// Held while heads are written. Take it with [`Self::writer`], before the lock of any replica.
+    writer: Mutex<Flush>,
     next_space: AtomicU64,
 }
 
@@ -189,38 +190,12 @@ impl Database {
         lock(&self.state).weight >= URGENT_WEIGHT.get()
     }
 
-    /// Saves states in one transaction, and tells their replicas the result.
-    pub fn save(&self, saving: Saving) {
-        let _writer = lock(&self.writer);
-        let mut state = lock(&self.state);
-        let unsaved = mem::take(&mut state.unsaved);
-        state.weight = 0;
-        drop(state);
-        let prepared: Vec<_> =
-            unsaved.into_iter().filter_map(|(id, it)| self.prepare(id, it, saving)).collect();
-        if prepared.is_empty() {
-            return;
-        }
-        let written = self.old_versions(&prepared).and_then(|old| {
-            let changes = prepared.iter().flat_map(Prepared::changes);
-            self.shared.store.write(&mut changes.chain(old.changes()))
-        });
-        for Prepared { id, replica, index, rows, .. } in prepared {
-            if written.is_ok() {
-                let mut state = lock(&self.state);
-                state.heads.insert((id.group, id.member), Some((index, rows.space)));
-                state.received.forget_up_to(id, index);
-            }
-            replica.on_saved(written.clone().map(|()| index));
-        }
-    }
-
     /// Deletes the state of a replica that no longer runs.
     ///
     /// # Errors
     /// The store has failed.
     pub fn remove(&self, id: ReplicaId) -> Result<(), String> {
-        let _writer = lock(&self.writer);
+        let _writer = self.writer();
         let _unsaved = lock(&self.state).unsaved.remove(&id);
         self.write_without_received(id, Index(u64::MAX), Some((HEADS, &key_of(id)[..], None)))?;
         lock(&self.state).heads.remove(&(id.group, id.member));
@@ -243,6 +218,7 @@ impl Database {
 
     /// Lets go of all replicas, and saves nothing more.
     pub fn close(&self) {
+        self.abandon_flush();
         let mut state = lock(&self.state);
         state.is_closed = true;
         state.unsaved.clear();
@@ -270,7 +246,7 @@ impl Database {
             self.shared.store.check()?;
         }
         // The replica of a copy may be saved at any time.
-        let _writer = (purpose == Use::Copy).then(|| lock(&self.writer));
+        let _writer = (purpose == Use::Copy).then(|| self.writer());
         let Some((_, space)) = self.head(id) else { return Ok(None) };
         let view = self.shared.store.view()?;
         let Some(row) = view.get(HEADS, &key_of(id))? else { return Ok(None) };
@@ -304,7 +280,7 @@ impl Database {
         }
         match urgency {
             0..2 => {}
-            2..4 => drop(lock(&self.writer)),
+            2..4 => drop(self.writer()),
             4.. => self.save(Saving::Worthwhile),
         }
     }

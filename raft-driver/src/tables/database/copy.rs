@@ -67,7 +67,7 @@ impl Database {
         }
 
         let row = [&Head { space: space.number, ..head }.encode(), image].concat();
-        let _writer = lock(&self.writer);
+        let _writer = self.writer();
         self.write_without_received(id, head.index, Some((HEADS, &key_of(id), Some(&row))))?;
         lock(&self.state).heads.insert((id.group, id.member), Some((head.index, space)));
         Ok(())

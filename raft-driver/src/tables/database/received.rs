@@ -65,7 +65,7 @@ impl Database {
     /// # Errors
     /// The store has failed.
     pub fn resume(&self, id: ReplicaId, marked: Index) -> Result<(), String> {
-        let _writer = lock(&self.writer);
+        let _writer = self.writer();
         let Some(found) = lock(&self.state).received.found.get(&id).cloned() else { return Ok(()) };
         let is_needed = |(index, _): &(Index, _)| *index == marked && self.saved_index(id) < marked;
         let adopted = found.into_iter().find(is_needed);
@@ -84,7 +84,7 @@ impl Database {
 
     /// Makes a state durable whose rows are in the store.
     pub(crate) fn add_received(&self, id: ReplicaId, received: Received) -> Result<(), String> {
-        let _writer = lock(&self.writer);
+        let _writer = self.writer();
         let index = received.snapshot.last.index;
         let head = Head { index, space: received.space.number, size: received.size }.encode();
         let row = [head, received.image.clone()].concat();
@@ -119,7 +119,7 @@ impl Database {
         if lock(&self.state).received.keys_up_to(id, last).is_empty() {
             return Ok(());
         }
-        let _writer = lock(&self.writer);
+        let _writer = self.writer();
         self.write_without_received(id, last, None)
     }
 
