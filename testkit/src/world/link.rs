@@ -17,6 +17,7 @@ pub(super) struct Link {
     pub(super) is_cut: bool,
     pub(super) delay: Duration,
     pub(super) bytes_per_second: Option<u64>,
+    pub(super) packet_bytes_max: Option<usize>,
     pub(super) bytes_sent: u64,
     /// The waiting packets of each endpoint, in the order of their turns. No queue is empty.
     turns: VecDeque<(u64, VecDeque<Packet>)>,

@@ -77,6 +77,15 @@ impl Network {
         self.state_of([from, to]).link(from, to).bytes_per_second = Some(bytes_per_second.max(1));
     }
 
+    /// Loses the packets of more than `bytes_max` in one direction, as a link with a wrong MTU does. A
+    /// connection stalls at its first such packet until the network is healed. A packet has the bytes of
+    /// one write, up to 4 KiB.
+    pub fn lose_large_packets(&self, from: u64, to: u64, bytes_max: usize) {
+        self.timeline
+            .note(format_args!("lose the packets above {bytes_max} B from {from} to {to}"));
+        self.state_of([from, to]).link(from, to).packet_bytes_max = Some(bytes_max);
+    }
+
     /// Breaks the connections between two machines. Both notice, and may connect again.
     pub fn reset(&self, one: u64, other: u64) {
         self.timeline.note(format_args!("reset the connections between {one} and {other}"));

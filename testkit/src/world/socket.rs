@@ -143,9 +143,12 @@ impl AsyncRead for Stream {
         let mut state = network.state();
         let machine = state.endpoint(*number)?.machine;
         let is_cut = state.is_cut(*peer, machine);
+        let bytes_max = state.link(*peer, machine).packet_bytes_max.unwrap_or(usize::MAX);
         let own = state.endpoint(*number)?;
         own.reader = Some(context.waker().clone());
-        let Some((at, packet)) = own.incoming.front_mut().filter(|_| !is_cut) else {
+        let next = own.incoming.front_mut();
+        let Some((at, packet)) = next.filter(|(_, packet)| !is_cut && packet.len() <= bytes_max)
+        else {
             return Poll::Pending;
         };
         if *at > Instant::now() {
