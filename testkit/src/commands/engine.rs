@@ -7,6 +7,7 @@
 //! | Part | File in `engine/` |
 //! |---|---|
 //! | The features and settings of a run | `plan.rs` |
+//! | The known faults that no run may meet | `known_faults.rs` |
 //! | The list of episodes | `episodes.rs` |
 //! | The replicated service, in two releases | `service.rs` |
 //! | The machines, their start-up code, and their beginning | `cluster.rs`, `program.rs`, `founding.rs` |
@@ -23,6 +24,7 @@ mod checks;
 mod cluster;
 mod episodes;
 mod founding;
+mod known_faults;
 mod load;
 mod operator;
 mod plan;

@@ -7,10 +7,14 @@ use kontiki::host::HostLimits;
 use kontiki::{Builder, CallerLimits};
 use kontiki_testkit::Dice;
 
+use super::known_faults::PREEMPTION_MAX;
+
 pub(super) const SECOND: Duration = Duration::from_secs(1);
 /// The two limits on the rate of snapshots, in bytes per second.
 pub(super) const PACED: u64 = 150_000;
 pub(super) const CRAWLING: u64 = 20_000;
+/// The longest pause of a thread on a machine that is not busy.
+const SHORT_PREEMPTION: Duration = Duration::from_millis(5);
 
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Plan {
@@ -33,6 +37,8 @@ pub(super) struct Plan {
     pub(super) limits: HostLimits,
     pub(super) shrinks_thresholds: bool,
     pub(super) offers_copy: bool,
+    /// The longest pause of a thread inside a turn.
+    pub(super) preemption: Duration,
     heartbeats_per_election: u32,
     has_leases: bool,
     snapshot_entries: u64,
@@ -168,6 +174,7 @@ impl Plan {
             stall_timeout: dice.pick(&[1, 3, 3]) * election_timeout,
             shrinks_thresholds: dice.chance(400),
             offers_copy: dice.chance(400),
+            preemption: dice.pick(&[Duration::ZERO, SHORT_PREEMPTION, PREEMPTION_MAX]),
         }
     }
 
@@ -191,6 +198,7 @@ impl Plan {
                     && self.heartbeats_per_election == 10
                     && self.call_time() >= 7 * SECOND
                     && self.sync_time < SECOND / 1000
+                    && self.preemption <= SHORT_PREEMPTION
             }
             Need::Rate(rate) => {
                 self.snapshot_rate == Some(rate)

@@ -171,8 +171,9 @@ impl Cluster {
     }
 
     fn builder(&self, id: u64, builder: Builder) -> Builder {
-        let builder =
-            self.configure(&self.world.machine(id), self.current_plan().configure(builder));
+        let machine = self.world.machine(id);
+        machine.preempt_threads(self.plan.preemption);
+        let builder = self.configure(&machine, self.current_plan().configure(builder));
         builder.trace(self.facts().traces.sink(GroupId::ROOT))
     }
 
