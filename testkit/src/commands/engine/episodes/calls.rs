@@ -149,7 +149,12 @@ pub(super) async fn repeat_keys(episode: &Episode) {
     }
     let again = call(episode, group, key(0), step(sequence, 0, 0)).await;
     assert_eq!(again, responses[&0], "a full table forgets a key");
-    sleep(KEY_RETENTION * 11 / 10).await;
+    let age = call(episode, group, Method::List, Command::Echo(0)).await.time - again.time;
+    let rest = (KEY_RETENTION * 9 / 10).saturating_sub(age);
+    sleep(rest).await;
+    let late = call(episode, group, key(0), step(sequence, 0, 0)).await;
+    assert_eq!(late, again, "a key is forgotten before its time");
+    sleep(KEY_RETENTION * 11 / 10 - rest).await;
     assert_eq!(verdict(refused, Command::Echo(0)).await, None, "the keys do not expire");
     call(episode, group, Method::List, Command::ClearSteps).await;
 }
