@@ -58,6 +58,8 @@ pub(super) struct Facts {
     pub(super) filled_bytes: u64,
     /// The time that the commands of this episode take, if the replicas can measure it.
     pub(super) command_time: Option<Duration>,
+    /// True if all commands of this episode pass the window of one replica.
+    pub(super) has_one_proposer: bool,
     /// The calls and operations that have begun in this episode.
     pending: Vec<JoinHandle<()>>,
 }

@@ -35,6 +35,7 @@ impl Cluster {
         let mut facts = self.facts();
         facts.casualties.clear();
         facts.command_time = None;
+        facts.has_one_proposer = false;
         facts.leaving = None;
     }
 

@@ -5,6 +5,7 @@ use std::path::Path;
 
 use kontiki::GroupId;
 use kontiki::status::Status;
+use kontiki_driver::threshold::Threshold;
 use kontiki_storage::{Access, Disk};
 use kontiki_testkit::world::Machine;
 use tokio::time::{Instant, sleep, timeout};
@@ -17,8 +18,8 @@ use crate::commands::engine::service::{TABLES, scattered};
 /// The room for the pages that a flush copies. The manual's figure is for far larger flushes.
 const FLUSH_BYTES: u64 = 1 << 20;
 /// The number of commands that a member proposes of a new load, and of any load.
-const FIRST_WINDOW: u64 = 1024;
-const WINDOW_MAX: u64 = 65_536;
+const FIRST_WINDOW: Threshold<u64> = Threshold { usual: 1024, shrunk: 64 };
+const WINDOW_MAX: Threshold<u64> = Threshold { usual: 65_536, shrunk: 256 };
 /// The room in a backlog for the entries that the nodes propose themselves.
 const CONTROL_ENTRIES: u64 = 64;
 
@@ -60,9 +61,11 @@ fn check_backlog(cluster: &Cluster, statuses: &[(GroupId, Status)]) {
         *applied = status.applied.0.max(*applied);
     }
     let in_time = |each| (cluster.plan.call_time() / 16).div_duration_f64(each) as u64;
-    let window =
-        cluster.facts().command_time.map_or(WINDOW_MAX, |each| FIRST_WINDOW.max(in_time(each)));
-    let backlog_max = cluster.world.machines().len() as u64 * window + CONTROL_ENTRIES;
+    let facts = cluster.facts();
+    let window = facts.command_time.map_or(u64::MAX, in_time);
+    let window = window.clamp(FIRST_WINDOW.get(), WINDOW_MAX.get());
+    let proposers = if facts.has_one_proposer { 1 } else { cluster.world.machines().len() as u64 };
+    let backlog_max = proposers * window + CONTROL_ENTRIES;
     for (group, (committed, applied)) in progress {
         let backlog = committed.saturating_sub(applied);
         assert!(backlog <= backlog_max, "group {group} has {backlog} entries to apply");

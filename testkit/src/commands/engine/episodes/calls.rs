@@ -163,6 +163,11 @@ pub(super) async fn repeat_keys(episode: &Episode) {
 pub(super) async fn overload(episode: &Episode) {
     let via = episode.any_way();
     let group = episode.pick(episode.groups());
+    if let Via::Replica(machine) = &via {
+        let members = episode.members(group).await;
+        let is_member = members.iter().any(|member| member.machine.id() == machine.id());
+        episode.facts().has_one_proposer = is_member;
+    }
     // Each may have a session of its own, and all must fit into a shrunk table.
     for _ in 0..6 {
         let cluster = episode.cluster.clone();
