@@ -65,6 +65,7 @@ pub(super) const KINDS: &[Kind] = kinds! {
     faults::idle [Peers],
     faults::black_out [],
     faults::partition [Peers],
+    faults::outlive_lease [Peers, MixedTimeouts],
     faults::lose_answers [],
     disks::roll_back [Peers],
     disks::damage [Peers],

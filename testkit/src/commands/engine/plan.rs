@@ -39,6 +39,8 @@ pub(super) struct Plan {
     pub(super) offers_copy: bool,
     /// The longest pause of a thread inside a turn.
     pub(super) preemption: Duration,
+    variety: Variety,
+    has_remote_callers: bool,
     heartbeats_per_election: u32,
     has_leases: bool,
     snapshot_entries: u64,
@@ -92,6 +94,16 @@ pub(super) enum Tables {
     Everywhere,
 }
 
+/// The settings that each start of a machine draws anew, as during a rollout.
+#[derive(Clone, Copy, Debug, PartialEq)]
+enum Variety {
+    Nothing,
+    /// Lease reads, and the sizes on which no episode relies.
+    Sizes,
+    /// Also timeouts and snapshots. The timeouts of the plan are the longest ones.
+    Everything,
+}
+
 /// A property of the plans in which an episode can happen.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(super) enum Need {
@@ -111,6 +123,7 @@ pub(super) enum Need {
     AutoJoin,
     /// The timeouts and disks for which the manual states its bounds of progress.
     Usual,
+    MixedTimeouts,
     /// A short outage leaves a replica behind the log, and snapshots have this rate.
     Rate(u64),
     Unpaced,
@@ -175,7 +188,51 @@ impl Plan {
             shrinks_thresholds: dice.chance(400),
             offers_copy: dice.chance(400),
             preemption: dice.pick(&[Duration::ZERO, SHORT_PREEMPTION, PREEMPTION_MAX]),
+            variety: dice.pick(&[Variety::Nothing, Variety::Sizes, Variety::Everything]),
+            has_remote_callers: dice.chance(200),
         }
+    }
+
+    /// Returns the plan with the settings for one start of one machine.
+    pub(super) fn vary(mut self, dice: &mut Dice) -> Self {
+        let other = Self::draw(dice);
+        if self.variety != Variety::Nothing {
+            self.has_leases = other.has_leases;
+            self.has_remote_callers = other.has_remote_callers;
+            self.log_retention_bytes = other.log_retention_bytes;
+            self.recent_bytes = other.recent_bytes;
+            self.segment_bytes = other.segment_bytes;
+            self.entry_bytes = other.entry_bytes;
+            self.limits.cached_bytes = other.limits.cached_bytes;
+            self.limits.unsynced_bytes = other.limits.unsynced_bytes;
+        }
+        if self.variety == Variety::Everything {
+            self.snapshot_entries = other.snapshot_entries;
+            self.snapshot_bytes = other.snapshot_bytes;
+            self.log_retention = other.log_retention;
+            self.stall_timeout = dice.pick(&[1, 3]) * self.election_timeout;
+            // The timeout of calls also sizes the window of commands.
+            let call_time = self.call_time() / dice.pick(&[1, 2]);
+            self.call_timeout = Some(call_time.max(3 * self.election_timeout));
+        }
+        if self.has(Need::MixedTimeouts) {
+            // The shortest timeout still has three of the slowest heartbeats.
+            let (divisor, heartbeats) = dice.pick(&[(1, 10), (1, 15), (2, 5), (3, 5), (3, 10)]);
+            self.election_timeout /= divisor;
+            self.heartbeats_per_election = heartbeats;
+        }
+        self
+    }
+
+    /// Describes the settings that matter most among those that [vary](Self::vary).
+    pub(super) fn describe_timing(&self) -> String {
+        format!(
+            "an election timeout of {:?} with {} heartbeats, calls of {:?}, and {} leases",
+            self.election_timeout,
+            self.heartbeats_per_election,
+            self.call_time(),
+            if self.has_leases { "read" } else { "no" }
+        )
     }
 
     pub(super) fn has(&self, need: Need) -> bool {
@@ -199,6 +256,10 @@ impl Plan {
                     && self.call_time() >= 7 * SECOND
                     && self.sync_time < SECOND / 1000
                     && self.preemption <= SHORT_PREEMPTION
+                    && self.variety != Variety::Everything
+            }
+            Need::MixedTimeouts => {
+                self.variety == Variety::Everything && self.election_timeout >= SECOND
             }
             Need::Rate(rate) => {
                 self.snapshot_rate == Some(rate)
@@ -233,10 +294,13 @@ impl Plan {
         }
     }
 
-    /// Adds the settings that are the same on all machines, and at each start.
+    /// Adds the settings that do not depend on the machine.
     pub(super) fn configure(&self, mut builder: Builder) -> Builder {
         if self.has_leases {
             builder = builder.lease_reads(20_000, Duration::from_millis(5));
+        }
+        if self.has_remote_callers {
+            builder = builder.remote_callers();
         }
         if let Some(timeout) = self.call_timeout {
             builder = builder.call_timeout(timeout);

@@ -173,7 +173,12 @@ impl Cluster {
     fn builder(&self, id: u64, builder: Builder) -> Builder {
         let machine = self.world.machine(id);
         machine.preempt_threads(self.plan.preemption);
-        let builder = self.configure(&machine, self.current_plan().configure(builder));
+        let plan = self.current_plan().vary(&mut self.world.dice());
+        self.world.note(format_args!("machine {id} has {}", plan.describe_timing()));
+        let mut builder = self.configure(&machine, plan.configure(builder));
+        if plan.has(Need::Hosts) {
+            builder = builder.host_limits(plan.limits);
+        }
         builder.trace(self.facts().traces.sink(GroupId::ROOT))
     }
 
@@ -183,7 +188,7 @@ impl Cluster {
         builder: Builder,
     ) -> Result<Host<Lists<RELEASE>>, StartError> {
         let plan = *self.plan;
-        let mut builder = self.builder(id, builder).host_limits(plan.limits);
+        let mut builder = self.builder(id, builder);
         if let Arrangement::Placed { moves_max, .. } = plan.arrangement {
             let placement = Placement::new(REPLICAS).zone(plan.zone_of(id)).moves_max(moves_max);
             builder = builder.placement(placement.gone_after(plan.gone_after()));

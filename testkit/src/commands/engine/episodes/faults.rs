@@ -141,6 +141,41 @@ pub(super) async fn partition(episode: &Episode) {
     sleep(5 * episode.plan.election_timeout).await;
 }
 
+/// Cuts leaders off, and reads from them while the others write. The members have different timeouts, and
+/// some restart with new ones during the lease.
+pub(super) async fn outlive_lease(episode: &Episode) {
+    let group = episode.pick(episode.groups());
+    let timeout = episode.plan.election_timeout;
+    for _ in 0..4 {
+        drop(episode.execute(&episode.machine, group, episode.append(0)).await);
+        let members = episode.members(group).await;
+        let [leader, follower, ..] = &members[..] else { return };
+        episode.world.network().isolate(leader.machine.id());
+        for member in members[1..].iter().filter(|_| episode.chance(300)) {
+            member.machine.kill();
+            drop(member.machine.start());
+        }
+        for round in 0..20 {
+            let cluster = episode.cluster.clone();
+            let via = Via::from(&leader.machine);
+            episode.begin(async move { drop(cluster.read(via, group, 0).await) });
+            if round % 5 == 1 {
+                let cluster = episode.cluster.clone();
+                let via = Via::from(&follower.machine);
+                episode.begin(
+                    async move { drop(cluster.execute(via, group, cluster.append(0)).await) },
+                );
+            }
+            sleep(timeout / 20).await;
+        }
+        episode.world.heal().await;
+        episode.finish_pending().await;
+        // An election favours the shortest timeout.
+        drop(leader.node.transfer_leadership(Some(episode.pick(&members).id)).await);
+        sleep(timeout).await;
+    }
+}
+
 /// Lets no answer reach one machine until its calls have timed out.
 pub(super) async fn lose_answers(episode: &Episode) {
     let _load = episode.start(Load { mix: Mix::Appends, pause_ms: 50, group: None });
