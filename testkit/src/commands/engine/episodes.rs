@@ -22,6 +22,7 @@ mod faults;
 mod founders;
 mod groups;
 mod growth;
+mod lasting;
 mod life;
 mod networks;
 mod placement;
@@ -67,6 +68,9 @@ pub(super) const KINDS: &[Kind] = kinds! {
     faults::partition [Peers],
     faults::outlive_lease [Peers, MixedTimeouts],
     faults::lose_answers [],
+    lasting::heal_majority [Peers],
+    lasting::hinder_leader [Peers],
+    lasting::hinder_favourite [FiveFounders, Unplaced],
     disks::roll_back [Peers],
     disks::damage [Peers],
     disks::lose_disks [Peers],
