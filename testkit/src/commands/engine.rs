@@ -9,7 +9,7 @@
 //! | The features and settings of a run | `plan.rs` |
 //! | The known faults that no run may meet | `known_faults.rs` |
 //! | The list of episodes | `episodes.rs` |
-//! | The replicated service, in two releases | `service.rs` |
+//! | The replicated service, in three releases | `service.rs` |
 //! | The machines, their start-up code, and their beginning | `cluster.rs`, `program.rs`, `founding.rs` |
 //! | Commands and reads | `load.rs`, `calls.rs` |
 //! | The operations on nodes and groups | `operator.rs` |

@@ -215,8 +215,10 @@ pub(super) fn is_shard(group: GroupId) -> bool {
 
 /// Returns the root of a machine that serves.
 pub(super) fn root(machine: &Machine) -> Option<Handle<Answer>> {
-    let first = Server::<Lists<1>>::on(machine).map(|server| Handle::clone(&server.root));
-    first.or_else(|| Server::<Lists<2>>::on(machine).map(|server| Handle::clone(&server.root)))
+    fn of<const RELEASE: u32>(machine: &Machine) -> Option<Handle<Answer>> {
+        Server::<Lists<RELEASE>>::on(machine).map(|server| Handle::clone(&server.root))
+    }
+    of::<1>(machine).or_else(|| of::<2>(machine)).or_else(|| of::<3>(machine))
 }
 
 /// Returns the id that a running machine has in the root.

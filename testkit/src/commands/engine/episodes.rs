@@ -119,7 +119,7 @@ pub(super) const KINDS: &[Kind] = kinds! {
     runs::crowd [],
     calls::keep_order [Peers],
     calls::interrupt_streams [Usual],
-    calls::repeat_keys [Usual],
+    calls::repeat_keys [Usual, FullKeys],
     calls::overload [Usual, LongCalls],
     calls::abandon [Usual, OldRelease],
     tables::harm_tables [Peers, Tables],

@@ -26,7 +26,7 @@ impl Cluster {
         if plan.has_group_everywhere {
             self.facts().groups.insert(EVERYWHERE, created);
         }
-        (0..plan.founders).for_each(|_| self.install(&self.new_machine(), plan.release));
+        (0..plan.founders).for_each(|_| self.install(&self.new_machine(), plan.version));
         let founders = self.world.machines();
         if plan.beginning == Beginning::Staggered {
             for machine in &founders {

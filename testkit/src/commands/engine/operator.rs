@@ -75,7 +75,7 @@ impl Cluster {
 
     pub(super) async fn upgrade(&self, machine: &Machine) {
         if self.facts().leaving != Some(machine.id()) {
-            self.world.note(format_args!("machine {} gets release 2", machine.id()));
+            self.world.note(format_args!("machine {} gets version 2", machine.id()));
             self.install(machine, 2);
             machine.stop().await;
             drop(machine.start().await);

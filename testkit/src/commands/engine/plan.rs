@@ -7,7 +7,7 @@ use kontiki::host::HostLimits;
 use kontiki::{Builder, CallerLimits};
 use kontiki_testkit::Dice;
 
-use super::known_faults::PREEMPTION_MAX;
+use super::known_faults::{self, PREEMPTION_MAX};
 
 pub(super) const SECOND: Duration = Duration::from_secs(1);
 /// The two limits on the rate of snapshots, in bytes per second.
@@ -22,8 +22,10 @@ pub(super) struct Plan {
     pub(super) founders: usize,
     pub(super) beginning: Beginning,
     pub(super) startup: Startup,
-    /// The release of the service on the founders.
-    pub(super) release: u32,
+    /// The version of the service on the founders.
+    pub(super) version: u32,
+    /// The releases among which a machine chooses for version 2.
+    pub(super) new_releases: &'static [u32],
     pub(super) tables: Tables,
     pub(super) has_group_everywhere: bool,
     pub(super) has_secret: bool,
@@ -130,6 +132,8 @@ pub(super) enum Need {
     /// States are in memory, and a snapshot lets the log go.
     Snapshots,
     OldRelease,
+    /// The table of keys may become full.
+    FullKeys,
     ShortCalls,
     LongCalls,
     Restored,
@@ -149,6 +153,8 @@ impl Plan {
         let has_hosts = arrangement != Arrangement::Nodes;
         let beginnings = [Founded, Founded, Staggered, Restored, Imported, Recovered];
         let tables = [Tables::Nowhere, Tables::Nowhere, Tables::Everywhere, Tables::ExceptInRoot];
+        // Hosts take two Rust types of the same version for different services.
+        let releases: [&[u32]; 3] = [&[2], &[3], &[2, 3]];
         let election_timeout = Duration::from_millis(dice.pick(&[1000, 1000, 300, 3000]));
         let mut limits = HostLimits::default();
         limits.log_bytes = dice.pick(&[16 << 10, limits.log_bytes]);
@@ -163,7 +169,8 @@ impl Plan {
             },
             beginning: dice.pick(if has_hosts { &beginnings[..4] } else { &beginnings }),
             startup: dice.pick(&[Startup::Join, Startup::Members, Startup::AutoJoin]),
-            release: dice.pick(&[1, 2]),
+            version: dice.pick(&[1, 2]),
+            new_releases: dice.pick(if has_hosts { &releases[..2] } else { &releases }),
             tables: dice.pick(if has_hosts { &tables } else { &tables[1..3] }),
             has_group_everywhere: has_hosts && dice.chance(300),
             has_secret: dice.chance(150) && cfg!(feature = "tls"),
@@ -267,7 +274,8 @@ impl Plan {
                     && self.log_retention.is_zero()
             }
             Need::Snapshots => !self.has(Need::Tables) && self.log_retention.is_zero(),
-            Need::OldRelease => self.release == 1,
+            Need::OldRelease => self.version == 1,
+            Need::FullKeys => known_faults::may_fill_keys(self),
             Need::FullSize => !self.shrinks_thresholds,
             Need::Last => true,
             Need::Unpaced => self.snapshot_rate.is_none(),

@@ -63,12 +63,14 @@ impl Cluster {
         machine.set_sync_time(self.plan.sync_time * u32::from(is_slow));
     }
 
-    /// Sets the release of a machine's next start.
-    pub(super) fn install(&self, machine: &Machine, release: u32) {
+    /// Gives a machine's next start a release of this version.
+    pub(super) fn install(&self, machine: &Machine, version: u32) {
+        let release = if version == 1 { 1 } else { *self.pick(self.plan.new_releases) };
         self.facts().deployment.releases.insert(machine.id(), release);
         match release {
             1 => self.install_release::<1>(machine),
-            _ => self.install_release::<2>(machine),
+            2 => self.install_release::<2>(machine),
+            _ => self.install_release::<3>(machine),
         }
     }
 

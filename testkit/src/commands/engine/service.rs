@@ -1,4 +1,10 @@
-//! The service that all groups of the search run: lists of numbers, in the releases 1 and 2.
+//! The service that all groups of the search run: lists of numbers, in three releases.
+//!
+//! | release | version | `IS_QUICK` | standby or cheap copy | encoding |
+//! |---|---|---|---|---|
+//! | 1 | 1 | no | no | MessagePack |
+//! | 2 | 2 | yes | yes | MessagePack |
+//! | 3 | 2 | no | yes | bincode |
 
 mod rows;
 pub(super) mod scattered;
@@ -8,6 +14,7 @@ use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use kontiki::codec::Encoding;
 use kontiki::host::HostError;
 use kontiki::{App, Context, ExecuteError, GroupId, Host, Node, Queries, Query, Tables, Timers};
 use kontiki_platform::Boxed;
@@ -38,7 +45,7 @@ pub(super) struct Lists<const RELEASE: u32> {
     ballast: String,
     /// The positions of the executed steps of each sequence.
     steps: BTreeMap<u64, Vec<u64>>,
-    /// Without a cheap copy or tables, release 2 has a standby.
+    /// Without a cheap copy or tables, the releases of version 2 have a standby.
     pub(super) offers_copy: bool,
 }
 
@@ -104,9 +111,10 @@ impl Command {
 }
 
 impl<const RELEASE: u32> App for Lists<RELEASE> {
-    const VERSION: u32 = RELEASE;
+    const VERSION: u32 = if RELEASE == 1 { 1 } else { 2 };
+    const ENCODING: Encoding = if RELEASE == 3 { Encoding::Bincode } else { Encoding::MessagePack };
     const IS_QUICK: bool = RELEASE == 2;
-    const STANDBY: bool = RELEASE == 2;
+    const STANDBY: bool = RELEASE > 1;
     const KEY_RETENTION: Duration = KEY_RETENTION;
     const KEY_MEMORY_BYTES: u64 = 16 << 10;
 
@@ -162,7 +170,7 @@ impl<const RELEASE: u32> App for Lists<RELEASE> {
             },
             Command::Ballast(text) => self.ballast = text,
             Command::Discard(_) => {}
-            Command::Novelty => *mark += u64::from(RELEASE),
+            Command::Novelty => *mark += u64::from(Self::VERSION),
             Command::Glitch => *mark += u64::from(GLITCH.take()),
         }
         respond(Vec::new())
@@ -173,7 +181,7 @@ impl<const RELEASE: u32> App for Lists<RELEASE> {
     }
 
     fn cheap_copy(&self) -> Option<Self> {
-        (RELEASE == 2 && self.offers_copy).then(|| self.clone())
+        (RELEASE > 1 && self.offers_copy).then(|| self.clone())
     }
 
     fn timers(&mut self) -> Option<&mut Timers<Command>> {
@@ -265,10 +273,14 @@ macro_rules! on {
         use $crate::commands::engine::service::{Lists, Server};
         let machine = &$machine;
         let task: Option<kontiki_platform::Boxed<'static, _>> =
-            match (Server::<Lists<1>>::on(machine), Server::<Lists<2>>::on(machine)) {
-                (Some($server), _) => Some(Box::pin(async move { $body })),
-                (_, Some($server)) => Some(Box::pin(async move { $body })),
-                (None, None) => None,
+            if let Some($server) = Server::<Lists<1>>::on(machine) {
+                Some(Box::pin(async move { $body }))
+            } else if let Some($server) = Server::<Lists<2>>::on(machine) {
+                Some(Box::pin(async move { $body }))
+            } else if let Some($server) = Server::<Lists<3>>::on(machine) {
+                Some(Box::pin(async move { $body }))
+            } else {
+                None
             };
         match task {
             Some(task) => $crate::commands::engine::service::run_on(machine, task).await,

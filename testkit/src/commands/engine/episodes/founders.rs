@@ -89,7 +89,7 @@ fn begin_again(episode: &Episode, backup: Option<Vec<u8>>) -> Vec<Machine> {
     episode.end_cluster();
     // A new group has the version of its first leader, so no founder may be older.
     let releases = episode.facts().deployment.releases.clone();
-    let newest = machines.iter().map(|machine| releases[&machine.id()]).max().unwrap_or(1);
+    let newest = machines.iter().map(|machine| releases[&machine.id()]).max().unwrap_or(1).min(2);
     for machine in machines.iter().filter(|machine| releases[&machine.id()] < newest) {
         episode.install(machine, newest);
     }
