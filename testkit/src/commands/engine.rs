@@ -11,6 +11,7 @@
 //! | The list of episodes | `episodes.rs` |
 //! | The replicated service, in three releases | `service.rs` |
 //! | The machines, their start-up code, and their beginning | `cluster.rs`, `program.rs`, `founding.rs` |
+//! | The log for `Builder::log` | `own_log.rs`, `files.rs` |
 //! | Commands and reads | `load.rs`, `calls.rs` |
 //! | The operations on nodes and groups | `operator.rs` |
 //! | The repairs after an episode, and the budget of evidence | `runbook.rs` |
@@ -23,10 +24,12 @@ mod calls;
 mod checks;
 mod cluster;
 mod episodes;
+mod files;
 mod founding;
 mod known_faults;
 mod load;
 mod operator;
+mod own_log;
 mod plan;
 mod program;
 mod runbook;

@@ -25,6 +25,7 @@ mod growth;
 mod lasting;
 mod life;
 mod networks;
+mod parts;
 mod placement;
 mod runs;
 mod sizes;
@@ -37,6 +38,8 @@ const EPISODES: usize = 3;
 const FAILOVER: Duration = Duration::from_secs(6);
 /// The time for which an episode causes its faults.
 const FAULTY_TIME: Duration = Duration::from_secs(5);
+/// The families that also run with `Builder::log`. The others restore, recover or repair the built-in log.
+const ON_ANY_LOG: &[&str] = &["faults", "lasting", "growth", "runs", "calls", "duties", "parts"];
 
 pub(super) struct Kind {
     pub(super) family: &'static str,
@@ -161,6 +164,7 @@ pub(super) const KINDS: &[Kind] = kinds! {
     duties::move_replica [Usual, Unpaced, Hosts, Unplaced],
     slowness::slow_member [Usual, Hosts],
     slowness::slow_neighbours [Usual, Hosts],
+    parts::own_log [Peers, OwnLog],
     sizes::many_groups [Usual, Hosts, Unplaced, Unpaced, FullSize, Last],
     sizes::large_state [Usual, Unpaced, FullSize, Last],
     sizes::large_commands [Usual, Unpaced, FullSize, Last],
@@ -207,7 +211,8 @@ impl Kind {
     }
 
     fn fits(&self, plan: &Plan) -> bool {
-        self.needs.iter().all(|need| plan.has(*need))
+        let fits_log = !plan.has(Need::OwnLog) || ON_ANY_LOG.contains(&self.family);
+        fits_log && self.needs.iter().all(|need| plan.has(*need))
     }
 }
 

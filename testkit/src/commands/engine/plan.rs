@@ -8,6 +8,7 @@ use kontiki::{Builder, CallerLimits};
 use kontiki_testkit::Dice;
 
 use super::known_faults::{self, PREEMPTION_MAX};
+use super::own_log::OwnLog;
 
 pub(super) const SECOND: Duration = Duration::from_secs(1);
 /// The two limits on the rate of snapshots, in bytes per second.
@@ -41,6 +42,8 @@ pub(super) struct Plan {
     pub(super) offers_copy: bool,
     /// The longest pause of a thread inside a turn.
     pub(super) preemption: Duration,
+    /// The plan has `Builder::log` if its arrangement and its beginning allow that.
+    prefers_own_log: bool,
     variety: Variety,
     has_remote_callers: bool,
     heartbeats_per_election: u32,
@@ -131,6 +134,7 @@ pub(super) enum Need {
     Unpaced,
     /// States are in memory, and a snapshot lets the log go.
     Snapshots,
+    OwnLog,
     OldRelease,
     /// The table of keys may become full.
     FullKeys,
@@ -195,6 +199,7 @@ impl Plan {
             shrinks_thresholds: dice.chance(400),
             offers_copy: dice.chance(400),
             preemption: dice.pick(&[Duration::ZERO, SHORT_PREEMPTION, PREEMPTION_MAX]),
+            prefers_own_log: dice.chance(500),
             variety: dice.pick(&[Variety::Nothing, Variety::Sizes, Variety::Everything]),
             has_remote_callers: dice.chance(200),
         }
@@ -277,6 +282,11 @@ impl Plan {
             Need::OldRelease => self.version == 1,
             Need::FullKeys => known_faults::may_fill_keys(self),
             Need::FullSize => !self.shrinks_thresholds,
+            Need::OwnLog => {
+                let is_founded =
+                    matches!(self.beginning, Beginning::Founded | Beginning::Staggered);
+                self.prefers_own_log && self.has(Need::Nodes) && is_founded
+            }
             Need::Last => true,
             Need::Unpaced => self.snapshot_rate.is_none(),
             Need::Restored => self.beginning == Beginning::Restored,
@@ -320,6 +330,11 @@ impl Plan {
         if self.has_secret {
             builder = builder.secret(&secret());
         }
+        builder = if self.has(Need::OwnLog) {
+            builder.log(|| Ok(OwnLog::new()))
+        } else {
+            builder.segment_bytes(self.segment_bytes)
+        };
         // Without these two settings, snapshots follow the size of the state.
         if (self.snapshot_entries, self.snapshot_bytes) != (100_000, 64 << 20) {
             builder =
@@ -332,7 +347,6 @@ impl Plan {
             .log_retention(self.log_retention)
             .log_retention_bytes(self.log_retention_bytes)
             .recent_bytes_max(self.recent_bytes)
-            .segment_bytes(self.segment_bytes)
             .entry_bytes_max(self.entry_bytes)
             .serve_callers(CallerLimits::default())
     }
