@@ -165,6 +165,8 @@ pub(super) const KINDS: &[Kind] = kinds! {
     slowness::slow_member [Usual, Hosts],
     slowness::slow_neighbours [Usual, Hosts],
     parts::own_log [Peers, OwnLog],
+    parts::own_machine [Nodes, Last],
+    parts::hosted_machine [Hosts, Unplaced],
     sizes::many_groups [Usual, Hosts, Unplaced, Unpaced, FullSize, Last],
     sizes::large_state [Usual, Unpaced, FullSize, Last],
     sizes::large_commands [Usual, Unpaced, FullSize, Last],

@@ -3,8 +3,8 @@
 
 use std::time::Duration;
 
+use kontiki::Builder;
 use kontiki::host::HostLimits;
-use kontiki::{Builder, CallerLimits};
 use kontiki_testkit::Dice;
 
 use super::known_faults::{self, PREEMPTION_MAX};
@@ -348,7 +348,6 @@ impl Plan {
             .log_retention_bytes(self.log_retention_bytes)
             .recent_bytes_max(self.recent_bytes)
             .entry_bytes_max(self.entry_bytes)
-            .serve_callers(CallerLimits::default())
     }
 }
 

@@ -5,11 +5,12 @@ use std::path::Path;
 use std::time::Duration;
 
 use kontiki::host::HostError;
-use kontiki::{App, Builder, Caller, GroupId, Host, JoinAs, Placement, StartError};
+use kontiki::{App, Builder, Caller, CallerLimits, GroupId, Host, JoinAs, Placement, StartError};
 use kontiki_testkit::world::Machine;
 
 use super::cluster::{Cluster, EVERYWHERE, OUTSIDE};
 use super::plan::{Arrangement, Need, Plan, Startup, Tables};
+use super::service::machine::{IN_FILE, IN_MEMORY, ListMachine};
 use super::service::{KIND, Lists, worker};
 
 pub(super) const BACKUP: &str = "/backup";
@@ -161,7 +162,8 @@ impl Cluster {
             machine.install(move |builder| cluster.clone().start_host::<RELEASE>(id, builder));
         } else {
             machine.install(move |builder| {
-                cluster.builder(id, builder).start(cluster.first_state::<RELEASE>(GroupId::ROOT))
+                let builder = cluster.builder(id, builder).serve_callers(CallerLimits::default());
+                builder.start(cluster.first_state::<RELEASE>(GroupId::ROOT))
             });
         }
     }
@@ -172,7 +174,8 @@ impl Cluster {
         plan
     }
 
-    fn builder(&self, id: u64, builder: Builder) -> Builder {
+    /// Adds all settings for one start of a machine.
+    pub(super) fn builder(&self, id: u64, builder: Builder) -> Builder {
         let machine = self.world.machine(id);
         machine.preempt_threads(self.plan.preemption);
         let plan = self.current_plan().vary(&mut self.world.dice());
@@ -190,7 +193,7 @@ impl Cluster {
         builder: Builder,
     ) -> Result<Host<Lists<RELEASE>>, StartError> {
         let plan = *self.plan;
-        let mut builder = self.builder(id, builder);
+        let mut builder = self.builder(id, builder).serve_callers(CallerLimits::default());
         if let Arrangement::Placed { moves_max, .. } = plan.arrangement {
             let placement = Placement::new(REPLICAS).zone(plan.zone_of(id)).moves_max(moves_max);
             builder = builder.placement(placement.gone_after(plan.gone_after()));
@@ -203,6 +206,10 @@ impl Cluster {
             let lists = self.first_state::<RELEASE>(group.id());
             match group.kind() {
                 worker::KIND => group.trace(sink).start(worker::Worker::on(id)),
+                IN_FILE => group.trace(sink).start_machine(|dir| ListMachine::open(IN_FILE, dir)),
+                IN_MEMORY => {
+                    group.trace(sink).start_machine(|dir| ListMachine::open(IN_MEMORY, dir))
+                }
                 _ => group.trace(sink).start(lists),
             }
         });

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use kontiki::membership::Change;
-use kontiki::{Builder, GroupId, StartErrorKind};
+use kontiki::{Builder, CallerLimits, GroupId, StartErrorKind};
 use kontiki_testkit::world::Machine;
 use tokio::time::sleep;
 
@@ -45,7 +45,7 @@ pub(super) async fn stranger(episode: &Episode) {
     tokio::join!(first.shutdown(), second.shutdown());
 
     episode.world.note(format_args!("a stranger has the address of machine {}", machine.id()));
-    let _stranger = start(node(id).members(ours)).await;
+    let _stranger = start(node(id).members(ours).serve_callers(CallerLimits::default())).await;
     sleep(3 * SECOND).await;
     for member in others {
         let called = episode.execute(member, GroupId::ROOT, Command::Read(0)).await;
