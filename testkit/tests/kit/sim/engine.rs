@@ -1,14 +1,38 @@
 //! The search of the whole engine. `.ci/fresh` runs many more seeds.
 
+use std::fs;
 use std::process::Command;
 
 use kontiki_testkit::mutations;
 
+/// The families of episodes that have a flag of their own.
+const PRESETS: [&str; 5] = ["placement", "beginnings", "growth", "runs", "tables"];
+/// The other families, each with some of its kinds. A seed of a whole family would play three episodes.
+const FAMILIES: &[(&str, &[&str])] = &[
+    ("advice", &["one_address"]),
+    ("calls", &["repeat_keys"]),
+    ("disks", &["damage"]),
+    ("duties", &["repair"]),
+    ("faults", &["upgrade", "outlive_lease"]),
+    ("founders", &["lose_late_disk"]),
+    ("groups", &["copy"]),
+    ("lasting", &["heal_majority", "hinder_leader", "hinder_favourite"]),
+    ("life", &["return_volume"]),
+    ("networks", &["relocate"]),
+    ("parts", &["own_log", "own_machine"]),
+    ("sizes", &["large_commands"]),
+    ("slowness", &["slow_member"]),
+];
+
 fn assert_passes_twice(seeds: &str, flags: &[&str]) {
+    assert_passes(seeds, &[&["--twice"], flags].concat());
+}
+
+fn assert_passes(seeds: &str, flags: &[&str]) {
     let mut search = Command::new(env!("CARGO_BIN_EXE_kontiki-testkit"));
-    search.args(["engine", "--twice", "--seeds", seeds]).args(flags);
+    search.args(["engine", "--seeds", seeds]).args(flags);
     let output = search.output().expect("it runs");
-    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    assert!(output.status.success(), "{}with {flags:?}", String::from_utf8_lossy(&output.stderr));
     assert!(output.stdout.starts_with(format!("{seeds} runs passed").as_bytes()), "{output:?}");
 }
 
@@ -21,8 +45,35 @@ fn a_seed_of_the_whole_engine_passes_and_repeats_exactly() {
 #[test]
 #[ignore = "slow: runs whole seeds of the search twice"]
 fn a_seed_of_each_preset_passes_and_repeats_exactly() {
-    for preset in ["--placement", "--beginnings", "--growth", "--runs", "--tables"] {
-        assert_passes_twice("1", &[preset]);
+    for preset in PRESETS {
+        assert_passes_twice("1", &[&format!("--{preset}")]);
+    }
+}
+
+#[test]
+#[ignore = "slow: searches the whole engine"]
+fn a_seed_of_each_other_family_passes() {
+    for kind in FAMILIES.iter().flat_map(|(_, kinds)| *kinds) {
+        assert_passes("1", &["--episode", kind]);
+    }
+}
+
+/// In every seed, this episode ends with a secret on all nodes, and checks that they refuse plaintext.
+#[cfg(feature = "tls")]
+#[test]
+#[ignore = "slow: searches the whole engine"]
+fn a_seed_with_tls_passes_and_repeats_exactly() {
+    assert_passes_twice("1", &["--episode", "introduce_secret"]);
+}
+
+#[test]
+fn each_family_has_a_seed_in_these_tests() {
+    let dir = concat!(env!("CARGO_MANIFEST_DIR"), "/src/commands/engine/episodes");
+    for file in fs::read_dir(dir).expect("it exists") {
+        let path = file.expect("it can be read").path();
+        let family = path.file_stem().expect("it has a name");
+        let mut tested = FAMILIES.iter().map(|(name, _)| *name).chain(PRESETS);
+        assert!(tested.any(|name| name == family), "add {family:?} to FAMILIES");
     }
 }
 
@@ -30,8 +81,8 @@ fn a_seed_of_each_preset_passes_and_repeats_exactly() {
 #[ignore = "slow: searches the whole engine"]
 fn following_the_advice_of_a_failed_start_helps() {
     assert_passes_twice("1", &["--episode", "unwanted_node"]);
-    // In this seed, a node asks to be replaced until the survivor has dropped its member.
-    assert_passes_twice("1", &["--episode", "lost_majority", "--first", "25"]);
+    // In this seed, the cluster was neither restored nor recovered, which would end the episode at once.
+    assert_passes_twice("1", &["--episode", "lost_majority", "--first", "26"]);
 }
 
 #[test]
