@@ -56,6 +56,7 @@ impl SingleLog {
     /// Writes and syncs the encoded batch, then updates the state and the readers' map.
     fn append(&mut self, store: &mut Store) -> Result<(), WalError> {
         if store.end + self.batch.sectors() > store.segment.sectors {
+            store.check_presence()?; // A new segment would hide the removal of the others.
             self.rotate(store)?;
         }
         let segment = &*store.segment;

@@ -195,6 +195,7 @@ impl SharedLog {
         let first = self.catalog.put_rows(&pending.changes, store.end + before_rows, &mut rows);
         Record::put_rows(batch, first, &rows, &mut pending.sectors);
         if store.end + pending.sectors.count() > store.segment.sectors {
+            store.check_presence()?; // A new segment would hide the removal of the others.
             self.add_segment(store, pending.sectors.count())?;
         }
         let start = store.end;

@@ -2,6 +2,7 @@
 
 use std::path::PathBuf;
 
+use kontiki::GroupId;
 use kontiki_storage::Disk;
 use kontiki_testkit::world::Machine;
 use tokio::time::sleep;
@@ -109,7 +110,15 @@ pub(super) async fn lose_disks(episode: &Episode) {
 /// Removes the files of a running machine, which must stop.
 pub(super) async fn remove_directory(episode: &Episode) {
     let machine = &episode.machine;
+    let write = async |bytes| {
+        drop(episode.execute(machine, GroupId::ROOT, Command::Discard("x".repeat(bytes))).await);
+    };
+    write(0).await; // Opens the session.
+    episode.pause(1000).await;
     remove_files(machine, "/raft");
+    if episode.chance(500) {
+        write(100_000).await; // Needs a new segment.
+    }
     sleep(3 * episode.plan.election_timeout.max(SECOND)).await;
     assert!(machine.end().is_some(), "{machine:?} runs without its directory");
     episode.lose_disk(machine);
