@@ -301,6 +301,11 @@ impl Plan {
         self.call_timeout.unwrap_or(7 * self.election_timeout.max(SECOND))
     }
 
+    /// Returns the shortest election timeout that a machine can [draw](Self::vary).
+    pub(super) fn shortest_timeout(&self) -> Duration {
+        self.election_timeout / if self.has(Need::MixedTimeouts) { 3 } else { 1 }
+    }
+
     pub(super) fn gone_after(&self) -> Duration {
         15 * self.election_timeout.max(SECOND)
     }

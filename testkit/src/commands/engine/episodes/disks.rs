@@ -194,8 +194,9 @@ pub(super) async fn fail_pages(episode: &Episode) {
 /// Kills a leader while syncs are slow. A successor must commit an entry within the manual's bound.
 pub(super) async fn slow_election(episode: &Episode) {
     let timeout = episode.plan.election_timeout;
-    let slowest = timeout * if episode.plan.has(Need::Nodes) { 10 } else { 2 };
-    let sync_time = episode.pick([timeout / 4, timeout, 2 * timeout, slowest]);
+    let shortest = episode.plan.shortest_timeout();
+    let slowest = shortest * if episode.plan.has(Need::Nodes) { 10 } else { 2 };
+    let sync_time = episode.pick([shortest / 4, shortest, 2 * shortest, slowest]);
     let group = episode.pick(episode.groups());
     let members = episode.members(group).await;
     let slow = if episode.chance(750) { &members[..] } else { &members[members.len() - 1..] };
