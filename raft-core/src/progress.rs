@@ -152,8 +152,8 @@ impl Window {
     }
 
     /// Returns the size of the append that the peer acknowledges next.
-    pub(crate) fn oldest_bytes(&self) -> usize {
-        self.appends.front().map_or(0, |&(_, bytes)| bytes)
+    pub(crate) fn oldest_bytes(&self) -> Option<usize> {
+        self.appends.front().map(|&(_, bytes)| bytes)
     }
 
     pub(crate) fn push(&mut self, last: Index, bytes: usize) {

@@ -33,8 +33,9 @@ pub(crate) struct Stall {
     began: Instant,
     /// The last time at which the peer was not being sent a snapshot.
     judged: Instant,
-    /// The size of the append for which the peer waits. It outlasts the probe after a broken connection.
-    bytes: usize,
+    /// The size of the first append for which the peer waits. It outlasts the probe after a broken
+    /// connection. A repeated append carries later entries too, so steady writes would outrun the clock.
+    bytes: Option<usize>,
 }
 
 impl Leader {
@@ -50,7 +51,8 @@ impl Leader {
     pub(super) fn cannot_commit(&self, node: &Node) -> bool {
         let advances = |id| match self.peers.get(id) {
             Some(peer) => peer.stall.is_none_or(|stall| {
-                stall.judged < stall.began + self.stall_timeout(node, peer, stall.bytes)
+                stall.judged
+                    < stall.began + self.stall_timeout(node, peer, stall.bytes.unwrap_or(0))
             }),
             None => !node.is_stuck(), // This node.
         };
@@ -81,11 +83,16 @@ fn track(peer: &mut Progress, node: &Node) {
     let now = node.now.0;
     peer.stall.take_if(|stall| stall.commit != node.commit || stall.matched != peer.matched);
     if node.commit.max(peer.matched) < node.log.last_index() {
-        let new =
-            Stall { commit: node.commit, matched: peer.matched, began: now, judged: now, bytes: 0 };
+        let new = Stall {
+            commit: node.commit,
+            matched: peer.matched,
+            began: now,
+            judged: now,
+            bytes: None,
+        };
         let stall = peer.stall.get_or_insert(new);
         if let ProgressState::Replicate(window) = &peer.state {
-            stall.bytes = stall.bytes.max(window.oldest_bytes());
+            stall.bytes = stall.bytes.or(window.oldest_bytes());
         }
         if peer.state != ProgressState::Snapshot {
             stall.judged = now;
