@@ -252,7 +252,7 @@ fn pre_votes() -> Vec<Configuration> {
             "a second leader, a crash and a delayed write, with PreVote",
             Bounds { stalls: 1, crashes: 1, timeouts: Some(2), ..led_with_pre_vote() },
         ),
-        large(
+        small(
             "pre-vote-restore",
             "one log is damaged or restored from a copy, with PreVote",
             Bounds { damages: 1, timeouts: Some(2), repeats: false, ..written() },
