@@ -6,14 +6,24 @@ use std::time::Duration;
 use kontiki::GroupId;
 use kontiki::host::{HostPlacement, HostState, PlacementStatus};
 use kontiki::membership::Members;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
 use crate::commands::engine::cluster::{Cluster, EVERYWHERE, retry};
+use crate::commands::engine::plan::SECOND;
 use crate::commands::engine::program::REPLICAS;
+
+/// The time for which a group avoids the host of a cancelled move, in election timeouts.
+const AVOIDED_TIMEOUTS: u32 = 60;
 
 /// Waits until placement rests, and checks that the groups are complete, spread and balanced.
 pub(crate) async fn check(cluster: &Cluster) {
     cluster.world.settle().await;
+    // `retry` allows for that time only with the default timeout.
+    let excess = cluster.plan.election_timeout.saturating_sub(SECOND) * AVOIDED_TIMEOUTS;
+    let began = Instant::now();
+    while began.elapsed() < excess && !cluster.placement().await.is_at_rest {
+        sleep(SECOND / 2).await;
+    }
     let status = retry(async || {
         let status = cluster.placement().await;
         if status.is_at_rest { Ok(status) } else { Err(format!("placement works: {status:?}")) }
