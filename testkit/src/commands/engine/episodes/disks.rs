@@ -13,9 +13,13 @@ use crate::commands::engine::operator::node_id;
 use crate::commands::engine::plan::{Need, SECOND};
 use crate::commands::engine::service::Command;
 
-/// The bound of a failover: this many election timeouts, and this many syncs.
+/// The bound of a failover with one failed election: this many election timeouts, and this many syncs.
 const FAILOVER_TIMEOUTS: u32 = 6;
 const FAILOVER_SYNCS: u32 = 18;
+/// The cost of each further failed election, and the most that may fail before the back-off begins.
+const RETRY_TIMEOUTS: u32 = 2;
+const RETRY_SYNCS: u32 = 6;
+const RETRIES_MAX: u32 = 3;
 /// The further syncs if the candidate and a voter both begin a segment of a host's log.
 const SEGMENT_SYNCS: u32 = 24;
 
@@ -202,6 +206,7 @@ pub(super) async fn slow_election(episode: &Episode) {
     let slow = if episode.chance(750) { &members[..] } else { &members[members.len() - 1..] };
     slow.iter().for_each(|member| member.machine.set_sync_time(sync_time));
     let before = members[0].node.status().last;
+    let first_term = members[0].node.status().leadership.term.0;
     members[0].machine.kill();
     if members.len() < 3 {
         members[0].machine.start().await.expect("its disk is only slow");
@@ -210,7 +215,13 @@ pub(super) async fn slow_election(episode: &Episode) {
     let electing = until(async || episode.members(group).await.iter().any(commits));
     let syncs = FAILOVER_SYNCS + if episode.plan.has(Need::Nodes) { 0 } else { SEGMENT_SYNCS };
     let bound = FAILOVER_TIMEOUTS * timeout + syncs * sync_time;
-    within(bound, "an election on slow disks", electing).await;
+    let retry_time = RETRY_TIMEOUTS * timeout + RETRY_SYNCS * sync_time;
+    let began = episode.world.elapsed();
+    within(bound + RETRIES_MAX * retry_time, "an election on slow disks", electing).await;
+    let took = episode.world.elapsed() - began;
+    let terms = episode.members(group).await[0].node.status().leadership.term.0 - first_term;
+    let bound = bound + terms.saturating_sub(2) as u32 * retry_time;
+    assert!(took <= bound, "{terms} elections on slow disks take {took:?}");
     slow.iter().for_each(|member| episode.reset_sync_time(&member.machine));
 }
 
