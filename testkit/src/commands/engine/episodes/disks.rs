@@ -223,6 +223,10 @@ pub(super) async fn slow_election(episode: &Episode) {
     let bound = bound + terms.saturating_sub(2) as u32 * retry_time;
     assert!(took <= bound, "{terms} elections on slow disks take {took:?}");
     slow.iter().for_each(|member| episode.reset_sync_time(&member.machine));
+    // A write that has begun keeps its slow syncs, and one that begins a segment has many.
+    let is_stalled = |member: &Member| member.node.status().is_storage_stalled;
+    let writing = until(async || !episode.members(group).await.iter().any(is_stalled));
+    within(SEGMENT_SYNCS * sync_time, "the last slow write", writing).await;
 }
 
 /// Makes all disks slower than the stall timeout. No other member is better, so the leader must stay.
