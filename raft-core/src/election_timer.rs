@@ -42,6 +42,8 @@ const EARLY_ELECTIONS_MAX: u8 = 4;
 /// The election timeouts for which a leader that could not commit does not campaign: one in which the
 /// others notice its loss, and two for their election.
 const SIT_OUT_TIMEOUTS: u32 = 3;
+/// That time doubles with each further resignation, because the others may have longer timeouts.
+const SIT_OUT_DOUBLINGS_MAX: u32 = 4;
 /// The length of its probation, in [stuck timeouts](Config::disk_stuck_timeout). If its fault lasts and
 /// its priority keeps bringing the leadership back, the group still works for nine tenths of the time.
 const PROBATION_TIMEOUTS: u32 = 10;
@@ -245,7 +247,9 @@ impl ElectionTimer {
     /// Sets the expired timer again, if a lease or another election needs more time.
     fn postpone(&mut self, situation: Situation) {
         let Situation { now, config, promised_until, .. } = situation;
-        let sits_out_until = self.after_resignation(config.election_timeout * SIT_OUT_TIMEOUTS);
+        let doublings = self.resignations().saturating_sub(1).min(SIT_OUT_DOUBLINGS_MAX);
+        let sits_out_until =
+            self.after_resignation(config.election_timeout * (SIT_OUT_TIMEOUTS << doublings));
         let until = self.ballot.ends_at(config).max(sits_out_until);
         if now < promised_until || self.ballot.is_syncing() {
             self.reset(situation);

@@ -133,3 +133,29 @@ story! { its_priority_brings_the_leadership_back_only_after_minutes, r#"
     > N3 is follower t3
     > N1 is leader t3
 "# }
+
+story! { a_leader_sits_out_longer_until_a_voter_with_a_long_timeout_has_noticed, r#"
+    # N3 gives a leader up after 5 s. Until then, N2 can help only N1 to a majority.
+    nodes 3
+    config N3 election=10s
+    elect N1
+    narrow N1
+    propose N1 x
+    run 2min
+    > N1 is follower t1
+    > N2 is pre-candidate t1
+    > N1: x unknown
+    > N1 is pre-candidate t1
+    > N1 is candidate t2
+    > N2 is follower t2
+    > N1 is leader t2
+    > N1 is follower t2
+    > N2 is pre-candidate t2
+    > N3 is pre-candidate t2
+    > N3 is candidate t3
+    > N2 is follower t3
+    > N3 is leader t3
+    propose N2 y
+    run 50ms
+    > N2: y committed at 3
+"# }
