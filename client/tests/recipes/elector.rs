@@ -179,7 +179,8 @@ async fn times_in_the_record_are_ignored(store: &Store) {
         let value = serde_json::to_vec(&other).expect("a record");
         let written_at = BootInstant::now();
         store.client().put(PutRequest::new("record", value)).await.expect("written");
-        let a = Running::start(&store.client(), "a");
+        // A write that takes longer than the retry period is repeated, as a further transition.
+        let a = Running::start_with(&store.client(), "a", [10, 8, 1].map(Duration::from_secs));
         a.leads().await;
         let started = a.notes.when(|event| matches!(event, Event::Started(_))).expect("started");
         assert!(started.since(written_at) >= Duration::from_secs(2), "too early: {year}");
