@@ -54,7 +54,7 @@ fn accepts_traces_of_simulated_nodes() {
 /// on these records.
 #[test]
 fn rejects_traces_with_missing_records() {
-    let records = random_run(1);
+    let records = random_run(3); // A sole voter would send no promises.
     let without = |unwanted: fn(&RecordKind) -> bool| {
         let kept = records.iter().filter(|record| !unwanted(&record.what)).cloned();
         check(&kept.collect::<Vec<_>>()).expect_err("records are missing").to_string()
