@@ -279,7 +279,21 @@ fn a_restarted_voter_keeps_the_lease_of_its_leader() {
 }
 
 #[test]
+fn a_voter_that_cannot_store_its_promise_gives_no_lease() {
+    let (mut hosts, group) = led_through_a_stalled_host();
+    hosts.isolate(1);
+    assert!(!matches!(hosts.read(group, 1, total), Executed(_)));
+}
+
+/// A leader of an earlier release relies on every reply.
+#[test]
 fn an_invited_voter_keeps_the_lease_of_its_leader() {
+    let (mut hosts, group) = led_through_a_stalled_host();
+    assert_election_waits(&mut hosts, group, |_| {});
+}
+
+/// Returns a group whose leader hears only host 3, which has stored nothing of that group.
+fn led_through_a_stalled_host() -> (Hosts<Counter>, u64) {
     let groups = led_by_1(THREE, 2);
     let mut hosts = simulation().with_leases().start();
     hosts.run_for(millis(300));
@@ -291,11 +305,22 @@ fn an_invited_voter_keeps_the_lease_of_its_leader() {
     assert!(hosts.now() < millis(1500), "the first election follows the leases at once");
     hosts.partition(&[1], &[2]);
     hosts.run_for(millis(1100));
-    assert_lease_is_kept(&mut hosts, groups[1]);
+    assert_eq!(hosts.read(groups[1], 1, total), Executed(0));
+    (hosts, groups[1])
+}
+
+fn assert_lease_is_kept(hosts: &mut Hosts<Counter>, group: u64) {
+    assert_election_waits(hosts, group, |hosts| {
+        assert_eq!(hosts.read(group, 1, total), Executed(0), "the lease lasts");
+    });
 }
 
 /// Host 1 renews its lease through host 3, which then restarts and hears only host 2.
-fn assert_lease_is_kept(hosts: &mut Hosts<Counter>, group: u64) {
+fn assert_election_waits(
+    hosts: &mut Hosts<Counter>,
+    group: u64,
+    meanwhile: impl Fn(&mut Hosts<Counter>),
+) {
     assert_eq!(hosts.read(group, 1, total), Executed(0));
     hosts.isolate(1);
     hosts.cut_power(3);
@@ -305,7 +330,7 @@ fn assert_lease_is_kept(hosts: &mut Hosts<Counter>, group: u64) {
     for _ in 0..8 {
         hosts.perform("repeat 300"); // The old pre-votes of host 2 hasten its election.
         hosts.run_for(millis(100));
-        assert_eq!(hosts.read(group, 1, total), Executed(0), "the lease lasts");
+        meanwhile(hosts);
         assert_eq!(hosts.outcome(call), Pending);
     }
     assert_eq!(hosts.finish(call), Executed(1));
