@@ -70,7 +70,7 @@ pub mod protocol {
     pub use super::digest::Fingerprint;
     pub use super::duties::{Activation, is_active};
     pub use super::entry::{Control, FirstPart, Roster, ids_in, is_command, is_in_format_4};
-    pub use super::format::{Format, NEWEST_FORMAT_NUMBER};
+    pub use super::format::{Format, FormatNumber, NEWEST_FORMAT_NUMBER};
     pub use super::group::{Founding, Phase};
     pub use super::image::Image;
     pub use super::keys::{KeyRefusal, is_valid_key};

@@ -17,7 +17,9 @@ use bytes::Bytes;
 use kontiki_core::Index;
 use kontiki_driver::View;
 use kontiki_driver::codec::CodecError;
-use kontiki_driver::protocol::{Control, Format, Overview, Phase, Replica, Response, Standing};
+use kontiki_driver::protocol::{
+    Control, FormatNumber, Overview, Phase, Replica, Response, Standing,
+};
 use kontiki_driver::sessions::Outcome;
 use kontiki_platform::JoinSet;
 use tokio::task::JoinError;
@@ -278,19 +280,18 @@ impl Service {
     /// Proposes the state of this node as the first state of the group.
     async fn found(&self) -> Result<(), NotFounded> {
         let version = Box::pin(self.first_version()).await.ok_or(NotFounded::Stopped)?;
-        let format_number = Box::pin(self.first_format()).await;
-        let format = Format::shared_with(format_number);
+        let format = Box::pin(self.first_format()).await;
         let attempt = kontiki_platform::random();
-        let founding =
-            self.blocking(move |view| view.look(|it| it.founding(attempt, format))).await?;
+        let founding = self
+            .blocking(move |view| view.look(|it| it.founding(attempt, format.values())))
+            .await?;
         let founding = founding?.with_version(version);
         let mut entries = founding.entries(self.link.entry_bytes_max);
         loop {
             let next;
             (next, entries) = self.blocking(move |_| (entries.next(), entries)).await?;
             let Some(entry) = next.transpose()? else { return Ok(()) };
-            let entry =
-                if format_number >= 4 { entry.encode_in_format_4() } else { entry.encode() };
+            let entry = entry.encode_in(format);
             let is_accepted =
                 self.session.propose(entry, self.link.deadline()).await? == Outcome::Ticked;
             if !is_accepted || self.link.fencing_token().is_none() {
@@ -357,7 +358,7 @@ impl Service {
             if let Some((entry, format)) = conversion
                 && self.session.propose(entry, self.link.deadline()).await == Ok(Outcome::Ticked)
             {
-                tracing::info!(format, "all members know a new format; using it");
+                tracing::info!(format = format.0, "all members know a new format; using it");
                 // Ignore the error: the next command causes a check too.
                 let _ = self.check(false).await;
             }
@@ -366,21 +367,19 @@ impl Service {
     }
 
     /// Returns the entry that begins the next format, if that is due. Any report shows that a member
-    /// knows format 2. A group of a host waits for its root, because other hosts may call it. Its first
-    /// command in format 4 begins that format.
-    fn conversion(&self, facts: &Facts) -> Option<(Bytes, u8)> {
-        let it = &facts.overview;
-        let root_format = self.root_format();
-        let known = it.known_format?.min(root_format.unwrap_or(Format::NEWEST));
-        let is_format_4_due =
-            facts.members_know_format_4 && !facts.has_format_4 && root_format.is_none();
-        let is_complete = || self.roster().members().all(|id| it.reporters.contains(&id));
-        match it.format {
-            _ if (known <= it.format && !is_format_4_due) || !is_complete() => None,
-            Format::One => Some((Control::Convert.encode(), 2)),
-            _ if is_format_4_due => Some((Control::BeginFormat3.encode_in_format_4(), 4)),
-            Format::Two | Format::Three => Some((Control::BeginFormat3.encode(), 3)),
+    /// knows format 2. A group of a host waits for its root, because other hosts may call it. From format 4
+    /// on, its first entry in the root's format begins that format.
+    fn conversion(&self, facts: &Facts) -> Option<(Bytes, FormatNumber)> {
+        let newest = self.root_format().map_or(FormatNumber::NEWEST, FormatNumber::from);
+        let known = facts.known_format?.min(newest);
+        let has_reported = |id| facts.overview.reporters.contains(&id);
+        if known <= facts.format || !self.roster().members().all(has_reported) {
+            return None;
         }
+        Some(match facts.format {
+            FormatNumber::ONE => (Control::Convert.encode(), FormatNumber::TWO),
+            _ => (Control::BeginFormat3.encode_in(known), known),
+        })
     }
 
     /// Rejects commands that have panicked if their callers are gone. A node that has executed them

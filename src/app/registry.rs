@@ -31,14 +31,14 @@ impl RootRegistry {
 
     /// Returns whether the root is known to have format 4, which all groups may then use.
     pub(crate) fn has_format_4(&self) -> bool {
-        self.0.facts.borrow().has_format_4
+        self.0.facts.borrow().has_format_4()
     }
 
     /// Waits until the root knows its format after a start. The groups must serve while the root has no
     /// majority, so it gets one election timeout, in which it also replays its own log.
     pub(crate) async fn wait_for_format(&self, deadline: Instant) {
         let root = &self.0;
-        let known = root.until(|facts| (facts.has_format_4 || facts.has_joined).then_some(()));
+        let known = root.until(|facts| (facts.has_format_4() || facts.has_joined).then_some(()));
         let patience = root.link.election_timeout.min((deadline - Instant::now()) / 2);
         // Ignore the error: the format of its log counts then.
         _ = timeout(patience, known).await;

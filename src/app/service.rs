@@ -8,7 +8,7 @@ use std::time::Duration;
 use kontiki_core::NodeId;
 use kontiki_driver::View;
 use kontiki_driver::protocol::{
-    AnyApp, Control, Divergence, Format, Overview, Replica, Roster, Standing,
+    AnyApp, Control, Divergence, Format, FormatNumber, Overview, Replica, Roster, Standing,
 };
 use kontiki_driver::sessions::{Answer, Outcome};
 use kontiki_driver::threshold::Threshold;
@@ -59,8 +59,9 @@ pub(crate) struct Service {
 #[derive(Default)]
 pub(super) struct Facts {
     pub(super) overview: Overview,
-    pub(super) has_format_4: bool,
-    pub(super) members_know_format_4: bool,
+    pub(super) format: FormatNumber,
+    /// The newest format that each member has named in its report on the last check.
+    pub(super) known_format: Option<FormatNumber>,
     pub(super) has_background_work: bool,
     /// True once the node has caught up after its start, and was compared with the group.
     pub(super) has_joined: bool,
@@ -86,12 +87,16 @@ impl Serving {
 }
 
 impl Facts {
+    pub(super) fn has_format_4(&self) -> bool {
+        self.format >= FormatNumber::FOUR
+    }
+
     /// Returns whether the node serves, or `None` while that is undecided.
     pub(super) fn serving(&self) -> Option<Result<Serving, Divergence>> {
         let Overview { format, active_version, starts, ref standing, .. } = self.overview;
         match standing {
             Standing::Sound => {
-                let has_format_4 = self.has_format_4;
+                let has_format_4 = self.has_format_4();
                 self.has_joined.then_some(Ok(Serving {
                     format,
                     has_format_4,
@@ -195,8 +200,8 @@ impl Service {
                 facts.overview = replica.overview();
                 let has_diverged = matches!(facts.overview.standing, Standing::Diverged(_));
                 self.has_diverged.store(has_diverged, Ordering::Release);
-                facts.has_format_4 = replica.has_format_4();
-                facts.members_know_format_4 = replica.members_know_format_4();
+                facts.format = replica.format();
+                facts.known_format = replica.known_format();
                 facts.has_background_work = replica.has_background_work();
                 let Overview { active_version, repairs, rejected, state_bytes, .. } =
                     facts.overview;
@@ -255,7 +260,7 @@ impl Service {
     #[cfg(all(feature = "wal", feature = "grpc-plaintext"))]
     pub(crate) fn has_format_4(&self) -> Option<bool> {
         let facts = self.facts.borrow();
-        (facts.has_format_4 || facts.has_joined).then_some(facts.has_format_4)
+        (facts.has_format_4() || facts.has_joined).then_some(facts.has_format_4())
     }
 
     /// Returns the format of the host's root, which all hosts can read.

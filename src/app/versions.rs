@@ -6,8 +6,7 @@ use bytes::{Buf, Bytes};
 use kontiki_core::NodeId;
 use kontiki_driver::App;
 use kontiki_driver::protocol::{
-    Activation, Control, Format, NEWEST_FORMAT_NUMBER, Overview, Phase, Registration, Registry,
-    is_active,
+    Activation, Control, FormatNumber, Overview, Phase, Registration, Registry, is_active,
 };
 use kontiki_platform::{Boxed, JoinSet};
 use tokio::time::{Instant, sleep, timeout, timeout_at};
@@ -44,7 +43,7 @@ impl<A: App> Node<A> {
 impl Service {
     /// Answers [`ReplicaQuestion::Version`].
     pub(super) fn answer_version(&self) -> Bytes {
-        [&self.version().to_le_bytes()[..], &[NEWEST_FORMAT_NUMBER]].concat().into()
+        [&self.version().to_le_bytes()[..], &[FormatNumber::NEWEST.0]].concat().into()
     }
 
     fn activate_version(&self, version: u32) -> Boxed<'_, Result<(), ActivateError>> {
@@ -100,41 +99,48 @@ impl Service {
         Some(version.min(registry.register(first, of_kind).await?))
     }
 
-    /// Returns the number of the format in which this leader founds its group. A hosted group needs no
+    /// Returns the format in which this leader founds its group. A hosted group needs no
     /// entry of format 4 before its first command.
-    pub(super) async fn first_format(&self) -> u8 {
+    pub(super) async fn first_format(&self) -> FormatNumber {
         match self.root_format() {
-            Some(format) => format as u8,
+            Some(format) => format.into(),
             None => self.oldest_release().await.1,
         }
     }
 
-    /// Returns the lowest version and the number of the oldest format among the members that answer in time.
-    /// Format 4 needs the answers of all.
-    async fn oldest_release(&self) -> (u32, u8) {
+    /// Returns the lowest version and the oldest format among the members that answer in time.
+    ///
+    /// A minority that is unreachable has not elected this leader. If such a founder runs an earlier release,
+    /// it stops at the first entry, and asks for an upgrade.
+    async fn oldest_release(&self) -> (u32, FormatNumber) {
         let ask = |peer| {
             let link = self.link.clone();
             timeout(REPORTS_MAX, async move {
                 loop {
                     match link.questions.ask_replica(peer, &ReplicaQuestion::Version).await {
-                        Ok(answer) => return Some(answer),
-                        Err(AskError::Unreachable { .. } | AskError::Unsupported(_)) => {
-                            return None;
+                        last @ (Ok(_)
+                        | Err(AskError::Unreachable { .. } | AskError::Unsupported(_))) => {
+                            return last;
                         }
                         Err(_) => sleep(RETRY_AFTER).await,
                     }
                 }
             })
         };
-        let mut answers: JoinSet<_> = self.peers().into_iter().map(ask).collect();
+        let peers = self.peers();
+        let mut may_miss = peers.len() / 2;
+        let mut answers: JoinSet<_> = peers.into_iter().map(ask).collect();
         let mut version = self.version();
-        let mut format = NEWEST_FORMAT_NUMBER;
+        let mut format = FormatNumber::NEWEST;
         while let Some(answer) = answers.join_next().await {
-            if let Ok(Ok(Some(mut answer))) = answer {
-                version = version.min(answer.try_get_u32_le().unwrap_or(1));
-                format = format.min(answer.try_get_u8().unwrap_or(Format::Two as u8));
-            } else {
-                format = format.min(Format::Three as u8);
+            match answer {
+                Ok(Ok(Ok(mut answer))) => {
+                    version = version.min(answer.try_get_u32_le().unwrap_or(1));
+                    format =
+                        format.min(answer.try_get_u8().map_or(FormatNumber::TWO, FormatNumber));
+                }
+                Ok(Ok(Err(AskError::Unreachable { .. }))) if may_miss > 0 => may_miss -= 1,
+                _ => format = format.min(FormatNumber::THREE),
             }
         }
         (version, format)

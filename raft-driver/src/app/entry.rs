@@ -6,18 +6,20 @@
 //!   f5 4b │ the rest of a `SecretOpening`, from format 3 on
 //!   f5 4b │ 3 │ a `CommandKey` │ a command as above                                   from format 4 on
 //!   f5 4b │ 4 │ a `Control` in bincode                                                from format 4 on
+//!   f5 4b │ 5 │ a `Control` in bincode                                                from format 5 on
 //!   Numbers are little-endian.
 //! ```
 //! In format 1 an entry is a bare frame of the sessions, with a command in bincode. Releases that
 //! know only format 1 ignore the entries above, so those have no effect on the state until the
 //! group is [converted](Control::Convert). Releases that know format 2 stop at a later entry.
-//! Any entry of format 4 begins that format.
+//! From format 4 on, any entry of a format begins that format.
 
 use bytes::{Buf, Bytes};
 use kontiki_core::{Entry, Index, Membership, Payload};
 use serde::{Deserialize, Serialize};
 
 use super::digest::Digest;
+use super::format::FormatNumber;
 use super::keys::CommandKey;
 use super::registry::Registration;
 use crate::codec::{CodecError, Encoding, decode, encode};
@@ -29,6 +31,7 @@ const COMMAND: u8 = 1;
 const CONTROL: u8 = 2;
 const KEYED: u8 = 3;
 const CONTROL_IN_FORMAT_4: u8 = 4;
+const CONTROL_IN_FORMAT_5: u8 = 5;
 
 /// The contents of an entry.
 pub(super) enum Contents<'a> {
@@ -145,9 +148,15 @@ pub fn ids_in(entry: &[u8]) -> Option<(CommandId, Option<CommandId>)> {
 
 /// Returns whether a release before format 4 would stop at this entry.
 pub fn is_in_format_4(entry: &[u8]) -> bool {
-    match Command::decode(entry) {
-        Some(command) => command.key.is_some() || command.head.order != Order::BeforeFormat4,
-        None => entry.starts_with(&[MAGIC[0], MAGIC[1], CONTROL_IN_FORMAT_4]),
+    format_begun_by(entry).is_some()
+}
+
+/// Returns the format of an entry, if it is one of those that any of their entries begins.
+pub(super) fn format_begun_by(entry: &[u8]) -> Option<FormatNumber> {
+    match entry.strip_prefix(&MAGIC)? {
+        [CONTROL_IN_FORMAT_4, ..] => Some(FormatNumber::FOUR),
+        [CONTROL_IN_FORMAT_5, ..] => Some(FormatNumber::FIVE),
+        _ => (head_in(entry)?.1.order != Order::BeforeFormat4).then_some(FormatNumber::FOUR),
     }
 }
 
@@ -180,15 +189,22 @@ impl Roster {
 impl Control {
     /// Returns the entry.
     pub fn encode(&self) -> Bytes {
-        self.encode_as(CONTROL)
+        self.encode_in(FormatNumber::TWO)
     }
 
     /// Returns an entry that also begins format 4.
     pub fn encode_in_format_4(&self) -> Bytes {
-        self.encode_as(CONTROL_IN_FORMAT_4)
+        self.encode_in(FormatNumber::FOUR)
     }
 
-    fn encode_as(&self, kind: u8) -> Bytes {
+    /// Returns an entry that also begins this format, if that is format 4 or a later one.
+    #[doc(hidden)]
+    pub fn encode_in(&self, format: FormatNumber) -> Bytes {
+        let kind = match format.0 {
+            ..=3 => CONTROL,
+            4 => CONTROL_IN_FORMAT_4,
+            5.. => CONTROL_IN_FORMAT_5,
+        };
         let control = encode(self).expect("bincode encodes numbers and lists");
         [&MAGIC[..], &[kind], &control].concat().into()
     }
@@ -281,7 +297,9 @@ impl<'a> Contents<'a> {
     /// Decodes an entry if it is a control entry.
     #[inline]
     pub(super) fn control(bytes: &[u8]) -> Option<Control> {
-        let [CONTROL | CONTROL_IN_FORMAT_4, control @ ..] = bytes.strip_prefix(&MAGIC)? else {
+        let [CONTROL | CONTROL_IN_FORMAT_4 | CONTROL_IN_FORMAT_5, control @ ..] =
+            bytes.strip_prefix(&MAGIC)?
+        else {
             return None;
         };
         decode(control).ok()

@@ -1,23 +1,27 @@
 //! The formats in which a group writes. This release reads all of them.
 //!
-//! | format | values | comparisons |
-//! |---|---|---|
-//! | 1 | bincode | by fields |
-//! | 2 | the app's encoding, but bincode for a value with `Some(None)` or the like | by fields |
-//! | 3 | the app's encoding | by fields, and as a whole |
-//!
-//! Format 4 has the values of format 3. It adds the order and the keys of commands, and more of them in
-//! flight. [`Format`] is released and exhaustive, so a group has a flag for format 4 beside it.
+//! | format | adds |
+//! |---|---|
+//! | 1 | values in bincode, which are compared by fields |
+//! | 2 | values in the app's encoding, except those with `Some(None)` or the like |
+//! | 3 | all values in the app's encoding, which are also compared as a whole |
+//! | 4 | the order and the keys of commands, and more commands in flight |
+//! | 5 | checks that name the origin of their group |
 //!
 //! A group moves to the next format when all of its members have reported that they know it.
 
 use super::digest::{Rules, Summary};
 use crate::codec::Encoding;
 
-/// The number of the newest format, which a member names in its reports.
-pub const NEWEST_FORMAT_NUMBER: u8 = 4;
+/// The format of the new entries and snapshots of a group. Each format includes the earlier ones.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[doc(hidden)]
+pub struct FormatNumber(pub u8);
 
-/// The format of the new entries and snapshots of a group.
+/// The number of the newest format, which a member names in its reports.
+pub const NEWEST_FORMAT_NUMBER: u8 = FormatNumber::NEWEST.0;
+
+/// The format of the values in new entries and snapshots. Later formats have the values of format 3.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 #[allow(missing_docs)]
 pub enum Format {
@@ -25,6 +29,33 @@ pub enum Format {
     #[default]
     Two = 2,
     Three = 3,
+}
+
+impl FormatNumber {
+    pub const ONE: Self = Self(1);
+    pub const TWO: Self = Self(2);
+    pub const THREE: Self = Self(3);
+    pub const FOUR: Self = Self(4);
+    pub const FIVE: Self = Self(5);
+    pub const NEWEST: Self = Self::FIVE;
+
+    /// Returns the format of the values.
+    #[inline]
+    pub fn values(self) -> Format {
+        if self == Self::ONE { Format::One } else { Format::shared_with(self.0) }
+    }
+}
+
+impl From<Format> for FormatNumber {
+    fn from(format: Format) -> Self {
+        Self(format as u8)
+    }
+}
+
+impl Default for FormatNumber {
+    fn default() -> Self {
+        Format::default().into()
+    }
 }
 
 impl Format {

@@ -6,7 +6,7 @@
 //!     └──▶ Unconverted ────────────────────────────────────▲
 //!       an entry of format 1      Convert, once all members have reported
 //! ```
-//! A founded group has [`Format`] 2 or 3.
+//! A founded group has [format](super::format) 2 or a later one.
 
 use std::collections::BTreeMap;
 use std::io::{self, Read};
@@ -15,7 +15,7 @@ use kontiki_core::Term;
 use serde::{Deserialize, Serialize};
 
 use super::entry::{Control, FirstPart, Label};
-use super::format::Format;
+use super::format::{Format, FormatNumber};
 use super::keys::Keys;
 use super::registry::Registry;
 use super::rejections::Rejections;
@@ -45,9 +45,7 @@ pub(super) struct Group {
     pub(super) phase: Phase,
     /// A snapshot has it in its first bytes.
     #[serde(skip)]
-    pub(super) format: Format,
-    #[serde(skip)]
-    pub(super) has_format_4: bool,
+    pub(super) format: FormatNumber,
     pub(super) active_version: u32,
     /// The index of the last entry that a later release may not be able to execute: a change of the
     /// phase or of the active version, or a command in format 1 after the conversion.
@@ -83,8 +81,7 @@ impl Group {
     pub(super) fn new(format: Format, active_version: u32, changed_at: u64) -> Self {
         Self {
             phase: if format == Format::One { Phase::Unconverted } else { Phase::Founded },
-            format,
-            has_format_4: false,
+            format: format.into(),
             active_version,
             changed_at,
             versions: BTreeMap::new(),
@@ -97,11 +94,10 @@ impl Group {
         }
     }
 
-    /// Begins format 4 after an entry of that format, which shows that all members can read it.
-    pub(super) fn begin_format_4(&mut self) {
+    /// Begins a format, unless the group has a later one.
+    pub(super) fn begin_format(&mut self, format: FormatNumber) {
         if self.phase == Phase::Founded {
-            self.format = Format::Three;
-            self.has_format_4 = true;
+            self.format = self.format.max(format);
         }
     }
 

@@ -1,7 +1,7 @@
 //! The snapshots of an [`App`].
 //!
 //! ```text
-//!   formats 2 to 4:    ff 4b │ tag u8 │ length of the header u64, little-endian │ header │ state
+//!   from format 2:     ff 4b │ tag u8 │ length of the header u64, little-endian │ header │ state
 //!   format 1:          the sessions, then the state, both in bincode
 //! ```
 //! The header is in MessagePack, and names the encoding of the state. No value in bincode begins
@@ -21,7 +21,7 @@ use serde::{Deserialize, Serialize};
 use super::App;
 use super::any::{AnyApp, AppType};
 use super::digest::{Digest, Identity, Survey};
-use super::format::Format;
+use super::format::{Format, FormatNumber};
 use super::group::Group;
 use crate::codec::{CodecError, Encoding, decode_first};
 use crate::sessions::Sessions;
@@ -32,8 +32,11 @@ pub(super) use capture::{Capture, Encoded};
 pub(super) use stream::later;
 
 const MAGIC: [u8; 2] = [0xff, b'K'];
-/// The tag of an earlier format is its number. A [snapshot with rows](crate::tables) has the tag 4.
-const FORMAT_4_TAG: u8 = 5;
+
+/// Returns the tag of a format. The tags leave out 4, which a [snapshot with rows](crate::tables) has.
+fn tag_of(format: FormatNumber) -> u8 {
+    format.0 + u8::from(format >= FormatNumber::FOUR)
+}
 
 /// The contents of a snapshot.
 pub struct Image<A: ?Sized = dyn AnyApp> {
@@ -65,22 +68,20 @@ impl Header {
     fn read(from: &mut dyn Read) -> Result<Result<Self, Vec<u8>>, CodecError> {
         let mut start = Vec::new();
         from.take(3).read_to_end(&mut start).map_err(CodecError::decoding)?;
-        let (format, has_format_4) = match start.strip_prefix(&MAGIC) {
-            Some([2]) => (Format::Two, false),
-            Some([3]) => (Format::Three, false),
-            Some([FORMAT_4_TAG]) => (Format::Three, true),
-            _ if start.first() != Some(&MAGIC[0]) => return Ok(Err(start)),
-            _ => {
-                let reason = "the snapshot has a format that this release of Kontiki does not know";
-                return Err(CodecError(format!("{reason}; upgrade it")));
-            }
+        if start.first() != Some(&MAGIC[0]) {
+            return Ok(Err(start));
+        }
+        let mut known = (FormatNumber::TWO.0..=FormatNumber::NEWEST.0).map(FormatNumber);
+        let Some(format) = known.find(|format| start == [MAGIC[0], MAGIC[1], tag_of(*format)])
+        else {
+            let reason = "the snapshot has a format that this release of Kontiki does not know";
+            return Err(CodecError(format!("{reason}; upgrade it")));
         };
         let mut len = [0; 8];
         from.read_exact(&mut len).map_err(CodecError::decoding)?;
         let mut header: Self =
             Encoding::MessagePack.read(&mut from.take(u64::from_le_bytes(len)))?;
         header.group.format = format;
-        header.group.has_format_4 = has_format_4;
         Ok(Ok(header))
     }
 }
@@ -252,7 +253,7 @@ impl Image {
         mut state: Box<dyn AnyApp>,
     ) -> Result<Self, CodecError> {
         state.tables().into_iter().for_each(Tables::detach);
-        let mut survey = Survey::new(group.format.fields());
+        let mut survey = Survey::new(group.format.values().fields());
         let identity = state.add_to(&mut survey)?.identity;
         Ok(Self {
             sessions,

@@ -21,8 +21,8 @@ use kontiki_core::{Entry, Index, Payload};
 use super::any::{AnyApp, AppType};
 use super::comparison::{Comparison, Naming, Standing};
 use super::digest::{Rules, Survey};
-use super::entry::{Command, Contents, Control, is_in_format_4};
-use super::format::{Format, NEWEST_FORMAT_NUMBER};
+use super::entry::{Command, Contents, Control, format_begun_by};
+use super::format::{Format, FormatNumber, NEWEST_FORMAT_NUMBER};
 use super::group::{Group, Phase};
 use super::pauses::Pauses;
 use super::registry::Registry;
@@ -159,14 +159,26 @@ impl<A: ?Sized> Replica<A> {
         self.group.phase
     }
 
+    /// Returns the format in which the group writes.
+    #[doc(hidden)]
+    pub fn format(&self) -> FormatNumber {
+        self.group.format
+    }
+
+    /// Returns the newest format that each member has named in its report on the last check.
+    #[doc(hidden)]
+    pub fn known_format(&self) -> Option<FormatNumber> {
+        self.comparison.known_format().map(|number| FormatNumber(number).min(FormatNumber::NEWEST))
+    }
+
     /// Returns whether the group has begun format 4.
     pub fn has_format_4(&self) -> bool {
-        self.group.has_format_4
+        self.format() >= FormatNumber::FOUR
     }
 
     /// Returns whether each member has named format 4 in its report on the last check.
     pub fn members_know_format_4(&self) -> bool {
-        self.comparison.known_format() >= Some(4)
+        self.known_format() >= Some(FormatNumber::FOUR)
     }
 
     /// Returns the registry, if the group is the root of hosts.
@@ -274,7 +286,7 @@ impl<A: AnyApp + ?Sized> Replica<A> {
         let rows = self.app.rows.as_deref();
         Overview {
             phase: self.group.phase,
-            format: self.group.format,
+            format: self.format().values(),
             active_version: self.group.active_version,
             changed_at: Index(self.group.changed_at).max(self.fetched),
             founded_at: self.founded_at,
@@ -490,8 +502,10 @@ impl<A: AnyApp + ?Sized> Replica<A> {
     }
 
     fn note_format(&mut self, entry: &[u8]) {
-        if !self.group.has_format_4 && is_in_format_4(entry) {
-            self.group.begin_format_4();
+        if self.format() < FormatNumber::NEWEST
+            && let Some(format) = format_begun_by(entry).filter(|format| *format > self.format())
+        {
+            self.group.begin_format(format);
             self.is_news = true;
         }
     }

@@ -6,7 +6,7 @@ use std::sync::{Arc, OnceLock, mpsc};
 
 use bytes::Bytes;
 
-use super::{FORMAT_4_TAG, Header, MAGIC, Unreadable, stream};
+use super::{Header, MAGIC, Unreadable, stream, tag_of};
 use crate::app::any::{AnyApp, AppType};
 use crate::app::digest::{Digest, Identity, Survey};
 use crate::app::fidelity::{changed, refusal};
@@ -77,8 +77,8 @@ impl Capture {
     /// Returns the bytes before the state.
     fn head(self, state: &dyn AnyApp) -> Result<(Vec<u8>, Written), CodecError> {
         let Self { sessions, group, first, .. } = self;
-        let format = group.format;
-        let tag = if group.has_format_4 { FORMAT_4_TAG } else { format as u8 };
+        let format = group.format.values();
+        let tag = tag_of(group.format);
         let mut survey = Survey::new(format.fields());
         let summary = state.add_to(&mut survey)?;
         let app = state.app_type();

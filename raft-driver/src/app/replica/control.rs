@@ -42,7 +42,9 @@ impl<A: AnyApp + ?Sized> Replica<A> {
             }
             (_, Control::Force { node }) => self.force(at, node),
             (Phase::Unconverted, Control::Convert) => self.group = Group::new(Format::Two, 1, at.0),
-            (Phase::Founded, Control::BeginFormat3) => self.group.format = Format::Three,
+            (Phase::Founded, Control::BeginFormat3) => {
+                self.group.begin_format(Format::Three.into())
+            }
             (Phase::Founded, Control::Activate { version }) => {
                 check_version(self.version(), version)?;
                 if version > self.group.active_version {
@@ -51,7 +53,7 @@ impl<A: AnyApp + ?Sized> Replica<A> {
                 }
             }
             (Phase::Founded, Control::Register(change)) => {
-                self.group.registry.apply(change, self.group.format)
+                self.group.registry.apply(change, self.group.format.values())
             }
             (Phase::Founded, Control::Reject { index }) => return Ok(self.on_reject(index)),
             (Phase::Founded, Control::Fire { clock_ms }) => {
@@ -72,7 +74,7 @@ impl<A: AnyApp + ?Sized> Replica<A> {
         }
         self.group.versions.retain(|node, _| roster.members().any(|member| member == *node));
         self.checked = entry.index;
-        let rules = self.group.format.comparison(self.version());
+        let rules = self.group.format.values().comparison(self.version());
         let responses = self.app.responses.replace(Survey::for_responses(rules));
         let responses = responses.unwrap_or_default().completed();
         let state = self.take_digest(entry.index, rules);

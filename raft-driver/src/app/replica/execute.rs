@@ -77,7 +77,7 @@ impl<A: AnyApp + ?Sized> Executor<A> {
         let encoding = label.map_or(Encoding::Bincode, |label| label.encoding);
         let is_new = |it: &Label| !self.complete_shapes.contains(&(it.version, it.shape));
         let unchecked = label.filter(is_new);
-        let format = label.map_or(Format::One, |_| group.format.max(Format::Two));
+        let format = label.map_or(Format::One, |_| group.format.values().max(Format::Two));
         let start = responses.len();
         let call = Call { encoding, command: bytes, unchecked, format, responses };
         let reason = match self.run(context, Some(call))? {

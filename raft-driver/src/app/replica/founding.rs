@@ -65,7 +65,7 @@ impl<A: AnyApp + ?Sized> Replica<A> {
     /// # Errors
     /// The state cannot be encoded.
     pub fn founding(&self, attempt: u64, format: Format) -> Result<Founding, CodecError> {
-        let image = self.capture(format)?;
+        let image = self.capture(format.into())?;
         let state = self.first.hash(format);
         Ok(Founding { image, format, attempt, version: self.version(), state, offset: 0 })
     }

@@ -9,7 +9,7 @@ use super::{Executor, Replica};
 use crate::app::any::{AnyApp, attach};
 use crate::app::comparison::Standing;
 use crate::app::digest::Survey;
-use crate::app::format::Format;
+use crate::app::format::FormatNumber;
 use crate::app::image::{Capture, Image, later};
 use crate::app::runner::{Host, WeakView};
 use crate::app::savepoint::Savepoint;
@@ -43,7 +43,7 @@ impl<A: AnyApp + ?Sized> Replica<A> {
         self.replay.is_verified(self.applied, &self.comparison)
     }
 
-    pub(super) fn capture(&self, format: Format) -> Result<Box<dyn Read + Send>, CodecError> {
+    pub(super) fn capture(&self, format: FormatNumber) -> Result<Box<dyn Read + Send>, CodecError> {
         let image = self.image(format, self.app.pauses.host.as_ref())?;
         let Some(rows) = &self.app.rows else { return Ok(image) };
         rows.check()?;
@@ -53,12 +53,11 @@ impl<A: AnyApp + ?Sized> Replica<A> {
     /// Returns a snapshot without the rows. Reading it fails unless a restart would get this state.
     pub(super) fn image(
         &self,
-        format: Format,
+        format: FormatNumber,
         threads: Option<&Arc<dyn Host>>,
     ) -> Result<Box<dyn Read + Send>, CodecError> {
         let mut group = self.group.clone();
         group.format = format;
-        group.has_format_4 &= format == Format::Three;
         let capture = Capture {
             sessions: self.sessions.clone(),
             group,
