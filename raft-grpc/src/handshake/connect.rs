@@ -8,10 +8,16 @@
 //! If the peer has several addresses, all are tried before each pause. A pause ends early if the
 //! peer connects to this node: after its restart, an election may need its vote at once.
 //!
+//! A change of the addresses loses no message. The open stream stays in use until the peer has answered at
+//! a new address. The handshake there waits until the peer has read the old stream to its end, because the
+//! peer discards the rest of a stream that is replaced.
+//!
 //! Each lane has its own connection. On a shared connection, a heartbeat could wait behind
 //! megabytes of entries in HTTP/2's flow-control window, in the socket's send buffer, or after a
 //! lost TCP segment. Stream priorities do not help once the bytes are in the kernel.
 
+use std::error::Error;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -28,8 +34,9 @@ use crate::net::dialer::Channel;
 use crate::net::failure::Failure;
 use crate::net::liveness::Watchdog;
 use crate::peers::peer::Peer;
+use crate::peers::queue::Outgoing;
 use crate::protocol::hello::StreamKind;
-use crate::protocol::proto::{self, peer_client::PeerClient};
+use crate::protocol::proto::{self, discovery_client::DiscoveryClient, peer_client::PeerClient};
 
 /// The size limit of a message from the server. Servers only send probes and receipts.
 const REPLY_BYTES_MAX: usize = 1024;
@@ -39,6 +46,9 @@ const ROUND_TRIP_INTERVAL: Duration = Duration::from_secs(4);
 /// The part of a pause that the peer cannot cut short, so that two nodes whose streams fail at once
 /// do not keep each other busy.
 const PAUSE_MIN: Duration = Duration::from_millis(10);
+
+/// The replies on a stream, and the connection that must outlive them.
+type OpenStream = (Streaming<proto::Probe>, Channel);
 
 impl Handshaker {
     /// Spawns a task for each lane that maintains the stream to `peer`.
@@ -58,21 +68,24 @@ async fn run(handshaker: Arc<Handshaker>, peer: Arc<Peer>, lane: Lane) {
     loop {
         let mut opened_at = None;
         for address in &addresses {
-            let opened = open(&handshaker, &peer, lane, address, backoff.patience()).await;
-            let is_opened = opened.is_ok();
-            let failure = match opened {
-                Ok((probes, _connection)) => {
-                    handshaker.foreign.on_accepted_by(peer.id);
-                    peer.on_connected(lane, address);
+            let outgoing = peer.queues.of(lane).begin();
+            let opening = async {
+                let channel = dial(&handshaker, &peer, lane, address, backoff.patience()).await?;
+                open(&handshaker, &peer, lane, channel, outgoing, backoff.patience()).await
+            };
+            match opening.await {
+                Ok(stream) => {
                     backoff.reset();
                     opened_at = Some(Instant::now());
-                    run_until_closed(probes, &peer, lane).await
+                    let (address, failure) =
+                        keep_open(&handshaker, &peer, lane, address.clone(), stream).await;
+                    peer.on_failed(lane, &address, failure, &handshaker.events);
+                    break;
                 }
-                Err(failure) => handshaker.judge(&peer, address, failure),
-            };
-            peer.on_failed(lane, address, failure, &handshaker.events);
-            if is_opened {
-                break;
+                Err(failure) => {
+                    let failure = handshaker.judge(&peer, address, failure);
+                    peer.on_failed(lane, address, failure, &handshaker.events);
+                }
             }
         }
         if peer.is_unknown_and_unused(handshaker.config()) {
@@ -92,21 +105,102 @@ async fn run(handshaker: Arc<Handshaker>, peer: Arc<Peer>, lane: Lane) {
     }
 }
 
-/// Opens a stream. `patience` multiplies the timeouts.
-async fn open(
+/// Runs a stream, and its successors at new addresses. Returns the last address with its failure.
+async fn keep_open(
+    handshaker: &Handshaker,
+    peer: &Arc<Peer>,
+    lane: Lane,
+    mut address: Uri,
+    mut stream: OpenStream,
+) -> (Uri, Failure) {
+    loop {
+        handshaker.foreign.on_accepted_by(peer.id);
+        peer.on_connected(lane, &address);
+        let (probes, _connection) = stream;
+        let mut closed = pin!(run_until_closed(probes, peer, lane));
+        let (moved_to, channel) = tokio::select! {
+            biased;
+            failure = &mut closed => return (address, failure),
+            reached = reach_new_address(handshaker, peer, lane, &address) => reached,
+        };
+        address = moved_to;
+        let outgoing = peer.queues.of(lane).hand_over();
+        // Ignore the outcome: the old address may lead nowhere by now.
+        let _ = timeout(handshaker.config().handshake_timeout, closed).await;
+        stream = match open(handshaker, peer, lane, channel, outgoing, PATIENCE_MAX).await {
+            Ok(stream) => stream,
+            Err(failure) => return (address.clone(), handshaker.judge(peer, &address, failure)),
+        };
+    }
+}
+
+/// Waits until another address replaces `old`, and the peer answers there.
+async fn reach_new_address(
+    handshaker: &Handshaker,
+    peer: &Arc<Peer>,
+    lane: Lane,
+    old: &Uri,
+) -> (Uri, Channel) {
+    loop {
+        peer.has_moved.of(lane).notified().await;
+        for address in peer.addresses_instead_of(old) {
+            match reach(handshaker, peer, lane, &address).await {
+                Ok(channel) => return (address, channel),
+                Err(Failure { message: error, .. }) => {
+                    let peer = peer.id.display();
+                    tracing::warn!(%peer, %address, ?lane, error, "cannot connect to the new address");
+                }
+            }
+        }
+    }
+}
+
+/// Opens a connection, and tests it with a request that leaves the peer's streams alone. A proxy accepts
+/// connections before it has reached the peer.
+async fn reach(
+    handshaker: &Handshaker,
+    peer: &Arc<Peer>,
+    lane: Lane,
+    address: &Uri,
+) -> Result<Channel, Failure> {
+    let channel = dial(handshaker, peer, lane, address, PATIENCE_MAX).await?;
+    let mut client = DiscoveryClient::new(channel.clone());
+    let asked = client.introduce(proto::IntroduceRequest {});
+    match timeout(handshaker.config().handshake_timeout * PATIENCE_MAX, asked).await {
+        Err(_) => Err("connected, but the request timed out".to_owned().into()),
+        Ok(Err(status)) if status.source().is_some() => Err(status.into()),
+        Ok(Ok(answer)) if answer.get_ref().node != peer.id.get() => {
+            Err("another node has this address".to_owned().into())
+        }
+        // A node that has not joined yet answers with an error. The handshake checks the identity.
+        Ok(_) => Ok(channel),
+    }
+}
+
+/// Opens the connection of a lane. `patience` multiplies the timeouts.
+async fn dial(
     handshaker: &Handshaker,
     peer: &Arc<Peer>,
     lane: Lane,
     address: &Uri,
     patience: u32,
-) -> Result<(Streaming<proto::Probe>, Channel), Failure> {
-    let outgoing = peer.queues.of(lane).begin();
+) -> Result<Channel, Failure> {
     let watchdog = match lane {
         Lane::Control => Watchdog::strict(handshaker.config()),
         Lane::Bulk => peer.watchdog(handshaker.config()),
     };
-    let channel =
-        handshaker.dialer.keep(Expected::Node(peer.id), address, watchdog, patience).await?;
+    handshaker.dialer.keep(Expected::Node(peer.id), address, watchdog, patience).await
+}
+
+/// Opens a stream. `patience` multiplies the timeout.
+async fn open(
+    handshaker: &Handshaker,
+    peer: &Arc<Peer>,
+    lane: Lane,
+    channel: Channel,
+    outgoing: Outgoing,
+    patience: u32,
+) -> Result<OpenStream, Failure> {
     let mut client = client(handshaker.config(), channel.clone());
     let session = outgoing.session();
     let mut request = handshaker.request(peer, StreamKind::Messages(lane), outgoing);

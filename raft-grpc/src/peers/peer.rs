@@ -48,6 +48,8 @@ pub(crate) struct Peer {
     pub(crate) inbound: InboundStreams,
     /// Notified when the peer opens a stream to this node, which shows that it is running.
     pub(crate) has_called: PerLane<Notify>,
+    /// Notified when the addresses change while a stream is open.
+    pub(crate) has_moved: PerLane<Notify>,
     /// The snapshot that is being sent to the peer.
     pub(crate) outgoing_transfer: OutgoingTransfer,
     pub(crate) calls: PerLane<CallSlot>,
@@ -121,6 +123,7 @@ impl Peer {
             queues,
             inbound: InboundStreams::default(),
             has_called: PerLane::default(),
+            has_moved: PerLane::default(),
             outgoing_transfer: OutgoingTransfer::default(),
             calls: PerLane::default(),
             state: Mutex::new(state),
@@ -189,20 +192,29 @@ impl Peer {
         self.lock().addresses.iter().any(condition)
     }
 
-    /// Replaces the addresses. Open streams stay if they lead to one of the new addresses.
-    /// Otherwise `link` spawns tasks that open new streams, which then send the queued messages.
+    /// Replaces the addresses. Open streams stay until one of the new addresses answers. If none is open,
+    /// `link` spawns tasks that open new streams, which then send the queued messages.
     pub(crate) fn set_addresses(
         &self,
         addresses: Vec<Uri>,
         link: impl FnOnce() -> Vec<AbortHandle>,
     ) {
         let mut state = self.lock();
-        let stays = |it: &LaneState| it.connected.as_ref().is_some_and(|at| addresses.contains(at));
-        let unchanged = state.addresses == addresses || state.lanes.both().into_iter().all(stays);
+        if state.addresses == addresses {
+            return;
+        }
         state.addresses = addresses;
-        if !unchanged {
+        if state.lanes.both().into_iter().any(|lane| lane.connected.is_some()) {
+            self.has_moved.both().into_iter().for_each(Notify::notify_one);
+        } else {
             state.replace_links(link());
         }
+    }
+
+    /// Returns the addresses to which a stream should move. There are none if its own is still listed.
+    pub(crate) fn addresses_instead_of(&self, address: &Uri) -> Vec<Uri> {
+        let addresses = &self.lock().addresses;
+        if addresses.contains(address) { Vec::new() } else { addresses.clone() }
     }
 
     /// Permanently closes all streams to and from the peer.

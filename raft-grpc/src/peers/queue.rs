@@ -8,6 +8,7 @@
 //! Without an open connection, the queue keeps only recent messages. A vote request to a peer that
 //! has just started is therefore not lost, and the peer is not flooded with outdated messages. If
 //! any were dropped, large appends go too: the peer would reject them, after they have taken the link.
+//! A [handover](Queue::hand_over) leads from Open to Opening, and keeps all messages.
 //!
 //! The messages of a host wait [apart](groups) from the root group's, and are sent when the root group has
 //! none.
@@ -52,6 +53,8 @@ pub(crate) struct State {
     session: u64,
     open: bool,
     was_open: bool,
+    /// True if the current connection continues exactly where the previous one has ended.
+    is_handover: bool,
     /// The last connection on which the peer has said that it is a host.
     host_session: Option<u64>,
     /// The newest connection to a node that reads runs of commands.
@@ -74,7 +77,10 @@ impl Queue {
         let now = Instant::now();
         let stale_after = self.limits.stale_after;
         // A sweep visits every group that has messages, so it does not run for each push.
-        if !state.open && state.swept_at.is_none_or(|at| now.duration_since(at) > stale_after) {
+        if !state.open
+            && !state.is_handover
+            && state.swept_at.is_none_or(|at| now.duration_since(at) > stale_after)
+        {
             state.drop_stale(now, stale_after);
         }
         Pusher { limits: &self.limits, state, now }
@@ -85,7 +91,18 @@ impl Queue {
         let mut state = self.lock();
         state.session += 1;
         (state.open, state.probe) = (false, None);
+        state.is_handover = false;
         Outgoing { queue: Arc::clone(self), session: state.session, taken: Vec::new() }
+    }
+
+    /// Ends the open stream, and begins a connection that continues with the next message.
+    pub(crate) fn hand_over(self: &Arc<Self>) -> Outgoing {
+        let mut state = self.lock();
+        state.session += 1;
+        state.is_handover = std::mem::take(&mut state.open);
+        let session = state.session;
+        wake(state);
+        Outgoing { queue: Arc::clone(self), session, taken: Vec::new() }
     }
 
     /// Records that the handshake of the connection `session` has found a host. Other connections
@@ -104,9 +121,11 @@ impl Queue {
     /// Lets the stream send messages, after the handshake.
     pub(crate) fn open(&self) {
         let mut state = self.lock();
-        state.drop_stale(Instant::now(), self.limits.stale_after);
-        if state.was_open || (state.counts + state.for_host.counts()).dropped_messages > 0 {
-            state.drop_large_appends();
+        if !state.is_handover {
+            state.drop_stale(Instant::now(), self.limits.stale_after);
+            if state.was_open || (state.counts + state.for_host.counts()).dropped_messages > 0 {
+                state.drop_large_appends();
+            }
         }
         state.open = true;
         state.was_open = true;
@@ -119,6 +138,7 @@ impl Queue {
     pub(crate) fn close(&self) {
         let mut state = self.lock();
         state.session += 1;
+        state.is_handover = false;
         if std::mem::take(&mut state.open) {
             state.counts.drop_queued();
             state.waiting.clear();

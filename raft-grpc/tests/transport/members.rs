@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 use crate::common::{Node, TIMEOUT, heartbeat, id, identity, incarnation, listen, pair, receive};
 use kontiki_core::{Index, Membership};
 use kontiki_grpc::{ClusterId, Config, Identity, PeerEvent, PeerStats, Refused};
+use kontiki_harness::proxy::Proxy;
 
 /// Starts member 8, which knows these nodes. Returns it, and a configuration with member 8 as seed.
 async fn witness(known: &[(u64, SocketAddr)]) -> (Node, Config) {
@@ -206,6 +207,40 @@ async fn a_changed_address_keeps_open_streams_and_the_last_working_address() {
     assert_eq!(receive(&mut b.control, 1).await, [heartbeat(1, 2, 7)]);
     a.until(2, "connection", |peer| peer.connected).await;
     assert_eq!(a.stats(2).address, format!("http://{closed}/"));
+}
+
+#[tokio::test]
+async fn no_message_is_lost_while_the_streams_move_to_a_slow_address() {
+    let (listener, address) = listen().await;
+    let (own, own_address) = listen().await;
+    let old = Proxy::start(address).await;
+    let new = Proxy::start(address).await;
+    let mut b = Node::start(identity(2), Config::default(), &[(1, own_address)]);
+    b.serve(listener);
+    let config = Config { stale_after: Duration::from_millis(1), ..Config::default() };
+    let a = Node::start(identity(1), config, &[(2, old.address())]);
+    a.serve(own);
+    a.until(2, "connection", |peer| peer.connected).await;
+
+    old.slow_down(Duration::from_millis(200));
+    new.slow_down(Duration::from_millis(50));
+    a.transport.set_peer(id(2), &new.address().to_string()).expect("valid");
+    let deadline = Instant::now() + TIMEOUT;
+    let mut sent = Vec::new();
+    let mut received = Vec::new();
+    while a.stats(2).control.connects < 2 || a.stats(2).bulk.connects < 2 {
+        assert!(Instant::now() < deadline, "{:#?}", a.stats(2));
+        sent.push(heartbeat(1, 2, sent.len() as u64));
+        a.send(sent.last().cloned());
+        tokio::time::sleep(Duration::from_millis(5)).await;
+        while let Ok(batch) = b.control.try_recv() {
+            received.extend(batch);
+        }
+    }
+    old.cut();
+    assert_eq!(a.stats(2).control.dropped_messages, 0);
+    received.extend(receive(&mut b.control, sent.len() - received.len()).await);
+    assert_eq!(received, sent);
 }
 
 #[tokio::test]

@@ -2,10 +2,11 @@
 
 use std::net::TcpStream;
 
+use kontiki_harness::proxy::Proxy;
 use kontiki_server::proto::etcdserverpb::MemberAddRequest;
 
 use crate::kit::namespace::run_in_namespaces;
-use crate::kit::{Client, Node, Serve, ports, program, until, web};
+use crate::kit::{Client, Cluster, Node, Serve, kontiki, ports, program, until, web};
 
 const MOVED: &str = "the cluster knows this member at";
 
@@ -109,4 +110,21 @@ async fn only_a_node_that_has_moved_asks_for_an_update() {
     nodes[1].start();
     nodes[1].wait_for_log(&format!("{MOVED} http://localhost:{old}, but")).await;
     nodes[1].wait_for_log(&format!("kontiki member update {id:x} --peer-urls={url}")).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn an_update_is_answered_before_the_new_address_is() {
+    let cluster = Cluster::start_steady().await;
+    let follower = (cluster.leader().await + 1) % 3;
+    let proxy = Proxy::to(cluster.nodes[follower].serve.peer_port).await;
+    proxy.hold();
+    let id = format!("{:x}", cluster.id(follower).await);
+    let urls = format!("--peer-urls=http://{}", proxy.address());
+    kontiki(&["member", "update", &id, &urls, "--endpoints", &cluster.endpoint(follower)])
+        .succeeded();
+    proxy.open();
+    for other in [1, 2].map(|step| &cluster.nodes[(follower + step) % 3]) {
+        other.wait_for_log(&format!("address=http://{}", proxy.address())).await;
+    }
+    cluster.client(follower).put("key", "").await.expect("written");
 }
