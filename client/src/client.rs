@@ -18,6 +18,7 @@ use crate::liveness::TlsMismatch;
 use crate::login::{Channel, Login, is_token_refused};
 use crate::name::Name;
 use crate::options::{Options, Timeouts};
+use crate::share::Share;
 use crate::url::ClientUrl;
 
 /// Pause after a round in which every endpoint failed. It doubles with each round up to
@@ -193,20 +194,17 @@ impl Client {
         while let Some((choice, count)) = self.next_choice(&tried, deadline).await {
             let Choice { position: at, endpoint, .. } = &choice;
             tried.push(Arc::clone(endpoint));
-            let now = Instant::now();
-            if now >= deadline {
+            if Instant::now() >= deadline {
                 break;
             }
-            // An endpoint that does not answer must leave time for the remaining ones.
-            let share = (deadline - now) / u32::try_from(count).unwrap_or(u32::MAX);
-            let until = match retry {
-                Retry::Safe => now + share,
-                Retry::Never => deadline,
+            let share = match retry {
+                Retry::Safe => Share::new(deadline, count),
+                Retry::Never => Share::new(deadline, 1),
             };
             if failures.can_retry && endpoint.is_avoided() {
                 break; // The others may answer in the next round.
             }
-            let reason = match self.attempt(&choice, until, send).await {
+            let reason = match self.attempt(&choice, share, send).await {
                 Attempt::Answered(answer) => return Some(Ok(answer)),
                 Attempt::NotSent(reason) => reason,
                 Attempt::NotSentYet(reason) => {
@@ -245,24 +243,24 @@ impl Client {
     async fn attempt<T, F>(
         &self,
         choice: &Choice<'_>,
-        until: Instant,
+        share: Share,
         send: &impl Fn(Channel) -> F,
     ) -> Attempt<T>
     where
         F: Future<Output = Result<Response<T>, Status>>,
     {
-        let connection = match choice.endpoint.connect(self.timeouts.dial, until).await {
+        let connection = match choice.endpoint.connect(self.timeouts.dial, share.end()).await {
             Ok(connection) => connection,
             Err(reason) => return Attempt::NotSent(reason),
         };
         let mut channel = Channel::from(connection.channel.clone());
         let Some(login) = &self.login else {
-            return self.finish(choice, &connection, until, send(channel)).await;
+            return self.finish(choice, &connection, share, send(channel)).await;
         };
         let mut is_second = false;
         loop {
             let authorizing = async { login.authorize(&mut channel).await.map(Response::new) };
-            let number = match self.finish(choice, &connection, until, authorizing).await {
+            let number = match self.finish(choice, &connection, share, authorizing).await {
                 Attempt::Answered(number) => number,
                 Attempt::Failed(Outcome::Refused, status) => {
                     return Attempt::Failed(Outcome::Refused, status);
@@ -273,7 +271,7 @@ impl Client {
                 Attempt::NotSent(reason) => return Attempt::NotSent(reason),
                 Attempt::NotSentYet(reason) => return Attempt::NotSentYet(reason),
             };
-            match self.finish(choice, &connection, until, send(channel.clone())).await {
+            match self.finish(choice, &connection, share, send(channel.clone())).await {
                 Attempt::Failed(_, status) if is_token_refused(status.message()) && !is_second => {
                     login.forget(number).await;
                     is_second = true;
@@ -321,20 +319,22 @@ impl Client {
         choices
     }
 
-    /// Waits for the answer to a call until the deadline. Discards a broken connection.
+    /// Waits for the answer to a call until the end of the share. Discards a broken connection.
     async fn finish<T>(
         &self,
         Choice { name, endpoint, .. }: &Choice<'_>,
         connection: &Connection,
-        until: Instant,
+        mut share: Share,
         call: impl Future<Output = Result<Response<T>, Status>>,
     ) -> Attempt<T> {
         let started = Instant::now();
         let (mut call, mut silence_max) = (pin!(call), connection.liveness.silence_max());
         let mut check_at = started + silence_max;
         let answer = loop {
-            match timeout_at(check_at.min(until), call.as_mut()).await {
-                Err(_) if check_at < until => {
+            let until = check_at.min(share.end());
+            match timeout_at(until, share.follow(call.as_mut(), &connection.liveness)).await {
+                Err(_) if until < check_at.min(share.end()) => {} // The share was renewed.
+                Err(_) if until < share.end() => {
                     if self.has_alternative(endpoint) {
                         endpoint.check(connection);
                     } else if name.needs_look_up() {
@@ -353,7 +353,7 @@ impl Client {
                 (status, is_broken)
             }
             Err(_) => {
-                let waited = format!("no answer within {:.1?}", until - started);
+                let waited = format!("no answer within {:.1?}", share.end() - started);
                 (Status::deadline_exceeded(waited), true)
             }
         };

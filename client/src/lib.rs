@@ -104,7 +104,8 @@
 //! # Failover and retries
 //!
 //! A call ends at its deadline ([`Timeouts::command`]), however many endpoints it tries. Each address of
-//! a name counts as an endpoint, up to 16.
+//! a name counts as an endpoint, up to 16. A read gives each endpoint an equal share of the remaining time,
+//! and renews that share whenever a part of its response arrives.
 //!
 //! | event | reads ([`Retry::Safe`]) | writes ([`Retry::Never`]) |
 //! |---|---|---|
@@ -138,6 +139,7 @@ mod name;
 mod options;
 pub mod proto;
 mod requests;
+mod share;
 mod url;
 mod users;
 mod verbs;

@@ -59,6 +59,7 @@ pub enum TlsMismatch {
 pub(crate) struct Liveness {
     /// Something has arrived since the last check began.
     has_read: AtomicBool,
+    received_bytes: AtomicU64,
     /// The number of bytes written since something has arrived.
     unanswered_bytes: AtomicUsize,
     /// The recent round trip time in microseconds; 0 until the server has sent something.
@@ -76,6 +77,10 @@ impl Liveness {
         self.round_trip_us.store(0, Relaxed);
         *self.open.lock().unwrap_or_else(PoisonError::into_inner) = Some(open);
         Observed { stream, liveness: Arc::clone(self), begun_at: Some(begun_at), closed }
+    }
+
+    pub(crate) fn received_bytes(&self) -> u64 {
+        self.received_bytes.load(Relaxed)
     }
 
     /// Returns the time without an answer after which the server is checked.
@@ -151,7 +156,8 @@ pub(crate) struct Observed<S> {
 }
 
 impl<S> Observed<S> {
-    fn on_read(&mut self) {
+    fn on_read(&mut self, bytes: usize) {
+        self.liveness.received_bytes.fetch_add(bytes as u64, Relaxed);
         self.liveness.has_read.store(true, Relaxed);
         self.liveness.unanswered_bytes.store(0, Relaxed);
         if let Some(begun_at) = self.begun_at.take() {
@@ -173,12 +179,13 @@ impl<S: Stream> AsyncRead for Observed<S> {
         context: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
+        let filled = buffer.filled().len();
         let read = Pin::new(&mut self.stream).poll_read(context, buffer);
         if read.is_ready() {
             if self.begun_at.is_some() && buffer.filled().starts_with(&TLS_ALERT) {
                 self.liveness.tls_mismatch.get_or_init(|| TlsMismatch::Missing);
             }
-            self.on_read();
+            self.on_read(buffer.filled().len() - filled);
         } else if self.closed.is_terminated() || Pin::new(&mut self.closed).poll(context).is_ready()
         {
             let error = "the server does not answer, although the connection is open";

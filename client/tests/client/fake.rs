@@ -17,6 +17,7 @@ use kontiki_client::proto::etcdserverpb::{
     PutResponse, RangeRequest, RangeResponse, RangeStreamResponse, TxnRequest, TxnResponse,
     WatchRequest, WatchResponse,
 };
+use kontiki_client::proto::mvccpb::KeyValue;
 use kontiki_harness::proxy::Proxy;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
@@ -29,6 +30,8 @@ use tonic::{Request, Response, Status, Streaming};
 #[derive(Clone, Debug)]
 pub(crate) enum Answer {
     Good,
+    /// Answers a read with a value of this size.
+    Large(usize),
     /// Answers after this time, as if there was no leader until then.
     Late(Duration),
     Refuse(Status),
@@ -96,7 +99,7 @@ impl Fake {
         count.fetch_add(1, Ordering::SeqCst);
         let answer = self.answer.lock().expect("not poisoned").clone();
         match answer {
-            Answer::Good => Ok(Response::new(T::default())),
+            Answer::Good | Answer::Large(_) => Ok(Response::new(T::default())),
             Answer::Late(delay) => {
                 tokio::time::sleep(delay).await;
                 Ok(Response::new(T::default()))
@@ -115,7 +118,14 @@ impl Kv for Fake {
     type RangeStreamStream = Pending<Result<RangeStreamResponse, Status>>;
 
     async fn range(&self, _: Request<RangeRequest>) -> Result<Response<RangeResponse>, Status> {
-        self.respond(&self.reads).await
+        let mut response: Response<RangeResponse> = self.respond(&self.reads).await?;
+        if let Answer::Large(bytes) = *self.answer.lock().expect("not poisoned") {
+            response
+                .get_mut()
+                .kvs
+                .push(KeyValue { value: vec![0; bytes].into(), ..KeyValue::default() });
+        }
+        Ok(response)
     }
 
     async fn range_stream(

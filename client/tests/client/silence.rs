@@ -98,6 +98,42 @@ async fn a_server_behind_a_slow_line_is_not_left() {
     assert_eq!(fake.seen(), (0, 1));
 }
 
+/// The response takes over 3 s, and the share of each endpoint is 2 s.
+#[tokio::test]
+async fn a_read_is_not_repeated_while_its_response_arrives() {
+    let (_fake, port) = Fake::start(Answer::Large(1 << 20)).await;
+    let (other, other_port) = Fake::start(Answer::Good).await;
+    let proxy = Proxy::to(port).await;
+    proxy.slow_down(Duration::from_millis(100));
+    let mut ports = [other_port; 30];
+    ports[0] = proxy.port();
+    client(&ports, PATIENCE).get("key").await.expect("a response");
+    assert_eq!(other.seen(), (0, 0));
+}
+
+#[tokio::test]
+async fn the_events_of_a_watch_do_not_keep_a_read_waiting() {
+    let (fake, port) = Fake::start(Answer::Never).await;
+    let (_other, other_port) = Fake::start(Answer::Good).await;
+    let mut ports = [other_port; 30];
+    ports[0] = port;
+    let client = client(&ports, PATIENCE);
+    let script = fake.expect_watch();
+    script.try_send(Ok(created(4))).expect("capacity");
+    let mut watcher = client.watch(WatchCreateRequest::key("key")).await.expect("open");
+    let watching = async {
+        for revision in 5.. {
+            script.send(Ok(events(&[revision; 200]))).await.expect("open");
+            next(&mut watcher).await.expect("events");
+            tokio::time::sleep(Duration::from_millis(20)).await;
+        }
+    };
+    tokio::select! {
+        read = client.get("key") => drop(read.expect("the other server answers")),
+        () = watching => {}
+    }
+}
+
 /// Answers take longer and longer.
 #[tokio::test]
 async fn a_server_that_becomes_busy_is_not_left() {
