@@ -26,6 +26,8 @@ const LOST: u8 = 75;
 const PAUSE: Duration = Duration::from_millis(200);
 /// The longest time for which a signal waits for the id of the program, which may be its sender.
 const START_MAX: Duration = Duration::from_millis(500);
+/// The time for revoking the lease of a lost session, which is about to expire anyway.
+const REVOKE_LOST_MAX: Duration = Duration::from_millis(500);
 
 pub(super) struct Candidate {
     mode: Mode,
@@ -86,9 +88,7 @@ impl Candidate {
                 error => Failure::usage(error),
             })?;
             if let Some(outcome) = self.campaign(&session).await.transpose() {
-                if let Err(error) = session.close().await {
-                    print_warning(format!("the others must wait until the lease expires: {error}"));
-                }
+                release(&session).await;
                 return outcome;
             }
             let replaced = self.signals.or_stop(async {
@@ -316,6 +316,16 @@ impl Candidate {
             (Mode::Lock, None) | (Mode::Elect, _) => Exit::Code(0),
         }
     }
+}
+
+/// Revokes the lease, so that the next candidate need not wait for its expiry.
+async fn release(session: &Session) {
+    let error = match timeout(session.remaining() + REVOKE_LOST_MAX, session.close()).await {
+        Ok(Ok(())) => return,
+        Ok(Err(error)) => error.to_string(),
+        Err(_) => "the store does not answer".to_owned(),
+    };
+    print_warning(format!("the others must wait until the lease expires: {error}"));
 }
 
 /// Opens a session in place of a lost one. Waits while the store does not answer.

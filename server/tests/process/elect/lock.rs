@@ -1,5 +1,7 @@
 //! The options of `kontiki lock` for jobs that cron starts on several machines.
 
+use kontiki_harness::proxy::Proxy;
+
 use super::{LONG, Stage, code};
 use crate::kit::run_to_end;
 
@@ -44,4 +46,17 @@ async fn the_lock_is_free_after_the_hold() {
     let stage = Stage::start().await;
     assert_eq!(code(&mut stage.spawn(&["lock", "e", LONG, "--hold=2"], "true")), Some(0));
     assert_eq!(code(&mut stage.spawn(&["lock", "e", LONG], "exit 7")), Some(7));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+#[ignore = "slow: waits for leases or tokens to expire"]
+async fn a_caller_does_not_wait_for_the_store_to_revoke_a_lost_lease() {
+    let stage = Stage::start().await;
+    let proxy = Proxy::to(stage.node.serve.client_port).await;
+    let endpoints = format!("--endpoints={}", proxy.address());
+    let args = ["lock", "e", "--ttl=4", "--command-timeout=3600", &endpoints];
+    let mut holder = stage.spawn(&args, "echo >started; exec sleep 600");
+    stage.line("started", 1).await;
+    proxy.hold();
+    assert_eq!(code(&mut holder), Some(75));
 }
