@@ -5,6 +5,7 @@
 #![cfg(target_os = "linux")]
 
 mod fenced;
+mod hidden;
 mod invocation;
 mod lock;
 mod programs;

@@ -105,14 +105,14 @@ impl Program {
     }
 
     /// Returns the daemon into which the ended program has turned: its own fork, or the job of a
-    /// launcher, in a new session.
+    /// launcher, in a new session. A hidden process may be either.
     pub(super) fn daemon(&self) -> Option<Self> {
         // The fork of ssh only keeps a connection open for the next command.
         let (_, program) = self.seen.as_ref().filter(|(_, program)| program.name != "ssh")?;
         let is_daemon = |own: Facts| {
             // A daemon may extend its name.
             let is_own_fork = own.is_fork && own.name.starts_with(&program.name);
-            (is_own_fork || LAUNCHERS.contains(&program.name.as_str()))
+            (is_own_fork || own.is_hidden || LAUNCHERS.contains(&program.name.as_str()))
                 && own.session != program.session
         };
         let mut orphans = Process::own().children().into_iter();

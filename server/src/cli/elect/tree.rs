@@ -4,8 +4,8 @@
 //! no descendant is left once this process has no children. That needs Linux.
 
 use std::collections::BTreeSet;
+use std::fs;
 use std::time::Duration;
-use std::{fs, io};
 
 use rustix::io::Errno;
 use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, WaitOptions, WaitStatus, wait, waitid};
@@ -30,6 +30,14 @@ pub(super) struct Tree {
     /// The processes that have got SIGTERM.
     terminated: BTreeSet<Process>,
     has_warned: bool,
+}
+
+#[derive(Clone)]
+struct Descendant {
+    process: Process,
+    parent: Process,
+    /// Zero for a child of this process.
+    depth: usize,
 }
 
 /// The result of [`Tree::reap`].
@@ -93,7 +101,7 @@ impl Tree {
         let mut held = Vec::new();
         let mut outer_groups = BTreeSet::new();
         // Ignore all errors: the process has ended, or SIGKILL will follow.
-        for (depth, process) in self.with_depths() {
+        for Descendant { process, parent, depth } in self.walk() {
             let is_new = self.terminated.insert(process.clone());
             let Some(own) = process.facts() else { continue };
             if depth == 0 {
@@ -105,12 +113,12 @@ impl Tree {
             // In another group, a shell would notice the suspension, or the kernel would send SIGHUP once
             // the group is orphaned.
             let may_wait = outer_groups.contains(&own.group);
-            match own.parent.facts().filter(|_| depth > 0) {
+            match parent.facts().filter(|_| depth > 0) {
                 Some(parent) if RELAYS.contains(&parent.name.as_str()) => {
                     drop(process.send(Signal::CONT))
                 }
                 Some(_) if may_wait && process.send(Signal::STOP).is_ok() => {
-                    held.push((depth, process, own.parent));
+                    held.push((depth, process, parent));
                 }
                 Some(_) | None => others.push(process),
             }
@@ -132,12 +140,13 @@ impl Tree {
 
     /// Sends SIGKILL to all processes.
     pub(super) fn send_kill(&mut self) {
-        let is_denied = |process: &Process| {
-            process
-                .send(Signal::KILL)
-                .is_err_and(|error| error.kind() == io::ErrorKind::PermissionDenied)
-        };
-        let denied = self.descendants().into_iter().filter(is_denied);
+        let mut failed = self.descendants();
+        failed.retain(|process| process.send(Signal::KILL).is_err());
+        if failed.is_empty() {
+            return;
+        }
+        // The error does not tell a process that has ended from one that is hidden.
+        let denied = self.descendants().into_iter().filter(|process| failed.contains(process));
         let denied: Vec<_> = denied.map(|process| process.to_string()).collect();
         if !denied.is_empty() && !std::mem::replace(&mut self.has_warned, true) {
             let denied = denied.join(", ");
@@ -158,16 +167,19 @@ impl Tree {
     /// Returns the processes, parents first. Those that start or lose their parent meanwhile may be
     /// missing.
     pub(super) fn descendants(&self) -> Vec<Process> {
-        self.with_depths().into_iter().map(|(_, process)| process).collect()
+        self.walk().into_iter().map(|descendant| descendant.process).collect()
     }
 
-    fn with_depths(&self) -> Vec<(usize, Process)> {
+    fn walk(&self) -> Vec<Descendant> {
         let children = Process::own().children().into_iter();
         let children = children.filter(|child| !self.inherited.contains(child));
-        let mut found: Vec<_> = children.map(|child| (0, child)).collect();
+        let mut found: Vec<_> = children
+            .map(|process| Descendant { process, parent: Process::own(), depth: 0 })
+            .collect();
         let mut visited = 0;
-        while let Some((depth, process)) = found.get(visited).cloned() {
-            found.extend(process.children().into_iter().map(|child| (depth + 1, child)));
+        while let Some(Descendant { process: parent, depth, .. }) = found.get(visited).cloned() {
+            let child = |process| Descendant { process, parent: parent.clone(), depth: depth + 1 };
+            found.extend(parent.children().into_iter().map(child));
             visited += 1;
         }
         found
