@@ -26,6 +26,7 @@ mod table;
 mod timeouts;
 mod users;
 mod wal;
+mod white_space;
 
 use std::io::{ErrorKind, Write};
 use std::process::ExitCode;

@@ -44,7 +44,7 @@ use urls::{Urls, check_http_urls, check_ports_differ, listen_urls};
 
 pub(crate) use auth_token::is_symmetric;
 pub use auth_token::{AuthToken, JwtOptions};
-pub(crate) use checks::check_name;
+pub(crate) use checks::{check_name, default_data_dir};
 pub use client_tls::ClientTls;
 pub use error::ConfigError;
 pub use flags::{

@@ -137,9 +137,13 @@ pub(super) fn audit(settings: &Settings) -> Result<Option<AuditConfig>, ConfigEr
 }
 
 pub(super) fn data_dir(data_dir: Option<PathBuf>, name: &str) -> Result<PathBuf, ConfigError> {
-    let data_dir = data_dir.unwrap_or_else(|| PathBuf::from(format!("{name}.kontiki")));
+    let data_dir = data_dir.unwrap_or_else(|| default_data_dir(name));
     if data_dir.as_os_str().is_empty() {
         return Err(ConfigError::Empty { setting: "data-dir" });
     }
     Ok(data_dir)
+}
+
+pub(crate) fn default_data_dir(name: &str) -> PathBuf {
+    format!("{name}.kontiki").into()
 }

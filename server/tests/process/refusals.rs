@@ -10,7 +10,7 @@ use tempfile::TempDir;
 
 use crate::files::{copy_dir, write_until_flushed};
 use crate::kit::{
-    BINARY, Client, Cluster, ELECTION_MS, Node, Ran, Serve, ports, program, text, until,
+    BINARY, Client, Cluster, ELECTION_MS, Node, Ran, Serve, ports, program, run_to_end, text, until,
 };
 
 /// Returns the flags of a single-node cluster.
@@ -284,4 +284,40 @@ async fn detects_a_copy_of_a_running_node() {
 
 fn wipe(node: &Node) {
     std::fs::remove_dir_all(&node.serve.data_dir).expect("removed");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn white_space_around_a_name_creates_no_data_directory() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let command = || {
+        let mut command = crate::kit::command();
+        command.current_dir(&dir);
+        command
+    };
+    let serve = [
+        "serve",
+        "--stop-with-stdin",
+        "--listen-client-urls=http://127.0.0.1:0",
+        "--listen-peer-urls=http://127.0.0.1:0",
+    ];
+    for (variable, value) in [
+        ("ETCD_DATA_DIR", "data "),
+        ("ETCD_DATA_DIR", "data/\r"),
+        ("ETCD_DATA_DIR", "base\r/data"),
+        ("KONTIKI_DATA_DIR", " data"),
+        ("ETCD_NAME", "n1 "),
+    ] {
+        run_to_end(command().args(serve).env(variable, value))
+            .failed(2, &format!("{variable}={value:?}"));
+    }
+    for args in [&serve[..], &["snapshot", "restore", BINARY]] {
+        run_to_end(command().args(args).arg("--data-dir=data\t")).failed(2, r#"data-dir="data\t""#);
+    }
+    assert_eq!(dir.path().read_dir().expect("a list").count(), 0);
+
+    let existing = dir.path().join("data ");
+    std::fs::create_dir(&existing).expect("created");
+    for data_dir in [existing.clone(), existing.join("a node")] {
+        start_with_key(Serve { data_dir, ..single_node(&dir, "node") }).await;
+    }
 }
