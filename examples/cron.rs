@@ -135,7 +135,7 @@ impl Job {
 fn database(dir: &Path) -> rusqlite::Result<Connection> {
     let database = Connection::open(dir.join("jobs.sqlite"))?;
     database.execute_batch(
-        "CREATE TABLE IF NOT EXISTS fence AS SELECT 0 AS token;
+        "CREATE TABLE IF NOT EXISTS fence AS SELECT CAST(0 AS BIGINT) AS token;
          CREATE TABLE IF NOT EXISTS steps (minute, step, node, PRIMARY KEY (minute, step));
          CREATE TABLE IF NOT EXISTS refused (minute, step, node);",
     )?;

@@ -21,7 +21,7 @@ use tokio::signal::unix::{SignalKind, signal};
 const ENDPOINTS: &str = "127.0.0.1:2379,127.0.0.1:22379,127.0.0.1:32379";
 
 const SCHEMA: &str = "
-    CREATE TABLE IF NOT EXISTS fence (id INTEGER PRIMARY KEY, token INTEGER NOT NULL);
+    CREATE TABLE IF NOT EXISTS fence (id INTEGER PRIMARY KEY, token BIGINT NOT NULL);
     CREATE TABLE IF NOT EXISTS invoices (number INTEGER PRIMARY KEY, written_by TEXT NOT NULL);
     INSERT OR IGNORE INTO fence VALUES (1, 0);
 ";

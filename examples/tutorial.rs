@@ -105,7 +105,7 @@ async fn keep_stocked(node: Node<Shop>) {
 /// has seen no larger token.
 fn order(token: FencingToken, items: u32) -> rusqlite::Result<bool> {
     let supplier = Connection::open("data/supplier.sqlite")?;
-    supplier.execute_batch("CREATE TABLE IF NOT EXISTS orders (token INTEGER, items INTEGER)")?;
+    supplier.execute_batch("CREATE TABLE IF NOT EXISTS orders (token BIGINT, items INTEGER)")?;
     let accept = "INSERT INTO orders SELECT ?1, ?2
                   WHERE ?1 >= (SELECT coalesce(max(token), 0) FROM orders)";
     Ok(supplier.execute(accept, (token.0, items))? == 1)

@@ -16,13 +16,13 @@ use std::path::{Path, PathBuf};
 
 use sha2::{Digest, Sha256};
 
-use crate::store::{SnapshotStatus, StoreError, snapshot_status};
+use crate::store::{Renumbering, SnapshotStatus, StoreError, snapshot_status};
 
 mod continuation;
 mod restore;
 mod target;
 
-pub(crate) use continuation::Continuation;
+pub(crate) use continuation::{Continuation, LONG_REVISION, Step};
 pub use restore::{Restoration, RestoreError, Restored, restore};
 pub(crate) use target::is_incomplete;
 
@@ -176,6 +176,14 @@ impl Backup {
         let unreadable = |error| BackupError::Read { path: self.path.clone(), error };
         self.file.seek(SeekFrom::Start(0)).map_err(unreadable)?;
         Ok(BufReader::with_capacity(BUFFER_BYTES, &self.file).take(self.len))
+    }
+
+    /// Writes a copy in which low revisions replace those that a clock has raised.
+    pub(crate) fn renumber(&mut self, copy: &mut File) -> Result<(), Box<dyn std::error::Error>> {
+        let renumbering = Renumbering::plan(&mut self.snapshot()?, continuation::CLOCK_MIN)?;
+        let mut snapshot = self.snapshot()?;
+        io::copy(&mut Sealed::new(renumbering.apply(&mut snapshot)?, Origin::Cluster), copy)?;
+        Ok(())
     }
 
     /// Returns the length of the file.

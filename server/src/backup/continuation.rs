@@ -2,10 +2,15 @@
 //!
 //! A backup has no record of its earlier restores, and the members are restored at different moments. So
 //! a restore only leaves a note in the data directory. Before the cluster serves, its first member raises
-//! the revision to the time in microseconds, through the log.
+//! the revision to the *clock*, a number that grows with the time, through the log.
 //!
-//! Invariant: revisions then stay below the clock, because a store writes less than once per microsecond.
-//! A later restore of any backup therefore continues above them.
+//! Invariant: revisions then stay below the clock, because on average a store writes less often than the clock
+//! ticks. A later restore of any backup therefore continues above them.
+//!
+//! | revision of the backup | clock |
+//! |---|---|
+//! | below 10^14 | 50,000 ticks per second since 2025, which is trusted until 2082 |
+//! | higher | microseconds since 1970, which release 0.1.4 has used for all backups |
 
 use std::fs::{self, File};
 use std::io::{self, ErrorKind, Write};
@@ -18,10 +23,28 @@ use crate::proto::kontiki::SkipRevisions;
 use crate::store::RevisionBump;
 
 pub(super) const FILE: &str = "restored.json";
-/// The year 2001. Only the clock can have made a revision this high.
-const CLOCK_MIN: i64 = 1_000_000_000_000_000;
+/// The lowest revision that clients in Lua misprint, because they keep 14 digits.
+pub(crate) const LONG_REVISION: i64 = 100_000_000_000_000;
+/// August 2025. Only a clock can have made a revision this high.
+pub(super) const CLOCK_MIN: i64 = 1_000_000_000_000;
+/// Leaves a tenth of the short revisions for writes.
+const CLOCK_MAX: i64 = LONG_REVISION / 10 * 9;
+/// The beginning of 2025.
+const EPOCH_US: i64 = 1_735_689_600_000_000;
+const TICK_US: i64 = 20;
 /// The shortest skip. Leases that expire before it take fewer revisions.
-const SKIP_MIN: i64 = 1_000_000;
+const SKIP_MIN: i64 = 100_000;
+
+/// The next step of a restored cluster.
+#[derive(Debug, PartialEq)]
+pub(crate) enum Step {
+    Serve,
+    /// The clock allows the shortest skip within two seconds.
+    Wait,
+    SkipToClock(SkipRevisions),
+    /// The clock is behind the revision, or far in the future.
+    SkipWithoutClock(SkipRevisions),
+}
 
 /// The note of a restore.
 #[derive(Clone, Copy, Serialize, Deserialize)]
@@ -52,14 +75,27 @@ impl Continuation {
         }
     }
 
-    /// Returns the command that is due at this revision and this time since 1970.
-    pub(crate) fn command(self, revision: i64, now: Duration) -> Option<SkipRevisions> {
+    /// Returns the step that is due at this revision and this time since 1970.
+    pub(crate) fn step(self, revision: i64, now: Duration) -> Step {
         let below = self.revision.saturating_add(SKIP_MIN);
-        let clock = i64::try_from(now.as_micros()).ok();
-        let is_plausible = |clock: &i64| (below.max(CLOCK_MIN)..i64::MAX / 2).contains(clock);
+        if revision >= below {
+            return Step::Serve;
+        }
+        let skip = |to| SkipRevisions { below, to, compacts: self.compacts };
         let without_clock = self.revision.saturating_add_unsigned(RevisionBump::default().by);
-        let to = clock.filter(is_plausible).unwrap_or(without_clock);
-        (revision < below).then_some(SkipRevisions { below, to, compacts: self.compacts })
+        match self.clock(now) {
+            Some(clock) if clock < below => Step::Wait,
+            Some(clock) => Step::SkipToClock(skip(clock)),
+            None => Step::SkipWithoutClock(skip(without_clock)),
+        }
+    }
+
+    /// Returns the clock, if it is plausible.
+    fn clock(self, now: Duration) -> Option<i64> {
+        let now_us = i64::try_from(now.as_micros()).ok()?;
+        let ticks = (now_us - EPOCH_US) / TICK_US;
+        let clock = if self.revision < LONG_REVISION { ticks } else { now_us };
+        ((CLOCK_MIN..CLOCK_MAX).contains(&ticks) && clock >= self.revision).then_some(clock)
     }
 }
 
@@ -67,18 +103,54 @@ impl Continuation {
 mod tests {
     use super::*;
 
+    fn year(year: u64) -> Duration {
+        Duration::from_secs((year - 1970) * 31_557_600)
+    }
+
+    fn restore(backup: i64, now: Duration) -> Step {
+        let revision = backup.saturating_add_unsigned(Continuation::first_bump(backup));
+        let note = Continuation { revision, compacts: true };
+        let step = note.step(revision + 5, now);
+        if let Step::SkipToClock(skip) | Step::SkipWithoutClock(skip) = &step {
+            assert_eq!(note.step(skip.to, now), Step::Serve, "a later member skips nothing");
+        }
+        step
+    }
+
+    fn clock(backup: i64, now: Duration) -> i64 {
+        let Step::SkipToClock(skip) = restore(backup, now) else { panic!("{backup} at {now:?}") };
+        skip.to
+    }
+
     #[test]
-    fn revisions_continue_at_the_clock_unless_it_is_behind() {
-        let next = |backup: i64, clock: i64| {
-            let revision = backup.saturating_add_unsigned(Continuation::first_bump(backup));
-            let note = Continuation { revision, compacts: true };
-            let now = Duration::from_micros(clock.cast_unsigned());
-            let to = note.command(revision + 5, now).expect("due").to;
-            assert!(note.command(to, now).is_none(), "a later member skips nothing");
-            to
-        };
-        let now = 2 * CLOCK_MIN;
-        assert_eq!([next(7, now), next(now - 5_000_000, now)], [now, now]);
-        assert_eq!([next(7, 0), next(now, now - 1)], [2_000_000_007, now + 1_000_000_000]);
+    fn all_backups_continue_at_one_short_clock_for_decades() {
+        let mut last = 7;
+        for now in (2026..=2081).map(year) {
+            let next = clock(last, now);
+            assert!((last + 1..LONG_REVISION).contains(&next));
+            assert_eq!(clock(7, now), next);
+            assert_eq!(restore(next + 9, now + Duration::from_secs(1)), Step::Wait);
+            assert_eq!(clock(next + 9, now + Duration::from_secs(3)), next + 150_000);
+            last = next;
+        }
+    }
+
+    #[test]
+    fn long_revisions_continue_at_the_time_in_microseconds() {
+        let [before, now] = [2027, 2028].map(|number| year(number).as_micros() as i64);
+        assert_eq!(clock(before, year(2028)), now);
+    }
+
+    #[test]
+    fn a_wrong_clock_is_replaced_by_a_fixed_skip() {
+        let later = clock(7, year(2030));
+        for (backup, now, to) in [
+            (7, year(1970), 2_000_000_007),
+            (7, year(2099), 2_000_000_007),
+            (7, Duration::MAX, 2_000_000_007),
+            (later, year(2029), later + 1_000_000_000),
+        ] {
+            assert!(matches!(restore(backup, now), Step::SkipWithoutClock(skip) if skip.to == to));
+        }
     }
 }

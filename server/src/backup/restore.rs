@@ -47,7 +47,7 @@ pub struct Restored {
     pub status: SnapshotStatus,
     /// The id of the new cluster.
     pub cluster_id: u64,
-    /// The revision in the new directory. The first start may raise it to the time in microseconds.
+    /// The revision in the new directory. The first start may raise it further.
     pub revision: i64,
 }
 

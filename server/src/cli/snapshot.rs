@@ -33,6 +33,20 @@ pub(super) enum SnapshotCommand {
     Restore(RestoreArgs),
     /// Copy one group from a backup of all groups into a file of its own, for Host::restore
     Extract(ExtractArgs),
+    /// Copy a backup with low revisions, for clients that cannot handle more than 14 digits
+    ///
+    /// The copy has the same keys, values, leases and users, and its revisions have the same order. But
+    /// revisions and fencing tokens go back. So stop all clients before the backup, and reset the
+    /// revisions and tokens that they have stored before they use the restored copy.
+    Renumber(RenumberArgs),
+}
+
+#[derive(Args)]
+pub(super) struct RenumberArgs {
+    /// Backup of the store, or - for standard input
+    file: PathBuf,
+    /// File to write; it must not exist
+    output: PathBuf,
 }
 
 #[derive(Args)]
@@ -87,7 +101,7 @@ pub(super) struct RestoreArgs {
     #[arg(long, value_name = "URLS")]
     initial_advertise_peer_urls: Option<UrlList>,
     /// Number to add to the revision; must exceed the writes of the old cluster since the backup
-    /// [default: continue at the time of the first start in microseconds, or 0 for a file of kontiki import]
+    /// [default: continue at a number that grows with the time, or 0 for a file of kontiki import]
     #[arg(long, value_name = "N")]
     bump_revision: Option<u64>,
     /// Keep old revisions readable; watchers may miss writes that followed the backup
@@ -106,6 +120,9 @@ pub(super) fn run(command: SnapshotCommand) -> Result<ExitCode, Failure> {
         SnapshotCommand::Extract(args) => pipes::with_file(&args.file.clone(), |file| {
             embedded::extract(&ExtractArgs { file: file.into(), ..args })
         }),
+        SnapshotCommand::Renumber(args) => {
+            pipes::with_file(&args.file, |file| renumber(file, &args.output))
+        }
         SnapshotCommand::Status(args) => {
             pipes::with_file(&args.file, |file| status(&StatusArgs { file: file.into(), ..args }))
         }
@@ -274,6 +291,22 @@ fn status(args: &StatusArgs) -> Result<ExitCode, Failure> {
     show(table.boxed().as_bytes())
 }
 
+fn renumber(file: &Path, output: &Path) -> Result<ExitCode, Failure> {
+    let name = output.display();
+    if output.exists() {
+        return Err(Failure::usage(format!("{name} already exists; choose another name")));
+    }
+    let mut backup = Backup::open(file).map_err(Failure::new)?;
+    let failed = |error| Failure::new(format!("cannot write {name}: {error}"));
+    let copy = write_backup(output, |copy| backup.renumber(copy).map_err(failed))?;
+    let text = format!(
+        "Copied to {name}: revision {} instead of {}, {} keys\n\
+         Before you restore it, stop all clients, and reset the revisions and fencing tokens that they have stored.\n",
+        copy.status.revision, backup.status.revision, copy.status.keys,
+    );
+    show(text.as_bytes())
+}
+
 fn restore(args: RestoreArgs) -> Result<ExitCode, Failure> {
     white_space::check(args.data_dir.as_deref(), args.name.as_deref())?;
     if let Some(archive) = embedded::archive(&args.file)? {
@@ -315,7 +348,7 @@ fn restore(args: RestoreArgs) -> Result<ExitCode, Failure> {
         format!(" raised to {}", restored.revision)
     };
     let later = if matches!(Continuation::read(&wanted.data_dir), Ok(Some(_))) {
-        "At its first start, the cluster raises its revision to the time in microseconds.\n"
+        "At its first start, the cluster raises its revision to the time, so check the clocks.\n"
     } else {
         ""
     };

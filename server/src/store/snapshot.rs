@@ -23,11 +23,13 @@ mod foreign;
 mod incoming;
 mod load;
 mod outgoing;
+mod renumber;
 
 pub(crate) use foreign::read_changes;
 pub use foreign::{ForeignChange, ForeignState, LiveKeys, foreign_snapshot};
 pub use incoming::{SnapshotStatus, snapshot_status};
 pub use load::RevisionBump;
+pub(crate) use renumber::Renumbering;
 
 #[cfg(test)]
 pub(super) use blocks::BlockWriter;

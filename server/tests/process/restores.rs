@@ -1,10 +1,15 @@
 //! Backups through pipes, and the revisions after several restores.
 
 use std::fs::File;
+use std::path::Path;
 
-use kontiki_client::proto::etcdserverpb::RangeRequest;
+use kontiki_client::proto::etcdserverpb::{DeleteRangeRequest, RangeRequest};
+use kontiki_client::proto::mvccpb::KeyValue;
 
-use crate::kit::{self, Client, ClientError, Cluster, Serve, run_to_end};
+use crate::kit::{self, Client, ClientError, Cluster, Node, Serve, kontiki, run_to_end};
+
+/// Lua prints lower numbers exactly.
+const LUA_LIMIT: i64 = 100_000_000_000_000;
 
 /// Returns the output of `snapshot save -`.
 fn save(endpoint: &str) -> Vec<u8> {
@@ -49,6 +54,7 @@ async fn revisions_grow_across_all_restores_of_all_backups() {
     for (round, backup) in [0, 1, 1, 0].into_iter().enumerate() {
         let (cluster, revision) = restore(&backups[backup], &format!("round{round}")).await;
         assert!(revision > last + 10, "round {round}: {revision} after {last}");
+        assert!(revision < LUA_LIMIT, "round {round}: {revision}");
         let old = RangeRequest { key: "key".into(), revision: last, ..RangeRequest::default() };
         let Err(ClientError::Refused(status)) = cluster.client(2).0.range(old).await else {
             panic!("revision {last} can be read");
@@ -57,6 +63,67 @@ async fn revisions_grow_across_all_restores_of_all_backups() {
         backups.push(save(&cluster.endpoint(2)));
         last = revision;
     }
+}
+
+/// Restores and starts a single node beside the backup.
+fn restore_alone(backup: &str, name: &str, flags: &[&str]) -> (Node, Client) {
+    let serve = Serve::new(kit::program(), Path::new(backup).parent().expect("a directory"), name);
+    let mut restore = kit::command();
+    restore.args(["snapshot", "restore", backup, "--data-dir"]).arg(&serve.data_dir);
+    run_to_end(restore.args(["--initial-advertise-peer-urls", &serve.peer_url()]).args(flags))
+        .succeeded();
+    let client = Client::new(serve.client_port);
+    (serve.start(), client)
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn long_revisions_keep_growing_until_the_backup_is_renumbered() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let [first, long, short] =
+        ["first", "long", "short"].map(|name| format!("{}/{name}.kv", dir.path().display()));
+    let node = Serve::new(kit::program(), dir.path(), "old").start();
+    let mut client = Client::new(node.serve.client_port);
+    client.put_with_retry("a", "untouched").await;
+    client.put_with_retry("b", "before").await;
+    std::fs::write(&first, save(&node.serve.endpoint())).expect("written");
+
+    let (node, mut client) = restore_alone(&first, "long", &["--bump-revision=1700000000000000"]);
+    client.grant_with_retry(7, 3600).await;
+    client.attach_with_retry("d", 7).await;
+    for key in ["b", "c", "gone", "c"] {
+        client.put_with_retry(key, "after").await;
+    }
+    client.0.delete(DeleteRangeRequest::key("gone")).await.expect("deleted");
+    let (mut last, before) = client.dump_local().await.expect("the keys");
+    std::fs::write(&long, save(&node.serve.endpoint())).expect("written");
+    for name in ["once", "twice"] {
+        let (_node, mut client) = restore_alone(&long, name, &[]);
+        let revision = client.put_with_retry("e", "").await;
+        assert!(revision > last, "{revision} after {last}");
+        last = revision;
+    }
+
+    kontiki(&["snapshot", "renumber", &long, &short]).succeeded();
+    kontiki(&["snapshot", "renumber", &long, &long]).failed(2, "exists");
+    node.wait_for_log("kontiki snapshot renumber").await;
+    let (node, mut client) = restore_alone(&short, "short", &[]);
+    client.get_with_retry("a").await;
+    node.wait_for_log("raised the revision").await;
+    let (revision, after) = client.dump_local().await.expect("the keys");
+    assert!(revision < LUA_LIMIT, "{revision}");
+    assert_eq!(after[0], before[0]);
+    assert!(after.iter().all(|kv| kv.mod_revision < revision), "{after:?}");
+    assert_eq!(ranked(after), ranked(before));
+    assert_eq!(client.keep_alive(7).await.expect("renewed"), 3600);
+}
+
+/// Replaces each revision by the number of lower ones.
+fn ranked(mut keys: Vec<KeyValue>) -> Vec<KeyValue> {
+    let all: Vec<_> = keys.iter().flat_map(|kv| [kv.create_revision, kv.mod_revision]).collect();
+    for revision in keys.iter_mut().flat_map(|kv| [&mut kv.create_revision, &mut kv.mod_revision]) {
+        *revision = all.iter().filter(|other| **other < *revision).count() as i64;
+    }
+    keys
 }
 
 #[test]

@@ -10,7 +10,7 @@ use tonic::Status;
 
 use super::backend::{Backend, stopped};
 use super::corruption::Checks;
-use crate::backup::Continuation;
+use crate::backup::{Continuation, LONG_REVISION, Step};
 use crate::proto::kontiki::NodeCommand;
 use crate::server::observe::service_manager::ServiceManager;
 
@@ -81,11 +81,42 @@ pub(crate) async fn follow(backend: Backend, restore: Option<Continuation>) {
 /// Applies all acknowledged writes, and raises the revision of a cluster that was just restored.
 async fn catch_up(backend: &Backend, restore: Option<Continuation>) -> Result<(), Status> {
     backend.linearizable().await?;
-    let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    if let Some(skip) = restore.and_then(|restore| restore.command(backend.reader.revision(), now))
-    {
-        backend.propose_as_node(NodeCommand { skip_revisions: Some(skip) }).await?;
+    if let Some(restore) = restore {
+        raise_revision(backend, restore).await?;
     }
+    let revision = backend.reader.revision();
+    if revision >= LONG_REVISION {
+        tracing::warn!(
+            revision,
+            "revisions have more than 14 digits, which clients in Lua cannot \
+            handle; if you have any, see kontiki snapshot renumber --help"
+        );
+    }
+    Ok(())
+}
+
+async fn raise_revision(backend: &Backend, restore: Continuation) -> Result<(), Status> {
+    let from = backend.reader.revision();
+    let skip = loop {
+        let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+        match restore.step(from, now) {
+            Step::Serve => return Ok(()),
+            Step::Wait => sleep(RETRY_PAUSE).await,
+            Step::SkipToClock(skip) => break skip,
+            Step::SkipWithoutClock(skip) => {
+                tracing::warn!(
+                    revision = from,
+                    unix_time = now.as_secs(),
+                    "the clock is not trusted, \
+                    because it is behind the backup or far in the future; fencing tokens of an earlier \
+                    restore may repeat, unless you correct the clock and restore again"
+                );
+                break skip;
+            }
+        }
+    };
+    backend.propose_as_node(NodeCommand { skip_revisions: Some(skip) }).await?;
+    tracing::info!(from, to = backend.reader.revision(), "raised the revision after a restore");
     Ok(())
 }
 
