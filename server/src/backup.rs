@@ -19,6 +19,7 @@ use sha2::{Digest, Sha256};
 use crate::store::{Renumbering, SnapshotStatus, StoreError, snapshot_status};
 
 mod continuation;
+pub(crate) mod former_members;
 mod restore;
 mod target;
 

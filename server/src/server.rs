@@ -122,6 +122,7 @@ async fn run_once(
     let started = manager.busy("opening the log and the store", started).await?;
     let Some(replica) = started else { return Ok(Ended::Requested) };
     let upkeep = replica.spawn_upkeep(restore);
+    let former_cluster = replica.former_cluster.clone();
     let (api, mut api_tasks) = Api::start(replica, logins, access);
     if let Some(security) = security {
         api.metrics.security.get_or_init(|| security.clone());
@@ -161,6 +162,7 @@ async fn run_once(
     let outcome = tokio::select! {
         () = stop => Ok(()),
         error = reader.failed() => Err(failed(error)),
+        error = former_cluster.returned(&api) => Err(error),
         reason = &mut stopped => Err(ServeError::Stopped(reason)),
         served = &mut served => Err(match served {
             Ok(Ok(())) => ServeError::Serve("the server stopped".to_owned()),

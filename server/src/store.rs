@@ -77,4 +77,4 @@ pub(crate) use error::At;
 pub(crate) use handles::glance::{Glance, Lookup};
 pub(crate) use handles::holders::{Holders, Holding, LOCK_MARK};
 pub(crate) use handles::transfers::Transfers;
-pub(crate) use snapshot::{Renumbering, read_changes};
+pub(crate) use snapshot::{Renumbering, read_changes, read_members};

@@ -16,7 +16,7 @@ use kontiki::kontiki_core::{
 use kontiki::kontiki_storage::{self, Identity, Wal};
 
 use super::target::{LOG, STORE, Target};
-use super::{Backup, BackupError, Continuation, Origin};
+use super::{Backup, BackupError, Continuation, Origin, former_members};
 use crate::config::{Member, UrlList, restored_cluster_id};
 use crate::store::{self, RevisionBump, SnapshotStatus, Store, StoreError};
 
@@ -93,9 +93,12 @@ pub fn restore(backup: &Path, wanted: &Restoration) -> Result<Restored, RestoreE
     let target = Target::claim(&wanted.data_dir)?;
     let dir = &wanted.data_dir;
     let written = write_member(dir, &mut backup, cluster_id, wanted, bump).and_then(|revision| {
+        let failed = |error| RestoreError::Disk { path: dir.clone(), error };
+        former_members::write(dir, &store::read_members(&mut backup.snapshot()?)?)
+            .map_err(failed)?;
         if follows_clock {
             let note = Continuation { revision, compacts: bump.mark_compacted };
-            note.write(dir).map_err(|error| RestoreError::Disk { path: dir.clone(), error })?;
+            note.write(dir).map_err(failed)?;
         }
         Ok(revision)
     });

@@ -10,7 +10,7 @@ use std::io::{self, ErrorKind};
 use std::os::unix::fs::DirBuilderExt;
 use std::path::Path;
 
-use super::{RestoreError, continuation};
+use super::{RestoreError, continuation, former_members};
 
 const MARKER: &str = "restore-incomplete";
 /// The directory of the log. It may exist already, as the mount point of another disk.
@@ -81,20 +81,21 @@ impl<'a> Target<'a> {
         if self.is_created { fs::remove_dir_all(self.dir) } else { Ok(()) }
     }
 
-    /// Removes the store, the note of the restore, and the content of the log's directory.
+    /// Removes the store, the notes of the restore, and the content of the log's directory.
     fn clear(&self) -> io::Result<()> {
         let log = self.dir.join(LOG);
         if log.exists() {
             entries(&log)?.iter().try_for_each(|name| fs::remove_file(log.join(name)))?;
             sync(&log)?;
         }
-        let note = fs::remove_file(self.dir.join(continuation::FILE));
-        [note, fs::remove_dir_all(self.dir.join(STORE))].into_iter().try_for_each(|removed| {
-            match removed {
+        let notes = [continuation::FILE, former_members::FILE]
+            .map(|name| fs::remove_file(self.dir.join(name)));
+        notes.into_iter().chain([fs::remove_dir_all(self.dir.join(STORE))]).try_for_each(
+            |removed| match removed {
                 Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
                 removed => removed,
-            }
-        })
+            },
+        )
     }
 
     fn unmark(&self) -> io::Result<()> {

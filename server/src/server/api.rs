@@ -53,7 +53,7 @@ impl Api {
     /// Starts the tasks behind watches, leases, tokens and the overview. They end when the returned
     /// set is dropped. `access` is for connections to the client port of a leader of an older release.
     pub(crate) fn start(replica: Replica, logins: Logins, access: Options) -> (Self, JoinSet<()>) {
-        let Replica { backend, lessor, checks } = replica;
+        let Replica { backend, lessor, checks, .. } = replica;
         let hub = Hub::new(backend.reader.clone());
         let (lease_queries, lease_requests) = LeaseQueries::new(access);
         let lease_queries = Arc::new(lease_queries);

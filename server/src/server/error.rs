@@ -64,7 +64,7 @@ pub enum ServeError {
     /// The settings do not identify this node.
     #[error(transparent)]
     Config(#[from] ConfigError),
-    /// The cluster to join does not answer, or does not know this node.
+    /// The cluster to join does not answer or does not know this node, or the directory holds a second cluster.
     #[error("{0}")]
     Join(String),
     /// The data directory belongs to another node.

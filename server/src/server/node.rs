@@ -10,6 +10,7 @@ pub(super) mod compactor;
 pub(super) mod corruption;
 pub(super) mod data_dir;
 pub(super) mod engine;
+pub(super) mod former_cluster;
 pub(super) mod lessor;
 pub(super) mod machine;
 pub(super) mod members;

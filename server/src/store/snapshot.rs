@@ -27,6 +27,7 @@ mod renumber;
 
 pub(crate) use foreign::read_changes;
 pub use foreign::{ForeignChange, ForeignState, LiveKeys, foreign_snapshot};
+pub(crate) use incoming::read_members;
 pub use incoming::{SnapshotStatus, snapshot_status};
 pub use load::RevisionBump;
 pub(crate) use renumber::Renumbering;

@@ -48,6 +48,7 @@ mod replicas;
 mod restored;
 mod restores;
 mod rolling;
+mod second_cluster;
 mod service_manager;
 mod snapshots;
 mod stale;

@@ -10,6 +10,7 @@ use tokio::task::JoinSet;
 use super::backend::Backend;
 use super::bootstrap::{Origin, alone_warning};
 use super::corruption::{self, Checks};
+use super::former_cluster::FormerCluster;
 use super::lessor::Lessor;
 use super::machine::{AppliedTerm, Machine};
 use super::readiness::{self, Phase};
@@ -28,6 +29,7 @@ pub(crate) struct Replica {
     pub(crate) backend: Backend,
     pub(crate) lessor: Lessor,
     pub(crate) checks: Arc<Checks>,
+    pub(crate) former_cluster: FormerCluster,
 }
 
 impl Replica {
@@ -69,6 +71,8 @@ impl Replica {
         for repair in &opened.recovered().repairs {
             tracing::warn!("{repair}");
         }
+        let former_cluster = FormerCluster::new(Arc::clone(&config), opened.recovered(), &reader)?;
+        former_cluster.check().await?;
         let lessor = Lessor::new(reader.clone(), config.lease_checkpoint_interval);
         let checks = Arc::new(Checks::new(is_rebuilding));
         let transfers = Transfers::new(&store, opened.snapshots());
@@ -93,7 +97,7 @@ impl Replica {
         let phase = watch::Sender::new(Phase::Starting);
         let backend =
             Backend { id, cluster_id, node, reader, config, metrics, applied_term, phase };
-        Ok(Some(Self { backend, lessor, checks }))
+        Ok(Some(Self { backend, lessor, checks, former_cluster }))
     }
 
     /// Starts the tasks that no client waits for. They end when the set is dropped.

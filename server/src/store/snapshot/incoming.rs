@@ -7,6 +7,7 @@ use kontiki::Index;
 
 use super::blocks::BlockReader;
 use super::{FORMAT, Totals};
+use crate::proto::kontiki::SetMember;
 use crate::store::error::{SnapshotError, StoreError};
 use crate::store::model::format::{Change, KEY_BYTES_MAX, Revision};
 use crate::store::model::mark::{Mark, decode_mark};
@@ -41,6 +42,11 @@ pub fn snapshot_status(mut source: impl Read) -> Result<SnapshotStatus, StoreErr
     let mut incoming = Incoming::open(&mut source)?;
     while incoming.next()?.is_some() {}
     Ok(incoming.status())
+}
+
+/// Returns the attributes that the members had published.
+pub(crate) fn read_members(snapshot: &mut dyn Read) -> Result<Vec<SetMember>, StoreError> {
+    Ok(Incoming::open(snapshot)?.mark.members.values().cloned().collect())
 }
 
 /// A snapshot that is being read.

@@ -1,0 +1,92 @@
+//! A restore on one machine makes no second cluster beside the members that still run.
+
+use kontiki_server::proto::kontiki::member_change::Change;
+
+use crate::kit::{Cluster, eventually, kontiki};
+
+/// Returns a cluster whose first node is stopped, and has been restored as a cluster of its own.
+async fn with_one_restored() -> Cluster {
+    let mut cluster = Cluster::start().await;
+    cluster.settled().await;
+    let file = cluster.dir().join("backup").display().to_string();
+    kontiki(&["snapshot", "save", &file, "--endpoints", &cluster.endpoint(0)]).succeeded();
+    cluster.nodes[0].kill();
+    let dir = cluster.nodes[0].serve.data_dir.display().to_string();
+    std::fs::remove_dir_all(&dir).expect("removed");
+    kontiki(&["snapshot", "restore", &file, "--data-dir", &dir]).succeeded();
+    cluster
+}
+
+async fn assert_refused(cluster: &mut Cluster) {
+    let mut client = cluster.client(0);
+    let node = &mut cluster.nodes[0];
+    node.start();
+    eventually("the node exits", async || {
+        assert!(client.put("lock", "").await.is_err(), "a second cluster serves");
+        node.has_exited()
+    })
+    .await;
+    assert_eq!(node.wait_for_exit(), Some(1));
+    let error = node.last_lines(1);
+    assert!(error.contains("second cluster") && error.contains("kontiki member"), "{error}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn a_restored_member_serves_only_while_its_former_cluster_is_down() {
+    let mut cluster = with_one_restored().await;
+    // These are the settings of a node to which the others were added.
+    let members = std::mem::take(&mut cluster.nodes[0].serve.members);
+    assert_refused(&mut cluster).await;
+    // Earlier releases leave no list of the members.
+    std::fs::remove_file(cluster.nodes[0].serve.data_dir.join("former-members")).expect("removed");
+    cluster.nodes[0].serve.members = members;
+    cluster.nodes[1].kill();
+    assert_refused(&mut cluster).await;
+
+    cluster.nodes[2].kill();
+    cluster.nodes[0].start();
+    cluster.client(0).put_with_retry("key", "").await;
+    cluster.nodes[1].start();
+    cluster.nodes[0].wait_for_log("a minority of the former cluster").await;
+    cluster.client(0).put_with_retry("key", "").await;
+    cluster.nodes[2].start();
+    assert_eq!(cluster.nodes[0].wait_for_exit(), Some(1));
+    assert!(cluster.nodes[0].last_lines(1).contains("second cluster"));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn a_recovered_founder_starts_beside_its_former_members() {
+    let mut cluster = Cluster::plan("grown");
+    cluster.nodes.truncate(1);
+    cluster.set_initial_cluster();
+    cluster.start_all();
+    cluster.join(0, cluster.plan_joiner("n2"), 2, &[]).await;
+    cluster.voters(1, &[cluster.id(0).await, 2]).await;
+    cluster.nodes[0].stop();
+    cluster.set_initial_cluster();
+    let dir = format!("--data-dir={}", cluster.nodes[0].serve.data_dir.display());
+    kontiki(&["recover", "--force-new-cluster", &dir, "--accept-that-data-may-be-lost"])
+        .succeeded();
+    cluster.nodes[0].start();
+    cluster.client(0).put_with_retry("key", "").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn a_cluster_that_has_shrunk_starts_beside_a_new_one() {
+    let mut cluster = Cluster::start().await;
+    let ids = cluster.ids().await;
+    for at in [2, 1] {
+        cluster.client(0).change_with_retry(&[Change::Remove(ids[at])]).await;
+        cluster.voters(0, &ids[..at]).await;
+    }
+    cluster.client(0).put_with_retry("key", "kept").await;
+    cluster.kill_all();
+    for node in &mut cluster.nodes[1..] {
+        std::fs::remove_dir_all(&node.serve.data_dir).expect("removed");
+        node.serve.token = "other".to_owned();
+        node.start();
+    }
+    cluster.leader_among(&[1, 2]).await;
+    cluster.nodes[0].start();
+    assert_eq!(cluster.client(0).get_with_retry("key").await.as_deref(), Some("kept"));
+}
