@@ -7,10 +7,12 @@
 //! interface   commands, flags, variables, files, routes and metrics are still there
 //! names       so are the first release's names at the root of the crate `kontiki`
 //! upgrade     a cluster is upgraded node by node, under load
+//! incident    an upgrade is followed by a mistake, its repair, and restores
 //! ```
 #![cfg(unix)]
 
 mod apps;
+mod incident;
 mod interface;
 #[allow(dead_code, unused_imports)] // The process tests use the rest.
 #[path = "../process/kit/mod.rs"]
