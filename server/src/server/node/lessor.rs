@@ -53,7 +53,7 @@ struct Shared {
 /// The result of a write to the log.
 enum WriteOutcome {
     Revoke(LeaseRevoke, bool),
-    Checkpoint(Vec<i64>),
+    Checkpoint(Vec<i64>, bool),
 }
 
 impl Lessor {
@@ -185,9 +185,9 @@ impl Lessor {
                         revoking -= 1;
                         self.on_revoke_written(&revoke, is_done);
                     }
-                    Ok(WriteOutcome::Checkpoint(ids)) => {
+                    Ok(WriteOutcome::Checkpoint(ids, is_done)) => {
                         is_checkpointing = false;
-                        self.on_checkpoint_written(ids);
+                        self.on_checkpoint_written(ids, is_done);
                     }
                     Err(panic) => tracing::error!(%panic, "lease write panicked"),
                 },
@@ -228,9 +228,12 @@ impl Lessor {
         }
     }
 
-    fn on_checkpoint_written(&self, ids: Vec<i64>) {
-        if let Some(timers) = &mut *self.timers() {
+    fn on_checkpoint_written(&self, ids: Vec<i64>, is_done: bool) {
+        let Some(timers) = &mut *self.timers() else { return };
+        if is_done {
             timers.on_checkpoint_written(ids, Instant::now());
+        } else {
+            timers.on_checkpoint_failed(ids, Instant::now());
         }
     }
 
@@ -259,8 +262,8 @@ async fn write_checkpoint(backend: Backend, checkpoint: LeaseCheckpoint) -> Writ
     let ids = checkpoint.leases.iter().map(|lease| lease.id).collect();
     let applied =
         backend.node.propose(encode(&Caller::Node, Action::LeaseCheckpoint(checkpoint))).await;
-    if let Err(error) = applied {
+    if let Err(error) = &applied {
         tracing::debug!(%error, "lease checkpoint failed");
     }
-    WriteOutcome::Checkpoint(ids)
+    WriteOutcome::Checkpoint(ids, applied.is_ok())
 }

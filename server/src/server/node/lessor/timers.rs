@@ -10,7 +10,7 @@
 //!   checkpoints ─▶ leases to checkpoint, because they are long or have been renewed
 //! ```
 //! A new leader only knows the remaining time that the log contains. So a renewal is confirmed only
-//! while the log contains the full time to live, and no other checkpoint is in flight.
+//! while the log contains the full time to live, and no other checkpoint may still commit.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
@@ -48,6 +48,8 @@ struct LeaseTimer {
     expires_at: Instant,
     is_revoking: bool,
     checkpoint: Checkpoint,
+    /// True if the last checkpoint has failed. It may commit until a later one has.
+    is_in_doubt: bool,
 }
 
 /// The next checkpoint of a lease.
@@ -119,13 +121,13 @@ impl LeaseTimers {
         if timer.is_revoking || timer.expires_at <= now {
             return Renewal::Retry;
         }
-        let is_reduced = timer.lease.remaining < timer.lease.ttl;
+        let may_be_reduced = timer.is_in_doubt || timer.lease.remaining < timer.lease.ttl;
         self.expirations.remove(&(timer.expires_at, id));
         timer.expires_at = now + seconds(timer.lease.ttl);
         self.expirations.insert((timer.expires_at, id));
         match timer.checkpoint {
             Checkpoint::InFlight | Checkpoint::Full(_) => Renewal::Retry,
-            Checkpoint::None | Checkpoint::Remaining(_) if is_reduced => {
+            Checkpoint::None | Checkpoint::Remaining(_) if may_be_reduced => {
                 self.set_checkpoint(id, Checkpoint::Full(now));
                 Renewal::Retry
             }
@@ -174,7 +176,8 @@ impl LeaseTimers {
     }
 
     /// Returns the checkpoints to write now, for up to `count_max` leases. Call
-    /// [`on_checkpoint_written`](Self::on_checkpoint_written) when the write has ended.
+    /// [`on_checkpoint_written`](Self::on_checkpoint_written) or
+    /// [`on_checkpoint_failed`](Self::on_checkpoint_failed) when the write has ended.
     pub fn checkpoints(&mut self, now: Instant, count_max: usize) -> Vec<LeaseRemaining> {
         let mut checkpoints = Vec::new();
         while checkpoints.len() < count_max
@@ -194,12 +197,27 @@ impl LeaseTimers {
         checkpoints
     }
 
-    /// Handles the end of a write of checkpoints, whether it succeeded or not.
+    /// Handles a write of checkpoints that was applied.
     pub fn on_checkpoint_written(&mut self, ids: impl IntoIterator<Item = i64>, now: Instant) {
+        self.end_checkpoint(ids, now, false);
+    }
+
+    /// Handles a write of checkpoints that has failed, or whose outcome is unknown.
+    pub fn on_checkpoint_failed(&mut self, ids: impl IntoIterator<Item = i64>, now: Instant) {
+        self.end_checkpoint(ids, now, true);
+    }
+
+    fn end_checkpoint(
+        &mut self,
+        ids: impl IntoIterator<Item = i64>,
+        now: Instant,
+        is_in_doubt: bool,
+    ) {
         for id in ids {
-            let is_in_flight =
-                self.leases.get(&id).is_some_and(|timer| timer.checkpoint == Checkpoint::InFlight);
-            if is_in_flight {
+            if let Some(timer) = self.leases.get_mut(&id)
+                && timer.checkpoint == Checkpoint::InFlight
+            {
+                timer.is_in_doubt = is_in_doubt;
                 self.schedule_checkpoint(id, now);
             }
         }
@@ -220,7 +238,13 @@ impl LeaseTimers {
     fn insert_lease(&mut self, id: i64, lease: Lease, now: Instant, expires_at: Instant) {
         self.leases.insert(
             id,
-            LeaseTimer { lease, expires_at, is_revoking: false, checkpoint: Checkpoint::None },
+            LeaseTimer {
+                lease,
+                expires_at,
+                is_revoking: false,
+                checkpoint: Checkpoint::None,
+                is_in_doubt: false,
+            },
         );
         self.expirations.insert((expires_at, id));
         self.schedule_checkpoint(id, now);

@@ -132,7 +132,7 @@ fn checkpoints_only_leases_longer_than_the_interval() {
     assert_eq!(checkpoints(&mut timers, at + INTERVAL), [(7, 100)]);
     // The outcome is unknown. The schedule continues, but too little time is left for another
     // checkpoint.
-    timers.on_checkpoint_written([7], at + INTERVAL);
+    timers.on_checkpoint_failed([7], at + INTERVAL);
     assert_eq!(checkpoints(&mut timers, at + 3 * INTERVAL), []);
 }
 
@@ -163,6 +163,25 @@ fn a_renewal_waits_for_a_checkpoint_of_the_full_time_to_live() {
     timers.on_checkpoint_written([7], at + secs(11));
     assert_eq!(timers.renew(7, at + secs(12)), Renewal::Renewed(700));
     assert_eq!(timers.remaining(7, at + secs(12)), Some(700));
+}
+
+#[test]
+fn a_renewal_waits_while_a_failed_checkpoint_may_still_commit() {
+    let begin = Instant::now();
+    let mut timers = timers(&[], begin);
+    timers.on_applied(7, Some(lease(360)), begin);
+    let mut now = begin + INTERVAL;
+    for remaining in [60, 360] {
+        assert_eq!(checkpoints(&mut timers, now), [(7, remaining)]);
+        now += secs(7);
+        timers.on_checkpoint_failed([7], now);
+        assert_eq!(timers.renew(7, now), Renewal::Retry);
+    }
+    assert_eq!(checkpoints(&mut timers, now), [(7, 360)]);
+    timers.on_applied(7, Some(Lease { remaining: 60, ..lease(360) }), now);
+    timers.on_applied(7, Some(lease(360)), now);
+    timers.on_checkpoint_written([7], now);
+    assert_eq!(timers.renew(7, now), Renewal::Renewed(360));
 }
 
 #[test]
