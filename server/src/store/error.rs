@@ -56,7 +56,7 @@ pub enum KvError {
     NoSpace,
     /// A member's data differs from that of the other members.
     CorruptCluster,
-    /// This version does not know the command in the log entry.
+    /// The command in the log entry is empty or malformed.
     NotCapable,
     /// Users, roles or permissions do not allow the request.
     Auth(AuthError),

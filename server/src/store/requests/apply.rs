@@ -117,6 +117,11 @@ pub(in crate::store) fn apply(
 
 fn perform(state: &mut State, entry: &Entry, bytes: &Bytes) -> Result<Answer, Failure> {
     let command = Command::decode(bytes.clone()).map_err(|_| KvError::NotCapable)?;
+    if is_of_later_release(&command, bytes) {
+        // The members that know the command execute it, so this one must not continue without it.
+        tracing::error!(index = entry.index.0, "the log has a command of a later release");
+        return Err(StoreError::UnknownFormat.into());
+    }
     let Some(action) = command.action else { return perform_for_node(state, bytes) };
     state.mark.alarms.admit(&action)?;
     state.authorize(&Caller::decode(command.caller), &action)?;
@@ -154,6 +159,16 @@ fn perform(state: &mut State, entry: &Entry, bytes: &Bytes) -> Result<Answer, Fa
         Action::HashCheck(_) => Ok(Answer::HashCheck(StateView::new(state))),
         Action::HashReport(report) => Ok(Answer::HashReport(report)),
     }
+}
+
+/// Returns whether an entry has no known action, but fields that decoding has dropped.
+fn is_of_later_release(command: &Command, bytes: &Bytes) -> bool {
+    let is_unknown = match &command.action {
+        None => NodeCommand::decode(bytes.clone()).is_ok_and(|own| own == NodeCommand::default()),
+        Some(Action::Auth(auth)) => auth.change.is_none(),
+        Some(_) => false,
+    };
+    is_unknown && command.encoded_len() < bytes.len()
 }
 
 /// Applies a [`NodeCommand`]. Neither alarms nor permissions hold it back.

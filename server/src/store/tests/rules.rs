@@ -480,13 +480,26 @@ fn rejects_entries_that_are_out_of_order() {
 }
 
 #[test]
-fn rejects_unknown_commands_and_returns_no_response_for_other_entries() {
+fn stops_at_a_command_of_a_later_release() {
+    // An unknown action, the same with a caller, and an unknown change of users.
+    for bytes in [&[0xf2, 0x07, 0][..], &[0x52, 0, 0xf2, 0x07, 0], &[0x4a, 3, 0xf2, 0x07, 0]] {
+        let mut fixture = Fixture::new(lazy());
+        let entry =
+            Entry { index: Index(1), term: Term(1), payload: Payload::Command(bytes.into()) };
+        let error = fixture.store().apply(&[entry], &mut Vec::new()).expect_err("it is unknown");
+        assert!(error.to_string().contains("upgrade") && !error.is_damage(), "{error}");
+        assert_eq!(fixture.store().durable_applied(), Index::ZERO);
+    }
+}
+
+#[test]
+fn rejects_malformed_commands_and_returns_no_response_for_other_entries() {
     let mut fixture = Fixture::new(lazy());
     let entries = [
         Payload::Empty,
         Payload::Command(Command::default().encode_to_vec().into()),
         Payload::Command(Bytes::from_static(b"\xff\xff not a command")),
-        Payload::Command(Bytes::from_static(&[0xf2, 0x07, 0])),
+        Payload::Command(Bytes::from_static(&[0x4a, 0, 0x52, 0])), // A change of no user.
     ];
     let entries = entries.into_iter().zip(1..).map(|(payload, index)| Entry {
         index: Index(index),
