@@ -20,7 +20,7 @@ mod foreign;
 mod moved;
 
 use std::sync::atomic::AtomicBool;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
 use http::Uri;
 use kontiki_core::Revision;
@@ -50,6 +50,8 @@ pub(crate) struct Handshaker {
     pub(crate) foreign: ForeignClusters,
     pub(crate) own_address: OwnAddress,
     kind: NodeKind,
+    /// The lowest revision that a peer may have.
+    pub(crate) revision_min: OnceLock<Revision>,
     /// The parsed addresses of [`Config::seeds`].
     pub(crate) seeds: Vec<Uri>,
     /// True if no handshake is accepted before the node has peers. Otherwise the seeds confirm callers.
@@ -90,6 +92,7 @@ impl Handshaker {
             foreign: ForeignClusters::default(),
             own_address: OwnAddress::new(),
             kind,
+            revision_min: OnceLock::new(),
             waits_for_peers: AtomicBool::new(seeds.is_empty()),
             seeds,
             confirming: Arc::new(Semaphore::new(CONFIRMING_MAX)),
@@ -145,6 +148,7 @@ impl Handshaker {
         let theirs = Hello::read(response.metadata(), node)?;
         theirs.check(&self.identity)?;
         theirs.check_sender(peer.id, node)?;
+        self.check_revision(&theirs)?;
         peer.check_incarnation(theirs.from.incarnation, node, &self.events)?;
         peer.set_revision(theirs.revision);
         Ok(theirs)
@@ -154,6 +158,16 @@ impl Handshaker {
     pub(crate) fn should_log(&self, refusal: &str) -> bool {
         let mut refusals = self.refusals.lock().unwrap_or_else(PoisonError::into_inner);
         refusals.should_log(refusal, Instant::now())
+    }
+
+    fn check_revision(&self, theirs: &Hello) -> Result<(), HandshakeError> {
+        if self.revision_min.get().is_some_and(|min| theirs.revision < *min) {
+            return Err(HandshakeError::Outdated {
+                from: theirs.from.node,
+                node: self.identity.node,
+            });
+        }
+        Ok(())
     }
 
     fn hello(&self, peer: &Peer, stream: StreamKind) -> Hello {

@@ -112,6 +112,11 @@ impl GrpcTransport {
         self.handshaker.foreign.set_standing(standing);
     }
 
+    /// Refuses all later handshakes with peers of a lower revision. Only the first call has an effect.
+    pub fn require_revision(&self, revision: Revision) {
+        self.handshaker.revision_min.get_or_init(|| revision);
+    }
+
     /// Tells the nodes that ask for the group that this node was started for an existing one.
     pub fn expect_history(&self) {
         self.handshaker.foreign.expect_history();

@@ -274,6 +274,7 @@ fn finish(plan: &Plan, intent: Intent, begun: Begun) -> Result<Opened, StartErro
         listens_as_member: settings.listens_as_member(),
         moved_to: moved_to.map(str::to_owned),
         port: settings.port.clone(),
+        revision_min: None,
         standing: if standing == Standing::Founding { Claim::Founding } else { Claim::Expected },
         expects_history: intent.expects_history(&facts),
         others,

@@ -6,7 +6,7 @@ mod transport;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use kontiki_core::{GroupId, Incarnation, LogStore, NodeId, ReplicaId, SnapshotStore};
+use kontiki_core::{GroupId, Incarnation, LogStore, NodeId, ReplicaId, Revision, SnapshotStore};
 use kontiki_driver::life::Policy;
 use kontiki_driver::protocol::AnyApp;
 use kontiki_driver::sessions::Answer;
@@ -142,6 +142,12 @@ impl Opened {
         machine: S,
     ) -> Result<Handle<S::Response>, StartError> {
         self.start_for(AnyMachine::new(machine), None, None, None).map(|(node, ..)| node)
+    }
+
+    /// Lets the built-in transport refuse peers of a lower revision. It is not a stable API.
+    #[doc(hidden)]
+    pub fn require_revision(&mut self, revision: Revision) {
+        self.network.revision_min = Some(revision);
     }
 
     /// Returns the snapshot files beside the log.

@@ -80,6 +80,7 @@ impl Handshaker {
         if self.peers.is_removed(from) {
             return Err(HandshakeError::Removed { from, node: ours.node });
         }
+        self.check_revision(&hello)?;
         Ok(hello)
     }
 

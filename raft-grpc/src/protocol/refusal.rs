@@ -65,6 +65,10 @@ pub(crate) enum HandshakeError {
     )]
     Version { theirs: u32, node: NodeId },
     #[error(
+        "the release of node {from:#} would skip entries in the log of node {node:#}; upgrade node {from:#}"
+    )]
+    Outdated { from: NodeId, node: NodeId },
+    #[error(
         "node {from:#} belongs to cluster {theirs}, node {node:#} to cluster {ours}; one of them has \
          the peer address or the data directory of another cluster, or began with another backup"
     )]
