@@ -6,6 +6,7 @@ mod callers;
 mod calls;
 mod disasters;
 mod down;
+mod everywhere;
 mod fairness;
 mod faults;
 mod ids;

@@ -2,11 +2,14 @@
 //!
 //! The list of these groups is not stored. Every host names them at each start, and then asks their leaders
 //! for its own changes. The host that leads also removes the members of hosts that have left the root.
+//!
+//! Invariant: a host gets its vote in the same change in which a former voter of the root loses its own. Beside
+//! a dead voter, it would raise the majority, and its next failure would stop the group.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
 
-use kontiki_core::{Change, GroupId, MemberState, Membership, NewMember, NodeId};
+use kontiki_core::{Change, GroupId, Member, MemberState, Membership, NewMember, NodeId};
 use kontiki_driver::host::placement::{member_for, on_host};
 use kontiki_driver::life::current_id;
 use tokio::time::{Instant, sleep};
@@ -84,11 +87,12 @@ impl Everywhere {
             let turn = self.turn.lock().await;
             let plan = |group: &Located| plan(&cluster.hosts(), cluster.this_host, group);
             // At rest, the own replica shows that nothing is to be done, and no message is sent.
-            if Located::among(own_report(&self.local, group)).is_none_or(|own| plan(&own).is_some())
+            if Located::among(own_report(&self.local, group))
+                .is_none_or(|own| !plan(&own).is_empty())
                 && self.has_room_for(group).await
                 && let Some(located) = locate(cluster, group).await
             {
-                located.change(cluster, Vec::from_iter(plan(&located))).await;
+                located.change(cluster, plan(&located)).await;
             }
             drop(turn);
             sleep(cluster.election_timeout).await;
@@ -96,33 +100,75 @@ impl Everywhere {
     }
 }
 
-/// Returns the next change that `host` asks for.
-fn plan(root: &Membership, host: NodeId, group: &Located) -> Option<Change> {
-    let is_voter = match root.member(host)?.state {
-        MemberState::VOTER => true,
-        MemberState::LEARNER => false,
-        _ => return None, // The root is changing the role of this host.
+/// Returns the next changes that `host` asks for.
+fn plan(root: &Membership, host: NodeId, group: &Located) -> Vec<Change> {
+    let is_voter = match root.member(host).map(|member| member.state) {
+        Some(MemberState::VOTER) => true,
+        Some(MemberState::LEARNER) => false,
+        _ => return Vec::new(), // The root is changing the role of this host.
     };
-    let Some(own) = on_host(&group.membership, host.get()) else {
-        let new = NewMember { id: member_for(&group.membership, host), address: String::new() };
-        return Some(if is_voter { Change::AddVoter(new) } else { Change::AddLearner(new) });
+    let members = &group.membership;
+    let take_vote = |change| [make_way(root, host, members), vec![change]].concat();
+    let Some(own) = on_host(members, host.get()) else {
+        let new = NewMember { id: member_for(members, host), address: String::new() };
+        return if is_voter {
+            take_vote(Change::AddVoter(new))
+        } else {
+            vec![Change::AddLearner(new)]
+        };
     };
     match own.state {
-        MemberState::LEARNER if is_voter => Some(Change::Promote(own.id)),
-        MemberState::VOTER if !is_voter => Some(Change::Demote(own.id)),
+        MemberState::LEARNER if is_voter => take_vote(Change::Promote(own.id)),
+        MemberState::VOTER if !is_voter => vec![Change::Demote(own.id)],
         _ if group.report.is_leader && group.report.member == own.id => {
             // A host with a new disk first gets its replica, so that the group keeps its size.
             let has_left = |host: NodeId| {
                 let present = current_id(root, host);
                 root.was_removed(host)
-                    && (root.was_removed(present)
-                        || on_host(&group.membership, present.get()).is_some())
+                    && (root.was_removed(present) || on_host(members, present.get()).is_some())
             };
-            let mut members = group.membership.members().iter();
-            members
-                .find(|member| has_left(member.id.host()))
-                .map(|member| Change::Remove(member.id))
+            let left = members.members().iter().find(|member| has_left(member.id.host()));
+            Vec::from_iter(left.map(|member| Change::Remove(member.id)))
         }
-        _ => None,
+        _ => Vec::new(),
+    }
+}
+
+/// Returns the changes that free a vote for `host`. They remove its earlier generations, or else retire one
+/// voter whose host no longer votes in the root.
+fn make_way(root: &Membership, host: NodeId, group: &Membership) -> Vec<Change> {
+    let present = |member: &Member| current_id(root, member.id.host());
+    let has_left = |member: &Member| root.was_removed(member.id.host());
+    let earlier =
+        group.members().iter().filter(|member| has_left(member) && present(member) == host);
+    let removals: Vec<_> = earlier.map(|member| Change::Remove(member.id)).collect();
+    if !removals.is_empty() {
+        return removals;
+    }
+    let retire = |voter: &Member| {
+        if has_left(voter) {
+            (!root.is_voter(present(voter))).then_some(Change::Remove(voter.id))
+        } else {
+            root.is_learner(voter.id.host()).then_some(Change::Demote(voter.id))
+        }
+    };
+    let voters = group.members().iter().filter(|member| member.state == MemberState::VOTER);
+    voters.filter_map(retire).take(1).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_new_voter_takes_the_vote_of_a_host_that_the_root_has_removed_or_demoted() {
+        let id = |id| NodeId::new(id).expect("not zero");
+        let group = Membership::new([1, 2, 3].map(id)).expect("voters");
+        let grown = Membership::new([1, 2, 3, 4].map(id)).expect("voters");
+        assert_eq!(make_way(&grown, id(4), &group), []);
+        for changes in [[Change::Remove(id(3))], [Change::Demote(id(3))]] {
+            let root = grown.changed(&changes, |_| true).expect("valid").after_joint();
+            assert_eq!(make_way(&root.expect("joint"), id(4), &group), changes);
+        }
     }
 }
