@@ -396,16 +396,17 @@ pub enum ChangeMembershipError {
     #[error(transparent)]
     ReplicaDown(Box<ReplicaDown>),
     /// The members of the root were not changed, because a host that would leave does not answer, and
-    /// may have the only replica of a group. Retry when it answers, or accept the loss with
+    /// a group has no majority without it. Retry when it answers, or accept the loss with
     /// [`force`](kontiki_core::ChangeSet::force).
     #[error(
-        "host {host} does not answer, and may have the only replica of group {group}; retry when it \
-         answers, or accept the loss: remove it with `ChangeSet::force` or --force"
+        "host {host} does not answer, and may have the only replica of group {group}, or one \
+         that its majority needs; retry when the group's hosts answer, or accept the loss: remove \
+         it with `ChangeSet::force` or --force"
     )]
     HostSilent {
         /// The host.
         host: u64,
-        /// The lowest id of the groups that no answering host has.
+        /// The lowest id of the groups without a majority that answers.
         group: GroupId,
     },
     /// A call of a hosted group has failed. Only replicas with the deprecated `named_errors` use this

@@ -48,7 +48,8 @@ impl<R: App> Host<R> {
 
     /// Returns this host's node of the root group. Change its members to add or remove a host. A
     /// host that answers and has replicas is not removed; move them first. A silent one is
-    /// [not removed](crate::membership::ChangeMembershipError::HostSilent) with a group's only replica.
+    /// [not removed](crate::membership::ChangeMembershipError::HostSilent) unless every group keeps a
+    /// majority that answers.
     pub fn root(&self) -> &Node<R> {
         &self.root
     }

@@ -8,6 +8,7 @@ pub(super) mod everywhere;
 pub(super) mod health;
 pub(super) mod locating;
 pub(super) mod lost;
+mod majorities;
 mod moving;
 pub(super) mod reclaiming;
 pub(super) mod recovery;

@@ -4,8 +4,8 @@
 //!    is refused. If it has none, it promises to take none while the request may be on its way.
 //! 2. From the request on, the root's members show the host as leaving, and it takes no replica.
 //! 3. A host that does not answer may be alive. It leaves only if a majority of the root's voters has
-//!    no answer either, and other hosts show a replica of every group.
-//! 4. Otherwise a group may be [lost](HostError::Lost) with it. That takes a forced change, or
+//!    no answer either, and [every group keeps a majority that answers](super::majorities).
+//! 4. Otherwise a group may end with it. That takes a forced change, or
 //!    the host's own answer with another disk. A refused connection proves no more than silence,
 //!    because a firewall or a proxy may refuse it.
 
@@ -22,7 +22,7 @@ use kontiki_driver::protocol::{Directive, Registry};
 use kontiki_platform::Boxed;
 use tokio::time::{timeout, timeout_at};
 
-use super::lost;
+use super::majorities;
 use crate::engine::link::HostRules;
 use crate::error::ChangeMembershipError;
 use crate::host::cluster::Cluster;
@@ -94,7 +94,7 @@ async fn check(
         return Ok(());
     }
     without_answer.remove(&host);
-    match lost::first_lacking(cluster, &Vec::from_iter(without_answer)).await {
+    match majorities::first_at_risk(cluster, &root, host, &without_answer).await {
         Some(group) => Err(ChangeMembershipError::HostSilent { host: given, group }),
         None => Ok(()),
     }

@@ -28,12 +28,17 @@ pub(in crate::host) async fn lost_groups(cluster: &Cluster) -> Vec<(GroupId, Str
     lost
 }
 
-/// Returns the first registered group of which none of these hosts shows a replica.
-pub(super) async fn first_lacking(cluster: &Cluster, hosts: &[NodeId]) -> Option<GroupId> {
+/// Returns the first registered group that is not known, and of which none of these hosts shows a replica.
+pub(super) async fn first_lacking(
+    cluster: &Cluster,
+    hosts: &[NodeId],
+    is_known: impl Fn(GroupId) -> bool,
+) -> Option<GroupId> {
     let mut after = GroupId::ROOT;
     loop {
         let mut groups = created_after(cluster, after).await;
         after = *groups.last()?;
+        groups.retain(|group| !is_known(*group));
         for &host in hosts {
             if !groups.is_empty()
                 && let Ok(Reply::Lacking(lacking)) =

@@ -82,6 +82,47 @@ fn a_silent_host_is_removed_if_others_have_all_groups() {
 }
 
 #[test]
+fn a_silent_host_stays_while_a_group_has_no_majority_that_answers() {
+    on_hosts(5, async |world, hosts| {
+        let one = hosts.get(1).await;
+        one.create(GROUP, [1, 4, 5], "").await.expect("created");
+        open(&one, 7).await.execute("a".into()).await.expect("executed");
+        [4, 5].into_iter().for_each(|host| world.machine(host).cut_power());
+        sleep(FAILOVER).await;
+        let remove =
+            async |host| one.root().change_membership(Change::Remove(id(host)).into()).await;
+        let silent = |host| Err(ChangeMembershipError::HostSilent { host, group: GROUP });
+        assert_eq!(remove(4).await, silent(4));
+
+        world.machine(5).start().await.expect("starts");
+        sleep(FAILOVER).await;
+        remove(4).await.expect("hosts 1 and 5 are a majority");
+        world.machine(5).cut_power();
+        sleep(FAILOVER).await;
+        assert_eq!(remove(5).await, silent(5));
+    });
+}
+
+#[test]
+fn a_host_that_is_being_replaced_counts_for_no_majority() {
+    on_hosts(5, async |world, hosts| {
+        let one = hosts.get(1).await;
+        one.create(GROUP, [1, 4, 5], "").await.expect("created");
+        world.settle().await;
+        world.machine(4).cut_power();
+        sleep(FAILOVER).await;
+        let new = Change::AddVoter(NewMember { id: id(6), address: "absent:7000".into() });
+        let set = ChangeSet { changes: vec![Change::Remove(id(4)), new], ..ChangeSet::default() };
+        one.root().change_membership(set).await.expect("announced");
+        world.machine(4).start().await.expect("starts");
+        world.machine(5).cut_power();
+        sleep(FAILOVER).await;
+        let removed = one.root().change_membership(Change::Remove(id(5)).into()).await;
+        assert_eq!(removed, Err(ChangeMembershipError::HostSilent { host: 5, group: GROUP }));
+    });
+}
+
+#[test]
 fn a_forced_removal_accepts_the_loss() {
     on_hosts(3, async |world, hosts| {
         let one = only_on_three(&hosts).await;

@@ -1,0 +1,93 @@
+//! Decides whether the groups can do without a silent host.
+//!
+//! Invariant: every group keeps a majority that answers. A group without one counts even if its reachable
+//! replicas do not name the host, because it may have moved there without them.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use futures_util::future::join_all;
+use kontiki_core::{GroupId, MemberState, Membership, NodeId};
+use kontiki_driver::host::placement::on_host;
+use kontiki_driver::host::planner::ReplicaReport;
+use kontiki_driver::protocol::{Format, Registered};
+
+use super::locating::Located;
+use super::lost;
+use crate::host::cluster::{Cluster, is_leaving};
+use crate::host::messages::{Question, Reply};
+
+/// The replicas on the hosts that answer.
+#[derive(Default)]
+struct Answers {
+    /// The replicas that know their members.
+    groups: BTreeMap<GroupId, Vec<ReplicaReport>>,
+    /// The hosts of a release without surveys, whose replicas count as sound.
+    earlier_releases: Vec<NodeId>,
+}
+
+/// Returns the first group that may need the `silent` host, according to the `others`.
+pub(super) async fn first_at_risk(
+    cluster: &Cluster,
+    root: &Membership,
+    silent: NodeId,
+    others: &BTreeSet<NodeId>,
+) -> Option<GroupId> {
+    let answers = Answers::gather(cluster, others).await;
+    let is_known = |group| answers.groups.contains_key(&group);
+    let unknown = lost::first_lacking(cluster, &answers.earlier_releases, is_known).await;
+    for (&group, replicas) in &answers.groups {
+        if answers.may_need(root, silent, replicas) && !is_given_up(cluster, group, replicas).await
+        {
+            return Some(unknown.map_or(group, |unknown| unknown.min(group)));
+        }
+    }
+    unknown
+}
+
+impl Answers {
+    async fn gather(cluster: &Cluster, hosts: &BTreeSet<NodeId>) -> Self {
+        let replies = join_all(hosts.iter().map(|host| cluster.ask(*host, Question::Survey))).await;
+        let mut answers = Self::default();
+        for (&host, reply) in hosts.iter().zip(replies) {
+            match reply {
+                Ok(Reply::Survey(survey)) => {
+                    for report in survey.replicas {
+                        if report.membership.is_some() {
+                            answers.groups.entry(report.group).or_default().push(report);
+                        }
+                    }
+                }
+                // All hosts know surveys from format 3 on.
+                Ok(_) if cluster.registry().format() < Format::Three => {
+                    answers.earlier_releases.push(host)
+                }
+                _ => {}
+            }
+        }
+        answers
+    }
+
+    fn may_need(&self, root: &Membership, silent: NodeId, replicas: &[ReplicaReport]) -> bool {
+        let Some(Located { membership, .. }) = Located::among(replicas.to_vec()) else {
+            return true;
+        };
+        let answers = |voter: NodeId| {
+            replicas.iter().any(|replica| replica.member == voter && replica.is_sound)
+                || self.earlier_releases.contains(&voter.host())
+        };
+        if on_host(&membership, silent.get()).is_some() {
+            return !membership
+                .has_quorum(|voter| answers(voter) && !is_leaving(root, voter.host()));
+        }
+        // The removal of a successor gives its voter the place back, for which the group may be waiting.
+        let state = root.member(silent).map(|member| member.state);
+        state != Some(MemberState::Learner { promote: true }) && !membership.has_quorum(answers)
+    }
+}
+
+/// Returns whether the application has removed a group, and left none of these replicas in service.
+async fn is_given_up(cluster: &Cluster, group: GroupId, replicas: &[ReplicaReport]) -> bool {
+    let record = cluster.registry().look(|registry| registry.get(cluster.id, group.0)).await;
+    matches!(record, Some(Registered::Removed(_)))
+        && !replicas.iter().any(|replica| replica.is_sound)
+}
