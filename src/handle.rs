@@ -74,7 +74,7 @@ impl<R: Send + 'static> Handle<R> {
     ///
     /// # Errors
     /// See [`ReadError`]. A [`Stale`](Consistency::Stale) read fails only when the node has
-    /// stopped; it waits for as long as it takes.
+    /// stopped, or its group was removed; it waits for as long as it takes.
     pub async fn read(&self, consistency: Consistency) -> Result<ReadPermit, ReadError> {
         self.link.read(consistency).await
     }

@@ -85,6 +85,8 @@ pub(crate) struct Shared<R> {
     pub(crate) save: OnceLock<Box<dyn Fn() -> Boxed<'static, ()> + Send + Sync>>,
     /// Set by a host before the callers of a replica that is down get their errors.
     pub(crate) down: Mutex<Option<Box<ReplicaDown>>>,
+    /// Set by a host while the group counts as removed. The replica then refuses even stale reads.
+    pub(crate) remnant: Mutex<Option<Box<ReplicaDown>>>,
 }
 
 /// The rules that a host adds to the calls of one of its replicas.
@@ -230,6 +232,9 @@ impl<R: Send + 'static> Link<R> {
     }
 
     async fn read_stale(&self, at_least: Index) -> Result<ReadPermit, ReadError> {
+        if lock(&self.remnant).is_some() {
+            return Err(self.explain(ReadError::NoLeader { leader: None }));
+        }
         let mut applied = self.applied.clone();
         let index = applied.wait_for(|applied| *applied >= at_least).await;
         match (index, &*self.stopped.borrow()) {
@@ -361,14 +366,15 @@ impl<R: Send + 'static> Link<R> {
 
     /// Returns the reason why this replica of a host is down, if it is.
     pub(crate) fn down(&self) -> Option<Box<ReplicaDown>> {
-        let mut down = lock(&self.down).clone()?;
+        let failure = lock(&self.down).clone();
+        let failure = failure.filter(|down| !down.awaits_repair || lock(&self.status).is_unaided());
+        let mut down = failure.or_else(|| lock(&self.remnant).clone())?;
         if let Some((hosts, host)) =
             self.host.get().and_then(|host| host.hosts()).zip(NodeId::new(down.host))
         {
             down.host = GivenId::of(&hosts, host).id;
         }
-        let status = lock(&self.status);
-        (!down.awaits_repair || status.is_unaided()).then_some(down)
+        Some(down)
     }
 
     /// Adds the group to the error of a call of the application, if that has asked for it.

@@ -67,6 +67,13 @@ impl ReplicaDown {
         Box::new(Self { awaits_repair: true, ..*Self::new(replica, reason.to_owned()) })
     }
 
+    /// Describes a replica that has missed the removal of its group.
+    pub(crate) fn remnant(replica: ReplicaId) -> Box<Self> {
+        let reason = "the group was removed on most of its hosts; call Host::remove on this host too, \
+                      or restore what Host::salvage saves as a new group";
+        Self::new(replica, reason.to_owned())
+    }
+
     pub(crate) fn damaged(replica: ReplicaId, had: Index, has: Index) -> Box<Self> {
         let (loss, or_salvage) = match has {
             Index::ZERO => {

@@ -157,9 +157,12 @@ impl<R: App> Host<R> {
     }
 
     /// Deletes this host's replica of a group **permanently**, without asking the other members. To
-    /// delete a group, call this on each of its hosts. Once the last replica is gone,
-    /// [`create`](Self::create) refuses the id. For a [lost](HostError::Lost) group, one call on any
+    /// delete a group, call this on each of its hosts. For a [lost](HostError::Lost) group, one call on any
     /// host suffices.
+    ///
+    /// The group ends once more than half of its voters are deleted. Any other replica is
+    /// [down](crate::ReplicaDown) as soon as its host learns of that, and keeps its files until this call.
+    /// [`create`](Self::create) then refuses the id, and backups omit the group.
     ///
     /// The host refuses every replica of the group from then on, even if the group was never created.
     /// Without a majority of the root, nothing is deleted.

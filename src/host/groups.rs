@@ -12,6 +12,7 @@ mod majorities;
 mod moving;
 pub(super) mod reclaiming;
 pub(super) mod recovery;
+pub(super) mod remnants;
 pub(super) mod restored;
 pub(super) mod search;
 pub(super) mod status;

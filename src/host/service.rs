@@ -20,7 +20,7 @@ use super::groups::departure::{self, RootRules};
 use super::groups::everywhere::Everywhere;
 use super::groups::recovery::{self, Recovery};
 use super::groups::status::{self, GroupStatus};
-use super::groups::{arranging, creating, health, locating, lost, reclaiming, restored};
+use super::groups::{arranging, creating, health, locating, lost, reclaiming, remnants, restored};
 use super::messages::{Address, Freshness, Question, Refusal, Reply, Request};
 use super::placement::{self, Controller, Placement};
 use super::remote::{OnHost, answer_on_host};
@@ -118,6 +118,7 @@ impl HostService {
         root.host.get_or_init(|| Box::new(RootRules(Arc::downgrade(cluster))));
         // Its first call also causes the turn in which the replicas start, which wait for the root.
         root.platform.spawn(restored::catch_up(Arc::clone(&self.local)));
+        root.platform.spawn(remnants::run(Arc::clone(&self.local)));
         if self.reclaims {
             root.platform.spawn(reclaiming::run(Arc::clone(&self.local)));
         }

@@ -1,7 +1,7 @@
 //! The replicas of this host that have started, as other tasks than the engine see them.
 
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 
 use kontiki_core::{Founding, GroupId, ReplicaId};
@@ -22,6 +22,7 @@ use crate::sync::lock;
 #[derive(Default)]
 pub(super) struct ReplicaTable {
     replicas: Mutex<BTreeMap<GroupId, Listed>>,
+    changes: AtomicUsize,
     is_shutting_down: AtomicBool,
 }
 
@@ -61,6 +62,20 @@ impl ReplicaTable {
         self.get(group)?.ok()
     }
 
+    pub(super) fn groups(&self) -> Vec<GroupId> {
+        lock(&self.replicas).keys().copied().collect()
+    }
+
+    /// Returns a number that changes whenever a replica is added or removed.
+    pub(super) fn changes(&self) -> usize {
+        self.changes.load(Ordering::Acquire)
+    }
+
+    /// Returns whether the replica of a group is only left over from its removal.
+    pub(super) fn is_remnant(&self, group: GroupId) -> bool {
+        self.running(group).is_some_and(|replica| lock(&replica.link.remnant).is_some())
+    }
+
     /// Returns exactly this replica, if it belongs to the group with this fingerprint.
     pub(super) fn member(&self, id: ReplicaId, fingerprint: u64) -> Option<Arc<Running>> {
         let replica = self.running(id.group)?;
@@ -95,6 +110,7 @@ impl ReplicaTable {
             Some(replica) => replicas.insert(group, replica),
             None => replicas.remove(&group),
         };
+        self.changes.fetch_add(1, Ordering::Release);
         drop(replicas); // Before the old state is dropped, which may take long.
     }
 

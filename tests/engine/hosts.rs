@@ -20,6 +20,7 @@ mod moves;
 mod naming;
 mod placement;
 mod release;
+mod remnants;
 mod restarts;
 mod restored;
 mod silence;

@@ -116,6 +116,12 @@ impl Registry {
         ids.take_while(move |_| cluster == self.cluster)
     }
 
+    /// Returns the number of groups that were removed on any host.
+    #[doc(hidden)]
+    pub fn removals(&self, cluster: u64) -> usize {
+        if cluster == self.cluster { self.removed.len() } else { 0 }
+    }
+
     /// Returns whether a host is known to have removed a group for good.
     pub fn has_banned(&self, cluster: u64, host: u64, group: u64) -> bool {
         cluster == self.cluster && self.bans.get(&host).is_some_and(|it| it.contains(&group))

@@ -233,6 +233,7 @@ impl<R: Send + 'static> Replica<R> {
             first_id: Default::default(),
             save: Default::default(),
             down: Mutex::default(),
+            remnant: Mutex::default(),
         });
         let replica = Self {
             driver,

@@ -72,6 +72,7 @@ impl HostService {
             // The caller may have the right type, and the replica may have failed for the wrong one. It
             // is shown as down before it has stopped.
             if replica.link.down().is_some_and(|down| !down.awaits_repair)
+                && !self.local.table.is_remnant(group)
                 && let StopReason::StateMachine(_) = replica.link.stopped().await
             {
                 return Err(HostError::of_stopped(&replica.link).await);

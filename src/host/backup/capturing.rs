@@ -131,7 +131,9 @@ pub(super) fn end_of_hold(cluster: &Cluster) -> Instant {
 async fn groups(local: &LocalHost) -> Result<Vec<GroupId>, HostError> {
     let groups = local
         .call(|it| it.host.replicas().map(|(id, _)| id.group).chain([GroupId::ROOT]).collect());
-    groups.await
+    let mut groups: Vec<_> = groups.await?;
+    groups.retain(|group| !local.table.is_remnant(*group));
+    Ok(groups)
 }
 
 /// Waits for more bytes than the budgets of pending commands have. Later commands queue behind that.

@@ -238,6 +238,9 @@ pub(in crate::host) async fn find(
     group: GroupId,
 ) -> Result<Presence, HostError> {
     local.wait_for_lost_groups().await?;
+    if local.table.is_remnant(group) {
+        return Ok(Presence::Absent { was_removed: true, is_full: false });
+    }
     local
         .call(move |HostGroups { host, .. }| match host.replica(group) {
             Some((_, founding)) => Presence::Replica(founding.encode()),

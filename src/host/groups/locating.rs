@@ -77,7 +77,7 @@ pub(in crate::host) async fn locate(cluster: &Cluster, group: GroupId) -> Option
 
 /// Returns the state of this host's replica, without waking it.
 pub(in crate::host) fn own_report(local: &LocalHost, group: GroupId) -> Option<ReplicaReport> {
-    let link = local.link_of(group)?;
+    let link = local.link_of(group).filter(|_| !local.table.is_remnant(group))?;
     let status = link.current_status();
     Some(report(group, &status, link.down().is_some() || status.stopped.is_some(), Vec::new()))
 }

@@ -100,6 +100,9 @@ pub(in crate::host) async fn answer_on_host(
         return Reply::Absence(Box::pin(search).await.ok().flatten());
     }
     match local.started(request.group()).await {
+        Ok(_) if local.table.is_remnant(request.group()) => {
+            Reply::Refused(HostError::NoGroup(request.group()).to_string())
+        }
         Ok(replica) => answer_with(&*replica.service, sender, request).await,
         Err(HostError::Failed { reason, .. }) => request.reply_if_down(could_not_start(&reason)),
         Err(error) => Reply::Refused(error.to_string()),
