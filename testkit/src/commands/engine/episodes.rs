@@ -13,6 +13,7 @@ use kontiki_testkit::world::{Fault, Machine};
 use super::cluster::{Cluster, OUTSIDE};
 use super::plan::{CRAWLING, Need, PACED, Plan, SECOND};
 
+mod absences;
 mod advice;
 mod beginnings;
 mod calls;
@@ -147,6 +148,8 @@ pub(super) const KINDS: &[Kind] = kinds! {
     groups::empty_host [Usual, Hosts, Unplaced, Unpaced],
     groups::firewall [Usual, Hosts, Movable],
     groups::slow_remote [Usual, Hosts, LongCalls],
+    absences::replace_majority [Usual, FiveFounders, Hosts, Unplaced, AutoJoin, Last],
+    absences::miss_removal [Usual, Hosts, Unpaced],
     placement::stay [Usual, Placed],
     placement::isolate [Placed],
     placement::lose_host [Usual, Placed, Unpaced, Movable],

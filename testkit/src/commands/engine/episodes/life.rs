@@ -240,7 +240,7 @@ pub(super) async fn introduce_secret(episode: &Episode) {
 }
 
 /// Restarts one machine after the other under load, so that all have the present settings.
-async fn roll(episode: &Episode) {
+pub(super) async fn roll(episode: &Episode) {
     let load = episode.start_usual_load();
     for machine in episode.world.machines() {
         machine.stop().await;
