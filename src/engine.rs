@@ -75,7 +75,10 @@ pub(crate) trait Groups: Send {
     /// Returns whether a restart would still have to know that the disk was restored.
     fn is_restoring(&self) -> bool;
 
-    /// Handles all inputs. `gone` lists the peers whose processes have ended. Returns whether a
+    /// Takes the inputs for the next turn. Read the clock for that turn afterwards.
+    fn take_inputs(&mut self);
+
+    /// Handles those inputs. `gone` lists the peers whose processes have ended. Returns whether a
     /// group has had a turn.
     fn turn(&mut self, now: Instant, root: &Raft, gone: &[NodeId], writes: &Writes) -> bool;
 
@@ -108,7 +111,7 @@ impl<R: Send + 'static> Engine<R> {
         let mut checked_at = self.root.now();
         let reason = loop {
             self.wait(&mut drained, timer.as_mut()).await;
-            let now = self.root.now();
+            let mut now = self.root.now();
             platform.allow_preemption().await;
             let reason = self.begin_root_turn(now, &mut drained);
             platform.allow_preemption().await;
@@ -121,6 +124,10 @@ impl<R: Send + 'static> Engine<R> {
             }
             if self.groups.as_mut().is_some_and(|groups| groups.shed_log(now)) {
                 self.root.completions().send(completion::Completion::LogIsFull);
+            }
+            if let Some(groups) = &mut self.groups {
+                groups.take_inputs();
+                now = self.root.now();
             }
             platform.allow_preemption().await;
             let (root, gone) = (self.root.driver.raft(), &drained.gone);
@@ -188,6 +195,7 @@ impl<R: Send + 'static> Engine<R> {
         drain(urgent, control, DRAIN_MAX.get());
         drain(bulky, bulk, DRAIN_MAX.get());
         drain(told, notices, DRAIN_MAX.get());
+        self.root.take_mail();
     }
 }
 

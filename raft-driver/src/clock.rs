@@ -278,8 +278,11 @@ impl Reading {
 }
 
 impl Running {
+    /// `now` may precede the reading, which another task can make during a turn of the engine.
     fn ms_at(self, now: Instant) -> u64 {
-        self.reading.clock_ms.saturating_add(now.since(self.at).as_millis() as u64)
+        let later_ms = now.since(self.at).as_millis() as u64;
+        let earlier_ms = self.at.since(now).as_millis() as u64;
+        self.reading.clock_ms.saturating_add(later_ms).saturating_sub(earlier_ms)
     }
 
     fn raise(&mut self, now: Instant, clock_ms: u64) {
@@ -287,5 +290,18 @@ impl Running {
             self.reading.clock_ms = clock_ms;
             self.at = now;
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_reading_during_a_turn_does_not_advance_the_time_of_that_turn() {
+        let clock = ReplicatedClock::new(Duration::from_secs(1));
+        let reading = Reading { term: Term(1), previous: Term(1), clock_ms: 5000 };
+        clock.on_reading(Instant(0) + Duration::from_millis(700), reading);
+        assert_eq!(clock.now_ms(Instant(0)), 4300);
     }
 }

@@ -61,6 +61,15 @@ impl<T> Mailbox<T> {
         lock(&self.items).as_mut().map(mem::take).unwrap_or_default()
     }
 
+    /// Moves all items to the end of `taken`.
+    pub(crate) fn take_into(&self, taken: &mut Vec<T>) {
+        if taken.is_empty() {
+            *taken = self.take();
+        } else {
+            taken.extend(self.take());
+        }
+    }
+
     /// Refuses further items, and returns those that are left.
     pub(crate) fn close(&self) -> Vec<T> {
         lock(&self.items).take().unwrap_or_default()

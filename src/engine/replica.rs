@@ -1,8 +1,11 @@
 //! A replica: one member of one group, with its driver, its state machine and its callers.
 //!
 //! The [engine](crate::engine) gives it a turn in three steps, and takes its writes and messages:
-//! [`take_mail`](Replica::take_mail), [`perform_tasks`](Replica::perform_tasks) and
+//! [`handle_mail`](Replica::handle_mail), [`perform_tasks`](Replica::perform_tasks) and
 //! [`dispatch`](Replica::dispatch).
+//!
+//! Invariant: no input is newer than the time of its turn. So the engine [takes the mail](Replica::take_mail)
+//! before it reads the clock. Otherwise a pause of its thread would backdate commands, and shorten their leases.
 
 mod complete;
 mod dispatch;
@@ -15,6 +18,7 @@ mod streams;
 mod tasks;
 
 use std::convert::Infallible;
+use std::mem;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, MutexGuard};
 
@@ -53,6 +57,9 @@ pub(crate) struct Replica<R> {
     /// False while too many entries of its host wait for the disk.
     pub(crate) has_room: bool,
     requests: Arc<Mailbox<Request<R>>>,
+    /// The mail for the next turn.
+    taken_requests: Vec<Request<R>>,
+    taken_completions: Vec<Completion<AnswerOf<R>>>,
     reader: AnyReader,
     worker: Arc<Worker<R>>,
     jobs_ended: Option<oneshot::Receiver<Infallible>>,
@@ -133,18 +140,24 @@ impl<R: Send + 'static> Replica<R> {
         self.proposals.awaits_callers() || self.reads.awaits_callers()
     }
 
+    /// Takes the completions and requests for the next turn. Read the clock for that turn afterwards.
+    pub(crate) fn take_mail(&mut self) {
+        self.worker.completions.take_into(&mut self.taken_completions);
+        self.requests.take_into(&mut self.taken_requests);
+    }
+
     /// Passes completions, requests and the timer to the driver. Returns the reason if the replica
     /// must stop.
-    pub(crate) fn take_mail(&mut self, now: Instant) -> Option<StopReason> {
+    pub(crate) fn handle_mail(&mut self, now: Instant) -> Option<StopReason> {
         self.proposals.begin_turn();
         self.reads.begin_turn();
         let mut reason = None;
-        for completion in self.worker.completions.take() {
+        for completion in mem::take(&mut self.taken_completions) {
             self.queued -= usize::from(matches!(completion, Completion::Task(Ok(_))));
             reason = self.complete(now, completion).or(reason);
         }
         self.count_committed();
-        let requests = self.requests.take();
+        let requests = mem::take(&mut self.taken_requests);
         self.facilities.room.add_permits(requests.len());
         self.request(now, requests);
         if self.driver.deadline(now).is_some_and(|due| due <= now) {
@@ -158,7 +171,8 @@ impl<R: Send + 'static> Replica<R> {
     pub(crate) fn halt(&mut self, reason: &StopReason) {
         self.refresh_views();
         self.views.is_removed.send_replace(*reason == StopReason::Removed);
-        let requests = self.requests.close();
+        let mut requests = mem::take(&mut self.taken_requests);
+        requests.extend(self.requests.close());
         self.facilities.room.add_permits(requests.len());
         requests.into_iter().for_each(|request| self.reject(request, RequestResult::Stopped));
         let now = self.now();
@@ -227,7 +241,7 @@ impl<R: Send + 'static> Replica<R> {
 impl<R> Drop for Replica<R> {
     fn drop(&mut self) {
         self.worker.is_stopping.store(true, Ordering::Relaxed);
-        self.facilities.room.add_permits(self.requests.close().len());
+        self.facilities.room.add_permits(self.taken_requests.len() + self.requests.close().len());
         self.worker.completions.close();
         let mut status = lock(&self.views.status);
         status.leadership =

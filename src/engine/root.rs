@@ -35,7 +35,7 @@ impl<R: Send + 'static> Engine<R> {
             }
             reason = root.on_notice(now, notice).or(reason);
         }
-        reason = root.take_mail(now).or(reason);
+        reason = root.handle_mail(now).or(reason);
         self.route(); // Before entries are applied, because other nodes wait for the messages.
         reason
     }

@@ -200,6 +200,23 @@ fn the_clock_of_a_caller_has_no_influence() {
 }
 
 #[test]
+fn a_pause_inside_a_turn_backdates_no_command() {
+    on_hosts(&[1], async |world, hosts| {
+        let host = hosts.get(1).await;
+        world.machine(1).preempt_threads(SECOND / 4);
+        for node in [host.root().clone(), host.open(GROUP).await.expect("opens")] {
+            let mut earlier = look(node.clone()).await;
+            for _ in 0..150 {
+                sleep(LATENCY).await;
+                let later = look(node.clone()).await;
+                earlier.assert_true(later);
+                earlier = later;
+            }
+        }
+    });
+}
+
+#[test]
 fn a_timer_is_on_time_during_rolling_restarts() {
     on_nodes(0, async |world, nodes| {
         let due = Instant::now() + 15 * SECOND;

@@ -240,6 +240,8 @@ impl<R: Send + 'static> Replica<R> {
             work: Default::default(),
             facilities: Arc::clone(facilities),
             requests,
+            taken_requests: Vec::new(),
+            taken_completions: Vec::new(),
             transport,
             reader,
             worker,

@@ -294,7 +294,8 @@ impl HostGroups {
         self.starts -= 1;
         let is_removed = self.host.replica(id.group).is_none_or(|(present, _)| present != id);
         match started {
-            Ok(Launched { hosted, running, stopped }) => {
+            Ok(Launched { mut hosted, running, stopped }) => {
+                hosted.take_mail(); // Its mail so far has woken the engine in vain.
                 self.running.insert(id.group, Running { id, hosted, stopped });
                 if is_removed {
                     return self.stop_replica(id.group, StopReason::Removed);
@@ -420,16 +421,26 @@ impl Groups for HostGroups {
         self.host.lacks_groups()
     }
 
-    fn turn(&mut self, now: Instant, root: &Raft, gone: &[NodeId], writes: &Writes) -> bool {
-        self.follow(now, root);
+    fn take_inputs(&mut self) {
         drain(&mut self.control, &mut self.received, DRAIN_MAX.get());
         drain(&mut self.bulk, &mut self.received, 2 * DRAIN_MAX.get());
-        self.received.drain(..).flatten().for_each(|message| self.host.receive(now, message));
-        gone.iter().for_each(|host| self.host.on_host_gone(now, *host));
         self.events.take().into_iter().for_each(|event| self.on_event(event));
         drain(&mut self.calls, &mut self.called, CALLS_MAX);
+        for id in self.facilities.bell.take_replicas() {
+            if let Some(running) =
+                self.running.get_mut(&id.group).filter(|running| running.id == id)
+            {
+                running.hosted.take_mail();
+            }
+            self.host.notify(id);
+        }
+    }
+
+    fn turn(&mut self, now: Instant, root: &Raft, gone: &[NodeId], writes: &Writes) -> bool {
+        self.follow(now, root);
+        self.received.drain(..).flatten().for_each(|message| self.host.receive(now, message));
+        gone.iter().for_each(|host| self.host.on_host_gone(now, *host));
         std::mem::take(&mut self.called).into_iter().for_each(|call| call(self));
-        self.facilities.bell.take_replicas().into_iter().for_each(|id| self.host.notify(id));
         self.host.on_timer(now);
         let mut has_worked = false;
         while let Some(id) = self.host.next_ready() {

@@ -19,7 +19,7 @@ impl Replica<Answer> {
         let _span = span(id.group).entered();
         host.begin_turn(now, id, &mut self.driver, &mut self.work);
         self.has_room = host.has_room();
-        let reason = self.take_mail(now).or_else(|| self.perform_tasks(now));
+        let reason = self.handle_mail(now).or_else(|| self.perform_tasks(now));
         host.end_turn(now, id, &mut self.driver, &mut self.work);
         if let Some(reason) = reason.or_else(|| self.has_finished(now)) {
             return Some(reason); // The callers get their errors once the host has left the reason.

@@ -17,6 +17,7 @@ mod absences;
 mod advice;
 mod beginnings;
 mod calls;
+mod clocks;
 mod disks;
 mod duties;
 mod faults;
@@ -75,6 +76,7 @@ pub(super) const KINDS: &[Kind] = kinds! {
     lasting::heal_majority [Peers],
     lasting::hinder_leader [Peers],
     lasting::hinder_favourite [FiveFounders, Unplaced],
+    clocks::preempt [Usual],
     disks::roll_back [Peers],
     disks::damage [Peers],
     disks::lose_disks [Peers],

@@ -7,7 +7,7 @@ use kontiki::Builder;
 use kontiki::host::HostLimits;
 use kontiki_testkit::Dice;
 
-use super::known_faults::{self, PREEMPTION_MAX};
+use super::known_faults;
 use super::own_log::OwnLog;
 
 pub(super) const SECOND: Duration = Duration::from_secs(1);
@@ -16,6 +16,9 @@ pub(super) const PACED: u64 = 150_000;
 pub(super) const CRAWLING: u64 = 20_000;
 /// The longest pause of a thread on a machine that is not busy.
 const SHORT_PREEMPTION: Duration = Duration::from_millis(5);
+/// The longest pause that lasts for a whole run: a tenth of the shortest election timeout. The episode
+/// `preempt` has longer ones.
+const LONG_PREEMPTION: Duration = Duration::from_millis(30);
 
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Plan {
@@ -198,7 +201,7 @@ impl Plan {
             stall_timeout: dice.pick(&[1, 3, 3]) * election_timeout,
             shrinks_thresholds: dice.chance(400),
             offers_copy: dice.chance(400),
-            preemption: dice.pick(&[Duration::ZERO, SHORT_PREEMPTION, PREEMPTION_MAX]),
+            preemption: dice.pick(&[Duration::ZERO, SHORT_PREEMPTION, LONG_PREEMPTION]),
             prefers_own_log: dice.chance(500),
             variety: dice.pick(&[Variety::Nothing, Variety::Sizes, Variety::Everything]),
             has_remote_callers: dice.chance(200),
