@@ -13,8 +13,8 @@ mod request;
 mod step;
 
 pub use admit::{Admission, Certificate, Liveness, Policy, admit, replacement, successor};
-pub use decide::{decide, superseding};
-pub use facts::{Answer, Disk, Heard, Intent, Knows, Log, Provisional, Recovery};
+pub use decide::{decide, decide_with, superseding};
+pub use facts::{Answer, Disk, Heard, Intent, Knows, Log, Provisional, Recovery, Senders};
 pub use ids::{ID_STEP, current_id, is_known, next_id, unused_id};
 pub use request::{Claim, Refusal, Request};
 pub use step::{Need, Obstacle, OldLog, Standing, Step};

@@ -1,13 +1,14 @@
 //! Gathers the facts for the decisions of a start, from the log and from the other nodes.
 
 use kontiki_core::{Incarnation, Index};
-use kontiki_driver::life::{Answer, Disk, Knows, Log, Provisional, is_known};
+use kontiki_driver::life::{Answer, Disk, Knows, Log, Provisional, Senders, is_known};
 use kontiki_grpc::internal::{Found, find_groups, mark};
 use kontiki_grpc::{Config, Discovered};
 use kontiki_storage::{Identity, Recovered, Wal};
 
 use super::log::Log as OpenLog;
 use super::own_log;
+use super::settings::Settings;
 use crate::host::was_admitted;
 
 /// The result of one question to the nodes in the settings.
@@ -37,6 +38,15 @@ impl Survey {
         members.retain(|member| member.group.cluster == self.found[answer].group.cluster);
         members
     }
+}
+
+pub(super) fn senders(settings: &Settings) -> Senders {
+    #[cfg(feature = "tls")]
+    let has_authority = settings.tls.as_ref().is_some_and(|tls| tls.authority.is_some());
+    #[cfg(not(feature = "tls"))]
+    let has_authority = false;
+    let is_plain = settings.seeds().split(',').any(|seed| seed.trim().starts_with("http://"));
+    if has_authority && !is_plain { Senders::Certified } else { Senders::Anyone }
 }
 
 pub(super) fn of_identity(found: Option<Identity>) -> Disk {

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use kontiki_core::{Incarnation, Index, NodeId};
 use kontiki_driver::life::{
-    Disk, Heard, Intent, Need, Obstacle, OldLog, Policy, Standing, Step, decide,
+    Disk, Heard, Intent, Need, Obstacle, OldLog, Policy, Standing, Step, decide, decide_with,
 };
 use kontiki_grpc::internal::Standing as Claim;
 use kontiki_storage::Recovered;
@@ -94,7 +94,7 @@ impl Start<'_> {
                 Step::Ask => {
                     self.deadline = Instant::now() + settings.engine.start_patience();
                     self.ask().await?;
-                    decide(intent, &self.disk, Heard::First(&self.survey.answers))
+                    self.decide(Heard::First(&self.survey.answers))
                 }
                 Step::Request { answer, id, need } => self.request(answer, id, need).await?,
                 Step::Wait(obstacle) => {
@@ -109,6 +109,10 @@ impl Start<'_> {
                 Step::Join { answer, id, old } => return self.join(answer, id, old).await,
             };
         }
+    }
+
+    fn decide(&self, heard: Heard<'_>) -> Step {
+        decide_with(&self.plan.intent, &self.disk, heard, facts::senders(&self.plan.settings))
     }
 
     async fn open(&mut self, cluster: u64, id: NodeId) -> Result<Step, StartError> {
@@ -155,7 +159,7 @@ impl Start<'_> {
         }
         sleep(JOIN_PAUSE).await;
         self.ask().await?;
-        Ok(decide(&self.plan.intent, &self.disk, Heard::Again(&self.survey.answers)))
+        Ok(self.decide(Heard::Again(&self.survey.answers)))
     }
 
     async fn found(&mut self, standing: Standing) -> Result<Begun, StartError> {
@@ -178,6 +182,7 @@ impl Start<'_> {
         let settings = &self.plan.settings;
         let (log, recovered) = self.log.take().expect("only an open log is resumed");
         note_founders(self.plan, &recovered);
+        note_removal(&self.survey, &recovered);
         let listeners = if settings.listens_as_member() {
             let founded = address_in(&recovered.founders, recovered.identity.node_id);
             bind_newer(settings, founded, stored_address(&recovered)).await?
@@ -312,6 +317,15 @@ fn finish(plan: &Plan, intent: Intent, begun: Begun) -> Result<Opened, StartErro
         has_tables: false,
         table_cache_bytes: settings.table_cache_bytes,
     })
+}
+
+/// Warns if a node resumes although an answer has it as removed. It may never hear from a member again.
+fn note_removal(survey: &Survey, Recovered { identity, .. }: &Recovered) {
+    let mut groups = survey.answers.iter().filter(|group| group.cluster == identity.cluster_id);
+    if let Some(group) = groups.find(|group| group.membership.was_removed(identity.node_id)) {
+        tracing::warn!(witness = %group.node.display(), "a group has removed this node, but cannot be \
+            told from a foreign one; if it is this node's group, start with an empty directory");
+    }
 }
 
 /// Logs a difference between the members in the settings and those in the log.

@@ -213,6 +213,29 @@ fn a_group_scales_down_and_up_with_the_same_ids() {
 }
 
 #[test]
+fn a_removed_volume_with_the_secret_returns_after_all_other_disks_were_replaced() {
+    simulate(async {
+        let site = Site::new(3);
+        let secret = kontiki::Secret::new("0123456789abcdef".repeat(2)).expect("long enough");
+        let with = |builder| open(builder).secret(&secret).return_after_removal();
+        let mut nodes = site.establish("a", with).await;
+        let pod = || with(site.founder(4).address(site.new_address(4)));
+        let four = Running::start(pod()).await;
+        four.settle(4).await;
+        stop(vec![four]).await;
+        nodes[0].node.change_membership(Change::Remove(id(4)).into()).await.expect("removed");
+        for (number, running) in (1..).zip(&mut nodes) {
+            running.node.shutdown().await;
+            site.lose_disk(number);
+            *running = Running::start(with(site.founder(number))).await;
+            running.read().await;
+            running.settle(3).await;
+        }
+        assert_eq!(Running::start(pod()).await.read().await, ["a"]);
+    });
+}
+
+#[test]
 fn a_lost_instance_is_replaced_with_a_new_id_a_new_address_or_both() {
     simulate(async {
         let site = Site::new(3);

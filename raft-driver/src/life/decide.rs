@@ -11,23 +11,37 @@
 
 use kontiki_core::{Index, LogPosition, NodeId};
 
-use super::facts::{Answer, Disk, Heard, Intent, Knows, Log, Provisional, Recovery};
+use super::facts::{Answer, Disk, Heard, Intent, Knows, Log, Provisional, Recovery, Senders};
 use super::ids::is_known;
 use super::step::{Need, Obstacle, OldLog, Standing, Step};
 
-/// Returns the next step of a node's start.
+/// Returns the next step of a node's start, if anyone may have sent the answers.
 pub fn decide(intent: &Intent, disk: &Disk, heard: Heard<'_>) -> Step {
+    decide_with(intent, disk, heard, Senders::Anyone)
+}
+
+/// Returns the next step of a node's start.
+pub fn decide_with(intent: &Intent, disk: &Disk, heard: Heard<'_>, senders: Senders) -> Step {
     match disk {
         Disk::Empty => begin(intent, heard),
         Disk::Closed { cluster, id } => open(intent, *cluster, *id),
-        Disk::Open(log) => resume(intent, log, heard),
+        Disk::Open(log) => resume(intent, log, heard, senders),
     }
 }
 
 /// Returns a group for which a log must make way, if all groups that answer agree on that.
 pub fn superseding<'a>(intent: &Intent, log: &Log, answers: &'a [Answer]) -> Option<&'a Answer> {
+    superseding_with(intent, log, answers, Senders::Anyone)
+}
+
+fn superseding_with<'a>(
+    intent: &Intent,
+    log: &Log,
+    answers: &'a [Answer],
+    senders: Senders,
+) -> Option<&'a Answer> {
     let groups = || answers.iter().filter(|group| exists(intent, log.id, group));
-    groups().next().filter(|_| groups().all(|group| supersedes(intent, group, log)))
+    groups().next().filter(|_| groups().all(|group| supersedes(intent, group, log, senders)))
 }
 
 fn begin(intent: &Intent, heard: Heard<'_>) -> Step {
@@ -76,7 +90,7 @@ fn open(intent: &Intent, cluster: u64, found: NodeId) -> Step {
     }
 }
 
-fn resume(intent: &Intent, log: &Log, heard: Heard<'_>) -> Step {
+fn resume(intent: &Intent, log: &Log, heard: Heard<'_>, senders: Senders) -> Step {
     let lacks_address = intent.listens_as_member && log.knows != Knows::Itself;
     let needs_group = intent.has_seeds && (lacks_address || log.knows == Knows::Nobody);
     let may_make_way = intent.has_seeds && (log.provisional.is_some() || intent.returns);
@@ -86,7 +100,7 @@ fn resume(intent: &Intent, log: &Log, heard: Heard<'_>) -> Step {
         Heard::Again([]) => return Step::Wait(Obstacle::Unreachable),
         Heard::First(answers) | Heard::Again(answers) => answers,
     };
-    if let Some(group) = superseding(intent, log, answers) {
+    if let Some(group) = superseding_with(intent, log, answers, senders) {
         let shared = match log.provisional {
             Some(Provisional::Restored(last)) if group.cluster == log.cluster => last,
             _ => LogPosition::ZERO,
@@ -190,14 +204,17 @@ fn is_founder_of(intent: &Intent, group: &Answer, id: NodeId) -> bool {
 }
 
 /// Returns whether a group will never count this log, and the node may give the log up.
-fn supersedes(intent: &Intent, group: &Answer, log: &Log) -> bool {
+fn supersedes(intent: &Intent, group: &Answer, log: &Log, senders: Senders) -> bool {
     let id = log.id;
     let is_same_cluster = group.cluster == log.cluster;
     let is_removed = is_same_cluster && group.membership.was_removed(id);
     let Some(provisional) = log.provisional else {
         // A foreign group may have the same ids, but none of the same disks.
         let shares_disk = log.marks.iter().any(|(id, mark)| group.marks.get(id) == Some(mark));
-        return intent.returns && is_removed && shares_disk;
+        // The own group has none either, once it has replaced them all.
+        let is_renewed = senders == Senders::Certified
+            && log.marks.keys().all(|id| group.membership.was_removed(*id));
+        return intent.returns && is_removed && (shares_disk || is_renewed);
     };
     if !is_same_cluster && intent.is_deliberate(log) {
         return false;

@@ -131,6 +131,15 @@ pub enum Heard<'a> {
     Again(&'a [Answer]),
 }
 
+/// The nodes from which answers can come.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Senders {
+    /// Any process at an address in the settings.
+    Anyone,
+    /// Only nodes with this node's secret, or with a certificate of its authority.
+    Certified,
+}
+
 impl Intent {
     /// Returns the intent of a node that has only its id and the founders as settings.
     pub fn new(id: NodeId, founders: Vec<NodeId>) -> Self {
