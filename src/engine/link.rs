@@ -2,6 +2,7 @@
 
 use std::fmt;
 use std::ops::Deref;
+use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
@@ -63,6 +64,8 @@ pub(crate) struct Shared<R> {
     pub(crate) applied: watch::Receiver<Index>,
     /// Becomes true when the replica stops because its removal is committed.
     pub(crate) is_removed: watch::Receiver<bool>,
+    /// True once a call on this node has requested its removal.
+    pub(crate) has_asked_to_leave: AtomicBool,
     /// The clock of the times in read permits.
     pub(crate) clock: Clock,
     pub(crate) time: ReplicatedClock,
@@ -267,6 +270,7 @@ impl<R: Send + 'static> Link<R> {
         set: ChangeSet,
         deadline: Instant,
     ) -> Result<Index, ChangeMembershipError> {
+        removal::note_request(self, &set);
         let result = match self.request_change(&set, deadline).await {
             Err(ChangeMembershipError::Unknown) => removal::conclude(self, &set, deadline).await,
             result => result,

@@ -5,6 +5,8 @@
 //! from a refused connection, and that is the answer. A request that was lost with its leader causes
 //! no such news, so the node repeats it. That is safe, because a member is removed only once.
 
+use std::sync::atomic::Ordering;
+
 use kontiki_core::{Change, ChangeError, ChangeSet, Index, MemberState, Membership, NodeId};
 use kontiki_driver::life::{ID_STEP, successor};
 use tokio::time::Instant;
@@ -43,6 +45,13 @@ fn predecessors(group: &Membership, first: NodeId, own: NodeId) -> Vec<NodeId> {
     }
     let generations = own.get().saturating_sub(first.get()) / ID_STEP;
     (1..=generations).filter_map(|back| NodeId::new(own.get() - back * ID_STEP)).collect()
+}
+
+/// Notes whether `set` removes this node, so that it takes the news of its removal for the answer.
+pub(super) fn note_request<R>(link: &Link<R>, set: &ChangeSet) {
+    if set.changes.contains(&Change::Remove(lock(&link.status).id)) {
+        link.has_asked_to_leave.store(true, Ordering::Release);
+    }
 }
 
 /// Finds the outcome of `set` after the engine has reported it as unknown. A node that has missed the new

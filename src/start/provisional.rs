@@ -4,10 +4,11 @@
 //! to be the first. So its log is *provisional* until a leader writes to it. If the group exists without
 //! that log, the node stops, and its next start joins the group as with an empty directory.
 
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use kontiki_core::{Index, NodeId};
-use kontiki_driver::life::{Intent, Log, Provisional, superseding};
+use kontiki_driver::life::{Intent, Knows, Log, Provisional, superseding};
 use kontiki_grpc::{Config, PeerEvent, Refused};
 use tokio::time::sleep;
 
@@ -48,7 +49,9 @@ impl Newcomer {
                 return None;
             }
             let survey = Survey::take(&self.transport).await;
-            if let Some(group) = superseding(&self.intent, &self.log, &survey.answers) {
+            if let Some(group) = superseding(&self.intent, &self.log, &survey.answers)
+                && !(self.is_leaving(link) && group.membership.was_removed(self.log.id))
+            {
                 return Some(advice(group.node));
             }
         }
@@ -60,6 +63,7 @@ impl Newcomer {
             PeerEvent::FoundedBefore { peer, cluster } => {
                 self.intent.is_own_cluster(cluster.0, &self.log).then_some(peer)
             }
+            PeerEvent::RefusedUs { reason: Refused::Removed, .. } if self.is_leaving(link) => None,
             // A removal may concern an earlier disk, whose member was replaced. The next start finds out.
             PeerEvent::RefusedUs {
                 peer,
@@ -69,6 +73,11 @@ impl Newcomer {
             _ => None,
         };
         witness.filter(|_| self.is_provisional(link)).map(|peer| advice(*peer))
+    }
+
+    /// Returns whether the node has got its id from the group, and has asked for its removal since.
+    fn is_leaving<R>(&self, link: &Link<R>) -> bool {
+        self.log.knows == Knows::Nobody && link.has_asked_to_leave.load(Ordering::Acquire)
     }
 
     fn is_provisional<R>(&self, link: &Link<R>) -> bool {

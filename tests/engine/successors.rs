@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use kontiki::membership::Change;
-use kontiki::{Builder, JoinAs, PeerTls};
+use kontiki::{Builder, JoinAs, PeerTls, StopReason};
 use kontiki_grpc::kontiki_tls::{Authority, Identity, Pem};
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair};
 use tokio::time::{Instant, sleep};
@@ -82,6 +82,22 @@ fn a_node_that_leaves_during_its_rejoin_leaves_no_dead_voter() {
         site.lose_disk(3);
         let three = Running::start(site.founder(3).rejoin()).await;
         three.node.leave().await.expect("it leaves");
+        expect_members(&nodes[0], "1, 2").await;
+    });
+}
+
+#[test]
+fn a_node_that_leaves_before_its_first_entry_stops_as_removed() {
+    simulate(async {
+        let site = Site::new(3);
+        let mut nodes = site.establish("a", open).await;
+        stop(nodes.split_off(2)).await;
+        site.lose_disk(3);
+        [1, 2].into_iter().for_each(|from| world().network().delay(from, 3, ELECTION / 20));
+        let three = Running::start(open(site.founder(3))).await;
+        three.node.leave().await.expect("it leaves");
+        let status = three.node.status();
+        assert_eq!((status.last.0, status.stopped), (0, Some(StopReason::Removed)));
         expect_members(&nodes[0], "1, 2").await;
     });
 }

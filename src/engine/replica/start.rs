@@ -212,6 +212,7 @@ impl<R: Send + 'static> Replica<R> {
             members: members_seen,
             applied: applied_seen,
             is_removed: is_removed_seen,
+            has_asked_to_leave: AtomicBool::new(false),
             stopped: stopped_seen,
             clock: *clock,
             time,

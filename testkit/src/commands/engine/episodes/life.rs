@@ -1,8 +1,8 @@
 //! Machines that come and go while another change is pending. The group must heal without an operator.
 
-use kontiki::GroupId;
 use kontiki::kontiki_grpc::{Config, discover};
 use kontiki::membership::{Change, MemberState, Membership};
+use kontiki::{GroupId, StopReason};
 use kontiki_testkit::world::Machine;
 use tokio::time::sleep;
 
@@ -107,7 +107,13 @@ pub(super) async fn leave_early(episode: &Episode) {
     episode.lose_disk(machine);
     retry(async || machine.start().await.map_err(|end| end.to_string())).await;
     machine.delay_disk(SECOND / episode.pick([4, 1000]));
+    let node = root(machine).expect("it runs");
     growth::leave_root(episode, machine).await;
+    let end = node.status().stopped;
+    assert!(
+        !matches!(end, Some(StopReason::WrongDisk(_))),
+        "a node that has left stops with {end:?}"
+    );
 }
 
 /// Recovers the cluster from a member that loses its disk both before and after that.
