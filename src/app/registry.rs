@@ -3,7 +3,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use kontiki_driver::protocol::{Control, Format, Phase, Registration, Registry, Replica};
+use kontiki_driver::protocol::{
+    Control, Format, FormatNumber, Phase, Registration, Registry, Replica,
+};
 use kontiki_driver::sessions::Answer;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -27,6 +29,10 @@ impl RootRegistry {
     /// Returns the format of the root, from format 2 on. All hosts can read it.
     pub(crate) fn format(&self) -> Format {
         self.0.facts.borrow().overview.format.max(Format::Two)
+    }
+
+    pub(super) fn format_number(&self) -> FormatNumber {
+        self.0.facts.borrow().format
     }
 
     /// Returns whether the root is known to have format 4, which all groups may then use.

@@ -307,7 +307,19 @@ impl Service {
         let now = self.link.platform.unix_time();
         let unix_ms = u64::try_from(now.as_millis()).unwrap_or(u64::MAX);
         let check = Control::Check { roster: self.roster(), unix_ms, is_start };
-        self.propose(&check, self.link.deadline()).await
+        let origin = self.link.origin.get().filter(|_| self.format_number() >= FormatNumber::FIVE);
+        let entry =
+            origin.map_or_else(|| check.encode(), |origin| check.encode_with_origin(*origin));
+        Ok(self.session.propose(entry, self.link.deadline()).await? == Outcome::Ticked)
+    }
+
+    /// Returns the newest format in which this replica may propose.
+    pub(super) fn format_number(&self) -> FormatNumber {
+        let own = self.facts.borrow().format;
+        match &self.deployment {
+            Deployment::Node(_) => own,
+            Deployment::Hosted { root, .. } => own.max(root.format_number()),
+        }
     }
 
     /// See [`Node::force_state`](super::Node::force_state).

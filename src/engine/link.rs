@@ -84,6 +84,8 @@ pub(crate) struct Shared<R> {
     pub(crate) host: OnceLock<Box<dyn HostRules>>,
     /// The id in the node's settings, if the builder has started it.
     pub(crate) first_id: OnceLock<NodeId>,
+    /// A number that all members have stored, and that each restore or recovery changes. The builder sets it.
+    pub(crate) origin: OnceLock<u64>,
     /// Saves a state that is durable by itself, so that a snapshot can include all of it.
     pub(crate) save: OnceLock<Box<dyn Fn() -> Boxed<'static, ()> + Send + Sync>>,
     /// Set by a host before the callers of a replica that is down get their errors.

@@ -298,6 +298,7 @@ impl Opened {
                 database.close().await;
             }
         };
+        let cluster_id = recovered.identity.cluster_id;
         let launch = Launch {
             config,
             saved: recovered.into_saved(machine.applied()),
@@ -312,6 +313,7 @@ impl Opened {
         let node = launch.start()?;
         node.link().metrics.meters.get_or_init(|| meters.clone());
         node.link().first_id.get_or_init(|| first_id);
+        node.link().origin.get_or_init(|| cluster_id);
         let serving = attach(&node);
         let link = node.link();
         let duties = async move {

@@ -311,3 +311,18 @@ fn a_group_on_a_restarted_host_waits_for_the_time_but_not_for_ever() {
         first.assert_no_gain(look_locally().await);
     });
 }
+
+#[test]
+fn the_clock_of_a_group_jumps_at_each_restore() {
+    on_hosts(&[1], async |_, hosts| {
+        let host = hosts.get(1).await;
+        let mut node = host.root().clone();
+        for group in [8, 9].map(GroupId) {
+            let before = look(node.clone()).await;
+            node.backup("/backup").await.expect("saved");
+            host.restore(group, [1], "alarm", "/backup").await.expect("restored");
+            node = host.open(group).await.expect("opens");
+            assert!(look(node.clone()).await.time >= before.time + 29 * SECOND);
+        }
+    });
+}

@@ -7,6 +7,7 @@
 //!   f5 4b │ 3 │ a `CommandKey` │ a command as above                                   from format 4 on
 //!   f5 4b │ 4 │ a `Control` in bincode                                                from format 4 on
 //!   f5 4b │ 5 │ a `Control` in bincode                                                from format 5 on
+//!   f5 4b │ 6 │ origin u64 │ a `Control` in bincode                                   from format 5 on
 //!   Numbers are little-endian.
 //! ```
 //! In format 1 an entry is a bare frame of the sessions, with a command in bincode. Releases that
@@ -32,6 +33,7 @@ const CONTROL: u8 = 2;
 const KEYED: u8 = 3;
 const CONTROL_IN_FORMAT_4: u8 = 4;
 const CONTROL_IN_FORMAT_5: u8 = 5;
+const CONTROL_WITH_ORIGIN: u8 = 6;
 
 /// The contents of an entry.
 pub(super) enum Contents<'a> {
@@ -155,7 +157,7 @@ pub fn is_in_format_4(entry: &[u8]) -> bool {
 pub(super) fn format_begun_by(entry: &[u8]) -> Option<FormatNumber> {
     match entry.strip_prefix(&MAGIC)? {
         [CONTROL_IN_FORMAT_4, ..] => Some(FormatNumber::FOUR),
-        [CONTROL_IN_FORMAT_5, ..] => Some(FormatNumber::FIVE),
+        [CONTROL_IN_FORMAT_5 | CONTROL_WITH_ORIGIN, ..] => Some(FormatNumber::FIVE),
         _ => (head_in(entry)?.1.order != Order::BeforeFormat4).then_some(FormatNumber::FOUR),
     }
 }
@@ -163,6 +165,12 @@ pub(super) fn format_begun_by(entry: &[u8]) -> Option<FormatNumber> {
 /// Returns the bytes that precede the label of a command with this key.
 pub(super) fn key_prefix(key: CommandKey<'_>) -> Vec<u8> {
     [&MAGIC[..], &[KEYED], &key.encode()].concat()
+}
+
+/// Returns the [origin](Control::encode_with_origin) that an entry names.
+pub(super) fn origin_in(entry: &Entry) -> Option<u64> {
+    let Payload::Command(bytes) = &entry.payload else { return None };
+    bytes.strip_prefix(&[MAGIC[0], MAGIC[1], CONTROL_WITH_ORIGIN])?.try_get_u64_le().ok()
 }
 
 /// Returns the time in an entry that fires a timer.
@@ -205,8 +213,19 @@ impl Control {
             4 => CONTROL_IN_FORMAT_4,
             5.. => CONTROL_IN_FORMAT_5,
         };
+        self.encode_after(&[kind])
+    }
+
+    /// Returns an entry of format 5 that names the *origin* of the group: a number on which all members
+    /// agree, and which each restore or recovery changes.
+    #[doc(hidden)]
+    pub fn encode_with_origin(&self, origin: u64) -> Bytes {
+        self.encode_after(&[&[CONTROL_WITH_ORIGIN][..], &origin.to_le_bytes()].concat())
+    }
+
+    fn encode_after(&self, head: &[u8]) -> Bytes {
         let control = encode(self).expect("bincode encodes numbers and lists");
-        [&MAGIC[..], &[kind], &control].concat().into()
+        [&MAGIC[..], head, &control].concat().into()
     }
 }
 
@@ -297,10 +316,10 @@ impl<'a> Contents<'a> {
     /// Decodes an entry if it is a control entry.
     #[inline]
     pub(super) fn control(bytes: &[u8]) -> Option<Control> {
-        let [CONTROL | CONTROL_IN_FORMAT_4 | CONTROL_IN_FORMAT_5, control @ ..] =
-            bytes.strip_prefix(&MAGIC)?
-        else {
-            return None;
+        let control = match bytes.strip_prefix(&MAGIC)? {
+            [CONTROL | CONTROL_IN_FORMAT_4 | CONTROL_IN_FORMAT_5, control @ ..] => control,
+            [CONTROL_WITH_ORIGIN, rest @ ..] => rest.get(size_of::<u64>()..)?,
+            _ => return None,
         };
         decode(control).ok()
     }

@@ -11,17 +11,18 @@
 use std::collections::BTreeMap;
 use std::io::{self, Read};
 
-use kontiki_core::Term;
+use kontiki_core::Entry;
 use serde::{Deserialize, Serialize};
 
-use super::entry::{Control, FirstPart, Label};
+use super::entry::{Control, FirstPart, Label, origin_in};
 use super::format::{Format, FormatNumber};
 use super::keys::Keys;
 use super::registry::Registry;
 use super::rejections::Rejections;
 
-/// The least jump of the term when a group is restored or recovered. Elections never make one.
-const TERM_JUMP_MIN: u64 = 1 << 20;
+/// The gap in terms that counts as a restore if a check names no origin, as before format 5. A founder that
+/// restores late causes such a gap too, but those entries must keep the effect that they have had.
+const UNNAMED_RESTORE_TERMS: u64 = 1 << 20;
 /// More than the replicated clock lags in an idle group.
 const CLOCK_LAG_MS: u64 = 30_000;
 /// The most shapes of commands that are told apart.
@@ -70,6 +71,8 @@ struct Anchor {
     term: u64,
     clock_ms: u64,
     unix_ms: u64,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    origin: Option<u64>,
 }
 
 impl Group {
@@ -121,13 +124,18 @@ impl Group {
     ///
     /// A restored group has lost the time since its backup, during which its clock ran on. It adds
     /// the difference in the time of day, which is the only evidence that is left.
-    pub(super) fn clock_at_check(&mut self, term: Term, clock_ms: u64, unix_ms: u64) -> u64 {
-        let restored = self.anchor.filter(|it| term.0.saturating_sub(it.term) >= TERM_JUMP_MIN);
+    pub(super) fn clock_at_check(&mut self, check: &Entry, clock_ms: u64, unix_ms: u64) -> u64 {
+        let term = check.term.0;
+        let origin = origin_in(check);
+        let restored = self.anchor.filter(|anchor| match anchor.origin.zip(origin) {
+            Some((earlier, present)) => earlier != present,
+            None => term.saturating_sub(anchor.term) >= UNNAMED_RESTORE_TERMS,
+        });
         let clock_ms = restored.map_or(clock_ms, |anchor| {
             let lost_ms = unix_ms.saturating_sub(anchor.unix_ms).saturating_add(CLOCK_LAG_MS);
             clock_ms.max(anchor.clock_ms.saturating_add(lost_ms))
         });
-        self.anchor = Some(Anchor { term: term.0, clock_ms, unix_ms });
+        self.anchor = Some(Anchor { term, clock_ms, unix_ms, origin });
         clock_ms
     }
 

@@ -4,6 +4,7 @@ mod format;
 mod generated;
 mod group;
 mod order;
+mod origins;
 mod releases;
 mod replicas;
 mod runs;

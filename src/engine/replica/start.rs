@@ -232,6 +232,7 @@ impl<R: Send + 'static> Replica<R> {
             runtime: tokio::runtime::Handle::current(),
             host: Default::default(),
             first_id: Default::default(),
+            origin: Default::default(),
             save: Default::default(),
             down: Mutex::default(),
             remnant: Mutex::default(),

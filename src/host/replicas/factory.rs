@@ -289,6 +289,8 @@ impl Launch {
         let mut rules = GroupRules::new(&table, cluster.root().clone(), id.group);
         rules.names_group = options.names_group;
         link.metrics.group.get_or_init(|| id.group);
+        // The founding of a restored group has the checksum of its backup.
+        link.origin.get_or_init(|| cluster.id ^ id.group.0 ^ founding.fingerprint());
         link.host.get_or_init(|| Box::new(rules));
         // The host keeps the replica running, not its handles.
         let handle = Handle::new(link.clone(), oneshot::channel().0);

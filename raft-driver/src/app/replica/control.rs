@@ -68,7 +68,7 @@ impl<A: AnyApp + ?Sized> Replica<A> {
 
     fn check(&mut self, entry: &Entry, roster: Roster, unix_ms: u64) {
         if self.group.phase == Phase::Founded {
-            let clock_ms = self.group.clock_at_check(entry.term, self.sessions.clock_ms(), unix_ms);
+            let clock_ms = self.group.clock_at_check(entry, self.sessions.clock_ms(), unix_ms);
             self.sessions.advance(clock_ms);
             self.group.keys.expire(self.sessions.clock_ms());
         }

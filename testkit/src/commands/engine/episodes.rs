@@ -110,6 +110,7 @@ pub(super) const KINDS: &[Kind] = kinds! {
     founders::lose_late_disk [Peers, Unplaced, Movable],
     founders::miss_first_leader [Peers, Unplaced, Movable, NeverFounding],
     founders::restore_late [Peers, Unplaced, Movable],
+    founders::restore_beside [Peers, Unplaced, Movable],
     advice::unwanted_node [Usual, Nodes, AutoJoin],
     advice::lost_majority [Usual, Nodes, AutoJoin],
     advice::one_address [Usual, Hosts],

@@ -59,16 +59,8 @@ pub(super) async fn miss_first_leader(episode: &Episode) {
 /// Lets a founder restore the backup so late that its first term is far above that of the group. The
 /// log of another must not pass for one that was only restored, even if a successor is announced.
 pub(super) async fn restore_late(episode: &Episode) {
-    let machines = begin_again(episode, None);
-    episode.complete_root().await;
-    let empty = retry(async || episode.back_up(&machines[0]).await).await;
-    begin_again(episode, Some(empty));
+    let machines = restore_without_first(episode).await;
     let (late, early) = machines.split_at(1);
-    start_and_write(episode, early).await;
-    early.iter().for_each(Machine::cut_power);
-    episode.world.machine(OUTSIDE).kill();
-    episode.world.set_time_limit(episode.world.elapsed() + 31 * HOUR);
-    advance(30 * HOUR).await;
     run_and_try_writing(episode, &[late, &early[..1]].concat()).await;
     machines.iter().for_each(Machine::cut_power);
     episode.finish_beginning().await;
@@ -80,6 +72,27 @@ pub(super) async fn restore_late(episode: &Episode) {
     drop(member.replace_member(node_id(kept.id())).await);
     kept.start().await.expect("there is no fault");
     assert_eq!(host_of(kept), kept.id(), "a log with acknowledged writes was given up");
+}
+
+/// Lets such a founder join a group that serves. Its term must not make the clock jump, as a restore does.
+pub(super) async fn restore_beside(episode: &Episode) {
+    let machines = restore_without_first(episode).await;
+    start_and_write(episode, &machines[1..]).await;
+    episode.finish_beginning().await;
+}
+
+/// Restores a backup on all machines but the first, and keeps them down for 30 hours.
+async fn restore_without_first(episode: &Episode) -> Vec<Machine> {
+    let machines = begin_again(episode, None);
+    episode.complete_root().await;
+    let empty = retry(async || episode.back_up(&machines[0]).await).await;
+    begin_again(episode, Some(empty));
+    start_and_write(episode, &machines[1..]).await;
+    machines[1..].iter().for_each(Machine::cut_power);
+    episode.world.machine(OUTSIDE).kill();
+    episode.world.set_time_limit(episode.world.elapsed() + 31 * HOUR);
+    advance(30 * HOUR).await;
+    machines
 }
 
 /// Empties all disks, and returns the machines in a random order.

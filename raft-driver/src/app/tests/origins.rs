@@ -1,0 +1,50 @@
+//! From format 5 on, checks name the origin of their group, and only a new origin counts as a restore.
+
+use super::group::{Log, Node};
+use super::*;
+use crate::protocol::{Control, FormatNumber, Response, Roster};
+
+/// A group after a check with the origin 7, at the time zero. See [`super::format`] for the layout.
+const FORMAT_5: &str = include_str!("format-5.txt");
+
+/// Responds with the replicated time in seconds.
+#[derive(Default, Serialize, Deserialize)]
+struct Watch;
+
+impl App for Watch {
+    type Command = ();
+    type Response = u64;
+
+    fn apply(&mut self, context: &Context, (): ()) -> u64 {
+        context.time.as_secs()
+    }
+}
+
+fn check(log: &mut Log, origin: u64) {
+    let roster = Roster { voters: vec![1, 2, 3], learners: Vec::new() };
+    let check = Control::Check { roster, unix_ms: log.unix_ms, is_start: false };
+    log.push(check.encode_with_origin(origin));
+}
+
+#[test]
+fn the_clock_of_a_recorded_group_jumps_with_its_origin_and_not_with_its_term() {
+    let (entries, snapshot) = format::read(FORMAT_5);
+    let mut log = Log::founded(Watch);
+    log.entries.clear();
+    entries.into_iter().for_each(|entry| _ = log.push(entry));
+    log.session = log.entries.len() as u64 - 1;
+    let mut nodes = [Node::new(1, Watch), Node::new(2, Watch)];
+    nodes[0].follow(&log);
+    nodes[1].0.restore(Index(log.entries.len() as u64), &mut &snapshot[..]).expect("readable");
+    for node in &nodes {
+        assert_eq!(node.0.view().look(|replica| replica.format()), FormatNumber::FIVE);
+    }
+    log.term = Term(1 << 30);
+    for (origin, seconds) in [(7, 0), (8, 3630), (8, 3630)] {
+        log.unix_ms += 3_600_000;
+        check(&mut log, origin);
+        for node in &mut nodes {
+            assert_eq!(node.execute(&mut log, ()), Response::Executed(seconds));
+        }
+    }
+}
