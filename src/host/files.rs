@@ -4,6 +4,8 @@
 //! The files are deleted only after the tombstone of their replica is durable. The directory goes last, so
 //! that a start finds every deletion that was interrupted.
 
+mod earlier_groups;
+
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};

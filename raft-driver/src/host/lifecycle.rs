@@ -85,6 +85,12 @@ impl Host {
         self.earlier_groups = groups;
     }
 
+    /// Returns the groups of [`set_earlier_groups`](Self::set_earlier_groups).
+    #[doc(hidden)]
+    pub fn earlier_groups(&self) -> &BTreeSet<GroupId> {
+        &self.earlier_groups
+    }
+
     /// Takes the registered groups of which this restored host is a founder. It may have had those that
     /// its disk does not know, so each gets a restored replica, and cannot be founded a second time.
     pub fn add_lost_groups(&mut self, groups: impl IntoIterator<Item = (GroupId, Founding)>) {

@@ -13,7 +13,7 @@ use crate::host::messages::{Question, Refusal, Reply};
 use crate::host::replicas::LocalHost;
 
 /// The maximum number of ids in one question.
-const IDS_MAX: Threshold = Threshold { usual: 10_000, shrunk: 2 };
+pub(super) const IDS_MAX: Threshold = Threshold { usual: 10_000, shrunk: 2 };
 /// The number of lost groups at which the search ends, and the time after which it does.
 const LOST_MAX: usize = 100;
 const PATIENCE: Duration = Duration::from_secs(2);
@@ -82,7 +82,10 @@ async fn find_lost(cluster: &Cluster, lost: &mut Vec<(GroupId, String)>) -> Opti
 }
 
 /// Returns those of the groups that no host has, or `None` if a host does not answer.
-async fn lacking_everywhere(cluster: &Cluster, mut groups: Vec<GroupId>) -> Option<Vec<GroupId>> {
+pub(super) async fn lacking_everywhere(
+    cluster: &Cluster,
+    mut groups: Vec<GroupId>,
+) -> Option<Vec<GroupId>> {
     let hosts = cluster.hosts();
     for host in hosts.members().iter().map(|member| member.id) {
         if groups.is_empty() {

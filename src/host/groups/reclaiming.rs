@@ -67,7 +67,7 @@ fn plan(cluster: &Cluster, group: &Located) -> Option<Vec<Change>> {
     (!changes.is_empty() && !overlaps(&group.membership, former, new)).then_some(changes)
 }
 
-async fn survey(cluster: &Cluster) -> BTreeMap<GroupId, Vec<ReplicaReport>> {
+pub(super) async fn survey(cluster: &Cluster) -> BTreeMap<GroupId, Vec<ReplicaReport>> {
     let mut groups = BTreeMap::<_, Vec<_>>::new();
     for host in cluster.reachable_hosts() {
         let asking =

@@ -1,15 +1,25 @@
 //! Tells a restored host what the root knows of the time since the copy of its disk: the groups that
 //! it has founded, those that it has removed, and all that it may have had.
+//!
+//! Invariant: a replica that this host may have forgotten begins as a restored one, also after a restart. So the
+//! host stores the groups that it may have had, until it knows their members.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use kontiki_core::{Founding, GroupId};
+use kontiki_core::{Founding, GroupId, ReplicaId};
+use kontiki_driver::host::placement::on_host;
 use kontiki_driver::protocol::{Registered, Registry};
+use tokio::time::sleep;
 
+use super::locating::Located;
+use super::{lost, reclaiming};
 use crate::host::cluster::Cluster;
 use crate::host::error::HostError;
 use crate::host::replicas::LocalHost;
+
+/// The longest pause between two surveys, in election timeouts.
+const PAUSE_TIMEOUTS_MAX: u32 = 64;
 
 /// The past of a host, according to the root.
 #[derive(Default)]
@@ -21,18 +31,73 @@ struct Past {
 
 /// Does nothing unless the host was restored.
 pub(in crate::host) async fn catch_up(local: Arc<LocalHost>) -> Result<(), HostError> {
-    if !local.call(|it| it.host.lacks_groups()).await? {
-        return Ok(());
+    if local.call(|it| it.host.lacks_groups()).await? {
+        learn_past(&local).await?;
     }
+    let mut earlier = local.call(|groups| groups.host.earlier_groups().clone()).await?;
+    let mut timeouts = 1;
+    while !earlier.is_empty() {
+        sleep(local.cluster.election_timeout * timeouts).await;
+        timeouts = (2 * timeouts).min(PAUSE_TIMEOUTS_MAX);
+        let left = still_in_doubt(&local, earlier.clone()).await?;
+        if left != earlier {
+            store(&local, &left).await?;
+            earlier = left;
+        }
+    }
+    Ok(())
+}
+
+async fn learn_past(local: &LocalHost) -> Result<(), HostError> {
     local.cluster.newest_record(GroupId::ROOT).await?;
     let Past { registered, founded, banned } =
         local.cluster.registry().look(|it| past(&local.cluster, it)).await;
+    store(local, &registered).await?;
     let caught_up = local.change(|host| {
         banned.into_iter().for_each(|group| host.ban(group));
         host.set_earlier_groups(registered);
         host.add_lost_groups(founded)
     });
     caught_up.await
+}
+
+/// Drops the groups that no host has, and those whose leader names no member that this host lacks.
+async fn still_in_doubt(
+    local: &LocalHost,
+    mut groups: BTreeSet<GroupId>,
+) -> Result<BTreeSet<GroupId>, HostError> {
+    let cluster = &*local.cluster;
+    let durable: BTreeSet<_> =
+        local.change(|host| host.replicas().map(|(id, _)| id).collect()).await?;
+    for (group, reports) in reclaiming::survey(cluster).await {
+        if let Some(located) = Located::among(reports).filter(|located| located.report.is_leader)
+            && on_host(&located.membership, cluster.this_host.get())
+                .is_none_or(|own| durable.contains(&ReplicaId { group, member: own.id }))
+        {
+            groups.remove(&group);
+        }
+    }
+    for some in Vec::from_iter(groups.clone()).chunks(lost::IDS_MAX.get()) {
+        for group in lost::lacking_everywhere(cluster, some.to_vec()).await.unwrap_or_default() {
+            groups.remove(&group);
+        }
+    }
+    Ok(groups)
+}
+
+async fn store(local: &LocalHost, groups: &BTreeSet<GroupId>) -> Result<(), HostError> {
+    while !local.has_stopped() {
+        let files = Arc::clone(&local.files);
+        let groups = groups.clone();
+        let writing =
+            kontiki_platform::spawn_blocking(move || files.states.write_earlier_groups(&groups));
+        match writing.await.map_err(|_| HostError::Stopped)? {
+            Ok(()) => return Ok(()),
+            Err(error) => tracing::error!(%error, "cannot store the groups of a restored host"),
+        }
+        sleep(local.cluster.election_timeout).await;
+    }
+    Err(HostError::Stopped)
 }
 
 fn past(cluster: &Cluster, registry: &Registry) -> Past {

@@ -27,7 +27,7 @@ use crate::engine::persist::{Job, Writes};
 use crate::engine::replica::{Facilities, Replica};
 use crate::engine::slots::Slots;
 use crate::engine::{Groups, drain};
-use crate::error::{StartError, StopReason};
+use crate::error::{StartError, StartErrorKind as Kind, StopReason};
 use crate::host::cluster::{Cluster, is_leaving};
 use crate::host::files::Files;
 use crate::host::table::{self, ReplicaTable, StartFailure};
@@ -125,6 +125,11 @@ enum Event {
 
 impl HostGroups {
     pub(crate) fn start(setup: Setup, root: &Facilities) -> Result<Self, StartError> {
+        let earlier_groups = if setup.is_restored {
+            BTreeSet::new() // The root names them again.
+        } else {
+            setup.files.states.read_earlier_groups().map_err(|error| Kind::Storage.error(error))?
+        };
         let saved = setup.saved;
         let threads = Platform::current().cores().clamp(THREADS.0, THREADS.1);
         let (config, bell) = (root.config.clone(), Arc::clone(&root.bell));
@@ -135,12 +140,13 @@ impl HostGroups {
                 from their other members");
         }
         let is_open = admission::was_admitted(&saved.replicas);
-        let host = Host::new(
+        let mut host = Host::new(
             root.config.raft.clone(),
             setup.limits,
             kontiki_platform::random(),
             root.clock.now(),
         );
+        host.set_earlier_groups(earlier_groups);
         let mut groups = Self {
             host: host.with_saved(saved.replicas, &saved.tombstones, setup.is_restored),
             cluster: setup.cluster,
