@@ -20,12 +20,14 @@ pub(in crate::host) async fn survey(
     let report_of = |GroupStatus { id, status, failure, missing_hosts, .. }| {
         Some(report(id, &status?, failure.is_some(), missing_hosts))
     };
+    // A contradicted replica may have the only copy of acknowledged commands.
+    let contradicted = local.call(|groups| groups.contradicted.clone()).await?;
     Ok(Survey {
         has_room: has_room.await?,
         live: local.call(|it| it.host.live_hosts().collect()).await?,
         is_backing_up: backups.is_running(),
         stored: groups.len(),
-        starting: groups.iter().filter(is_starting).map(|it| it.id).collect(),
+        starting: groups.iter().filter(is_starting).map(|it| it.id).chain(contradicted).collect(),
         replicas: groups.into_iter().filter_map(report_of).collect(),
     })
 }

@@ -87,6 +87,8 @@ pub(crate) struct HostGroups {
     called: Vec<Call>,
     events: Arc<Mailbox<Event>>,
     running: FxHashMap<GroupId, Running>,
+    /// The groups whose replica has entries that their leader contradicts.
+    pub(in crate::host) contradicted: BTreeSet<GroupId>,
     /// The groups whose replica is starting or stopping on other threads.
     changing: BTreeMap<GroupId, Changing>,
     /// The replicas that wait for their start. Their groups are in `changing`.
@@ -166,6 +168,7 @@ impl HostGroups {
             called: Vec::new(),
             events: Mailbox::new(&root.bell, None),
             running: FxHashMap::default(),
+            contradicted: BTreeSet::new(),
             changing: BTreeMap::new(),
             unstarted: VecDeque::new(),
             starts: 0,
@@ -278,6 +281,7 @@ impl HostGroups {
     fn start_replica(&mut self, saved: SavedReplica) {
         let id = saved.id;
         self.starts += 1;
+        self.contradicted.extend(saved.knowledge.contradiction.map(|_| id.group));
         let launch = Launch {
             saved,
             config: self.host.config_of(id),
@@ -334,6 +338,7 @@ impl HostGroups {
     }
 
     fn on_removed(&mut self, id: ReplicaId) {
+        self.contradicted.remove(&id.group);
         let is_busy = self.changing.contains_key(&id.group);
         let changing = self.changing.entry(id.group).or_default();
         changing.next = None;
@@ -374,6 +379,7 @@ impl HostGroups {
             return;
         };
         let Some(reason) = running.hosted.turn(now, id, &mut self.host) else { return };
+        self.contradicted.extend(running.hosted.driver.raft().contradiction().map(|_| id.group));
         if !matches!(reason, StopReason::Shutdown | StopReason::Removed) {
             tracing::error!(group = %id.group, %reason, "a replica has stopped");
         }

@@ -31,7 +31,7 @@ pub struct Survey {
     pub is_backing_up: bool,
     /// The number of its replicas.
     pub stored: usize,
-    /// The groups whose replicas are starting.
+    /// The groups whose replicas are starting, or wait for an operator. They never count as broken.
     pub starting: Vec<GroupId>,
     /// The replicas that have started.
     pub replicas: Vec<ReplicaReport>,
