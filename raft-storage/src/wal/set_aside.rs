@@ -15,9 +15,11 @@ use crate::wal::Wal;
 const PREFIX: &str = "kontiki-removed-";
 /// The marker has the name of the directory, and this end.
 const MARKER_END: &str = ".moving";
+/// An empty file beside the log of a host that had no replica left.
+const WITHOUT_REPLICAS: &str = "without-replicas";
 
 /// Sets a log aside, with the files in its directory that `others` names. Deletes the logs that earlier
-/// members have set aside there.
+/// members have set aside there, unless they have replicas of other groups, which may be the last ones.
 ///
 /// # Errors
 /// Returns an error if the disk fails. The log is then either complete or set aside.
@@ -28,12 +30,30 @@ pub fn set_aside_log(log: Wal, others: &[&str]) -> Result<(), DiskError> {
     let target = dir.join(&name);
     tracing::warn!(dir = %target.display(), "setting the log of a removed member aside");
     for earlier in list_dir(disk, dir)? {
-        if earlier.starts_with(PREFIX) && earlier != name {
+        if earlier.starts_with(PREFIX)
+            && earlier != name
+            && !may_have_replicas(disk, &dir.join(&earlier))
+        {
             remove_tree(disk, &dir.join(earlier))?;
         }
     }
     move_files(disk, dir, &target, &|name| others.contains(&name))?;
-    let marker = dir.join(name + MARKER_END);
+    create_marker(disk, dir, &(name + MARKER_END))?;
+    if log.has_groups() && log.saved_groups().replicas.is_empty() {
+        create_marker(disk, &target, WITHOUT_REPLICAS)?;
+    }
+    Ok(())
+}
+
+/// Returns whether a directory has the log of a host, and is not known to be without replicas.
+fn may_have_replicas(disk: &dyn Disk, dir: &Path) -> bool {
+    let Ok(names) = disk.list(dir) else { return true };
+    names.iter().any(|name| catalog_file::NAMES.contains(&name.as_str()))
+        && !names.iter().any(|name| name == WITHOUT_REPLICAS)
+}
+
+fn create_marker(disk: &dyn Disk, dir: &Path, name: &str) -> Result<(), DiskError> {
+    let marker = dir.join(name);
     let created = disk.create(&marker).and_then(|file| file.sync_data());
     created.map_err(|error| DiskError::new("create", &marker, 0, error))?;
     sync_dir(disk, dir)

@@ -156,7 +156,8 @@ impl Builder {
     ///
     /// Each start first asks the other members. Once they have added the next
     /// [generation](crate::status::GivenId) of its id, the node moves its log and its tables to
-    /// `kontiki-removed-*` in its directory. They stay there until its next return.
+    /// `kontiki-removed-*` in its directory. They stay there until its next return, or for ever if
+    /// they include replicas of other groups.
     ///
     /// If the group has replaced all disks that the node knows, the node returns only with a
     /// [`secret`](Self::secret) or [certificates](Self::tls). Otherwise it logs a warning, and keeps its log.
