@@ -10,6 +10,7 @@ mod everywhere;
 mod fairness;
 mod faults;
 mod ids;
+mod last_copies;
 mod leaving;
 mod limits;
 mod losses;
