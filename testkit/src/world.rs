@@ -142,6 +142,12 @@ impl World {
         lock(&self.machines).entry(id).or_insert_with(|| Machine::new(&self.shared, id)).clone()
     }
 
+    /// Returns the machine whose task or job calls this method.
+    #[doc(hidden)] // For the search of the engine.
+    pub fn current_machine(&self) -> Machine {
+        self.machine(self.shared.timeline.machine())
+    }
+
     /// Returns the machines that have a program and were not removed from their group, by id.
     pub fn machines(&self) -> Vec<Machine> {
         lock(&self.machines).values().filter(|it| it.is_in_service()).cloned().collect()

@@ -7,7 +7,6 @@
 //! | Part | File in `engine/` |
 //! |---|---|
 //! | The features and settings of a run | `plan.rs` |
-//! | The known faults that no run may meet | `known_faults.rs` |
 //! | The list of episodes | `episodes.rs` |
 //! | The replicated service, in three releases | `service.rs` |
 //! | The machines, their start-up code, and their beginning | `cluster.rs`, `program.rs`, `founding.rs` |
@@ -26,7 +25,6 @@ mod cluster;
 mod episodes;
 mod files;
 mod founding;
-mod known_faults;
 mod load;
 mod operator;
 mod own_log;

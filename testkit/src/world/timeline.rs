@@ -62,6 +62,10 @@ impl Timeline {
         self.machine.store(id, Relaxed);
     }
 
+    pub(super) fn machine(&self) -> u64 {
+        self.machine.load(Relaxed)
+    }
+
     /// Records the log messages of this thread until the guard is dropped.
     pub(super) fn capture_logs(self: &Arc<Self>) -> DefaultGuard {
         let format = tracing_subscriber::fmt().without_time().with_ansi(false).with_target(false);

@@ -7,11 +7,10 @@ mod traces;
 
 use kontiki::{ExecuteError, GroupId, NotExecuted};
 use kontiki_testkit::world::{Machine, World};
-use tokio::time::Instant;
 
 use super::calls::{Method, Via};
 use super::cluster::{Cluster, EVERYWHERE, retry};
-use super::plan::{Need, SECOND};
+use super::plan::Need;
 use super::service::{Command, Contents, attempt, on};
 pub(super) use ledger::Ledger;
 pub(super) use traces::Traces;
@@ -39,14 +38,9 @@ async fn check_batch(cluster: &Cluster, group: GroupId) {
     let machine = cluster.members(group).await.remove(0).machine;
     let before = contents(&machine, group).await;
     let commands = (0..20).map(Command::Echo).chain([Command::Panic(0)]).collect();
-    let began = Instant::now();
     let mut outcomes = cluster.execute_all(Via::Outside, group, Method::List, commands).await;
-    // A replica undoes a panic by repeating earlier commands, which may be slow. A quicker replica then
-    // decides without the caller, and the group forgets that decision at its next check.
-    let is_late = (2 * SECOND..cluster.plan.call_time() * 3 / 4).contains(&began.elapsed());
     match outcomes.pop() {
         Some(Err(ExecuteError::NotExecuted(NotExecuted::Rejected(_)))) => {}
-        Some(Err(ExecuteError::Unknown)) if is_late => {}
         last => panic!("without faults, a command that panics gets {last:?}"),
     }
     assert!(outcomes.iter().all(Result::is_ok), "without faults, a batch gets {outcomes:?}");

@@ -29,6 +29,7 @@ mod life;
 mod networks;
 mod parts;
 mod placement;
+mod poison;
 mod runs;
 mod sizes;
 mod slowness;
@@ -126,9 +127,11 @@ pub(super) const KINDS: &[Kind] = kinds! {
     runs::crowd [],
     calls::keep_order [Peers],
     calls::interrupt_streams [Usual],
-    calls::repeat_keys [Usual, FullKeys],
+    calls::repeat_keys [Usual],
     calls::overload [Usual, LongCalls],
     calls::abandon [Usual, OldRelease],
+    poison::undo_on_copy [Usual, Last],
+    poison::skip_abort [Usual, Unplaced],
     tables::harm_tables [Peers, Tables],
     tables::lose_tables [Peers, Tables],
     tables::cut_merges [Tables, Unpaced],

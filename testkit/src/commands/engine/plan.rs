@@ -7,7 +7,6 @@ use kontiki::Builder;
 use kontiki::host::HostLimits;
 use kontiki_testkit::Dice;
 
-use super::known_faults;
 use super::own_log::OwnLog;
 
 pub(super) const SECOND: Duration = Duration::from_secs(1);
@@ -139,8 +138,6 @@ pub(super) enum Need {
     Snapshots,
     OwnLog,
     OldRelease,
-    /// The table of keys may become full.
-    FullKeys,
     ShortCalls,
     LongCalls,
     Restored,
@@ -283,7 +280,6 @@ impl Plan {
             }
             Need::Snapshots => !self.has(Need::Tables) && self.log_retention.is_zero(),
             Need::OldRelease => self.version == 1,
-            Need::FullKeys => known_faults::may_fill_keys(self),
             Need::FullSize => !self.shrinks_thresholds,
             Need::OwnLog => {
                 let is_founded =

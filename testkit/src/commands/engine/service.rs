@@ -11,13 +11,15 @@ mod rows;
 pub(super) mod scattered;
 pub(super) mod worker;
 
-use std::cell::Cell;
-use std::collections::BTreeMap;
+use std::cell::{Cell, RefCell};
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use kontiki::codec::Encoding;
 use kontiki::host::HostError;
-use kontiki::{App, Context, ExecuteError, GroupId, Host, Node, Queries, Query, Tables, Timers};
+use kontiki::{
+    App, Context, ExecuteError, GroupId, Host, Index, Node, Queries, Query, Tables, Timers,
+};
 use kontiki_platform::Boxed;
 use kontiki_testkit::world::{Machine, compute};
 use serde::{Deserialize, Serialize};
@@ -36,6 +38,8 @@ pub(super) type Outcome = Result<Response, ExecuteError>;
 thread_local! {
     /// Makes the next replica that executes [`Command::Glitch`] diverge, like a flipped bit.
     pub(super) static GLITCH: Cell<bool> = const { Cell::new(false) };
+    /// Ends the process that executes [`Command::Abort`] in this entry, unless its machine survives it.
+    pub(super) static ON_ABORT: RefCell<Box<dyn Fn(Index)>> = RefCell::new(Box::new(drop));
 }
 
 #[derive(Clone, Default, Serialize, Deserialize)]
@@ -46,6 +50,9 @@ pub(super) struct Lists<const RELEASE: u32> {
     ballast: String,
     /// The positions of the executed steps of each sequence.
     steps: BTreeMap<u64, Vec<u64>>,
+    /// The sequences of [`Command::Register`]. Skipping this field is a mistake of the service.
+    #[serde(skip)]
+    registered: BTreeSet<u64>,
     /// Without a cheap copy or tables, the releases of version 2 have a standby.
     pub(super) offers_copy: bool,
 }
@@ -86,6 +93,10 @@ pub(crate) enum Command {
     /// Responds with the positions that were noted for a sequence.
     Steps(u64),
     ClearSteps,
+    /// Notes a step unless this sequence is registered, and responds like `Steps`.
+    Register(u64),
+    /// Notes a step in this sequence, and may [end the process](ON_ABORT).
+    Abort(u64),
     Schedule {
         count: u16,
         after: Duration,
@@ -145,6 +156,16 @@ impl<const RELEASE: u32> App for Lists<RELEASE> {
             }
             Command::Steps(sequence) => {
                 return respond(self.steps.get(&sequence).cloned().unwrap_or_default());
+            }
+            Command::Register(sequence) => {
+                let steps = self.steps.entry(sequence).or_default();
+                steps.extend(self.registered.insert(sequence).then_some(0));
+                return respond(steps.clone());
+            }
+            Command::Abort(sequence) => {
+                self.steps.entry(sequence).or_default().push(0);
+                compute(Duration::from_millis(10));
+                ON_ABORT.with_borrow(|abort| abort(context.index));
             }
             Command::ClearSteps => self.steps.clear(),
             Command::Schedule { count, after } => {

@@ -64,7 +64,7 @@ impl Ledger {
             Command::Read(key) => Expected::List(self.begin_read(client, group, key)),
             Command::Echo(number) => Expected::Numbers(vec![number]),
             Command::Panic(_) => Expected::Rejection,
-            Command::Steps(_) => Expected::Any,
+            Command::Steps(_) | Command::Register(_) => Expected::Any,
             _ => Expected::Numbers(Vec::new()),
         };
         Call { group, began: Instant::now(), expected }

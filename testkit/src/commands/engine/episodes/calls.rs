@@ -106,8 +106,9 @@ fn check_order(method: &Method, outcomes: &[Outcome], executed: &[u64]) {
 }
 
 /// Lets several processes repeat the same commands under faults. Then fills the table of keys, and waits
-/// until it has room again.
+/// until it has room again. The responses of releases with different encodings differ in size.
 pub(super) async fn repeat_keys(episode: &Episode) {
+    episode.upgrade(&episode.machine).await;
     let group = episode.pick(episode.groups());
     let sequence = episode.below(u64::MAX);
     let key = move |position| Method::Key(format!("{sequence} {position}"));
