@@ -92,7 +92,8 @@ pub mod protocol {
 ///
 /// Every node has a copy of the state in memory and executes the same commands in the same order.
 /// Snapshots hold the state as serde encodes it, and a state decoded from them must behave like the
-/// original. Data that exceeds the memory belongs in [tables](Self::disk_tables).
+/// original, which an arena such as `Slab` does not. Data that exceeds the memory belongs in
+/// [tables](Self::disk_tables).
 ///
 /// Each command, response and snapshot is decoded once, and compared with the original in serde's
 /// data model. A command that would come back changed is refused. Such a response is replaced by an
@@ -116,7 +117,7 @@ pub trait App: Serialize + DeserializeOwned + Send + Sync + 'static {
     /// executed on the engine's thread, which saves two thread switches for each batch.
     ///
     /// A slow command or read then delays heartbeats, and can cause an election. So can a command
-    /// that panics in a large state without a [`cheap_copy`](Self::cheap_copy). No data is at risk.
+    /// that panics in a large state. No data is at risk.
     const IS_QUICK: bool = false;
 
     /// Set this to keep a second copy of the state, so that commands do not wait for snapshots and
@@ -160,6 +161,9 @@ pub trait App: Serialize + DeserializeOwned + Send + Sync + 'static {
     /// `panic = "abort"`, a panic cannot be caught and ends the process on every node, until an operator
     /// runs `kontiki debug skip`.
     ///
+    /// A node undoes the command by repeating the earlier ones on a copy of the state. It stops if that
+    /// copy responds differently.
+    ///
     /// # Tracing
     /// With the level `debug` for the target `kontiki::apply`, this method runs in a span with the index.
     fn apply(&mut self, context: &Context, command: Self::Command) -> Self::Response;
@@ -176,7 +180,8 @@ pub trait App: Serialize + DeserializeOwned + Send + Sync + 'static {
     /// of a persistent collection. Another thread then encodes the copy for snapshots and compares
     /// it with the other replicas. Without a copy or a [standby](Self::STANDBY), commands wait meanwhile.
     ///
-    /// One copy is kept at all times, to undo a command that panics.
+    /// One copy is kept at all times, to undo a command that panics. A copy must never change with the
+    /// state, as the clone of an `Arc<Mutex<_>>` does.
     fn cheap_copy(&self) -> Option<Self> {
         None
     }

@@ -80,7 +80,7 @@ pub trait AnyApp: Any + Send + Sync {
     /// The command cannot be decoded. The state is then unchanged.
     fn execute(&mut self, execution: &mut Execution<'_>) -> Result<(), CodecError>;
 
-    /// Makes a step that was made before, or drops a timer. Returns whether it has executed a command.
+    /// Makes a step that was made before, or drops a timer. Returns whether its response is the same.
     fn repeat(&mut self, step: Step, context: &Context, command: &[u8])
     -> Result<bool, CodecError>;
 }
@@ -108,11 +108,18 @@ type Decoded = Result<Box<dyn AnyApp>, CodecError>;
 #[derive(Clone, Copy)]
 pub(super) enum Step {
     /// A command was executed.
-    Command(Encoding),
+    Command(Encoding, ResponseHash),
     /// The first timer was executed.
-    Timer,
+    Timer(ResponseHash),
     /// The first timer was dropped, because its command panics.
     DroppedTimer,
+}
+
+/// The hash of a response, and the rules by which it was made.
+#[derive(Clone, Copy, Default, PartialEq)]
+pub(super) struct ResponseHash {
+    rules: Rules,
+    hash: u64,
 }
 
 /// One attempt to execute a command.
@@ -125,8 +132,7 @@ pub(super) struct Execution<'a> {
     pub(super) survey: &'a mut Survey,
     /// Set once the command has been applied.
     pub(super) is_responding: bool,
-    /// Set for an app with a standby.
-    pub(super) response_hash: u64,
+    pub(super) response_hash: ResponseHash,
 }
 
 /// The command of a caller, and the destination of its response.
@@ -147,7 +153,20 @@ impl<'a> Execution<'a> {
         rows: Option<&'a Arc<Rows>>,
         survey: &'a mut Survey,
     ) -> Self {
-        Self { context, call, rows, survey, is_responding: false, response_hash: 0 }
+        Self {
+            context,
+            call,
+            rows,
+            survey,
+            is_responding: false,
+            response_hash: ResponseHash::default(),
+        }
+    }
+}
+
+impl ResponseHash {
+    pub(super) fn of(rules: Rules, response: &impl Serialize) -> Result<Self, CodecError> {
+        Ok(Self { rules, hash: Survey::for_responses(rules).summarize(response)?.identity.whole })
     }
 }
 
@@ -273,19 +292,13 @@ impl<A: App> AnyApp for A {
             attach(self, rows);
         }
         *is_responding = true;
-        let recorded = survey.add(context.index.0, &response).and_then(|summary| match call {
-            Some(Call { format, responses, .. }) => {
-                encode_response::<A>(&response, (survey, &summary), *format, responses)
-            }
-            None => Ok(()),
+        let recorded = survey.add(context.index.0, &response).and_then(|summary| {
+            *response_hash = ResponseHash { rules: survey.rules, hash: summary.identity.whole };
+            let Some(Call { format, responses, .. }) = call else { return Ok(()) };
+            encode_response::<A>(&response, (survey, &summary), *format, responses)
         });
         if let Err(error) = recorded {
             panic!("its response: {error}");
-        }
-        if A::STANDBY {
-            // The rules of the survey above change with the group's format.
-            let summary = Survey::for_responses(Rules::Fields).summarize(&response);
-            *response_hash = summary.unwrap_or_default().identity.whole;
         }
         Ok(())
     }
@@ -296,12 +309,13 @@ impl<A: App> AnyApp for A {
         context: &Context,
         command: &[u8],
     ) -> Result<bool, CodecError> {
-        let command = match step {
-            Step::Command(encoding) => Some(encoding.decode(command)?),
-            Step::Timer => pop_timer(self, context),
-            Step::DroppedTimer => pop_timer(self, context).and(None),
+        let (command, first) = match step {
+            Step::Command(encoding, first) => (Some(encoding.decode(command)?), first),
+            Step::Timer(first) => (pop_timer(self, context), first),
+            Step::DroppedTimer => return Ok(pop_timer(self, context).is_some()),
         };
-        Ok(command.map(|command| apply(self, context, command)).is_some())
+        let Some(command) = command else { return Ok(false) };
+        Ok(ResponseHash::of(first.rules, &apply(self, context, command))? == first)
     }
 }
 

@@ -115,7 +115,7 @@ pub(super) struct Survey {
     pub(super) digest: Digest,
     /// The path of each field of the digest, for messages. `None` if paths are not wanted.
     paths: Option<Vec<String>>,
-    rules: Rules,
+    pub(super) rules: Rules,
     /// True if the order of all sequences is ignored.
     is_unordered: bool,
     /// The number of [`Timers`](super::Timers) in the values.

@@ -4,24 +4,32 @@
 //! ```text
 //!   savepoint (the encoded state, a copy, or the standby) ──▶ steps since then ──▶ state before the panic
 //! ```
-//! Invariant: an encoded state becomes the savepoint only after it was decoded and found equal. For a
-//! large state, another thread does that, and the capture is mostly that of a snapshot.
+//! Invariants:
+//! - An encoded state becomes the savepoint only after it was decoded and found equal. For a large state,
+//!   another thread does that, and the capture is mostly that of a snapshot.
+//! - A rebuilt state has given the first response to each step, and has had the last digest at its check.
+//!   Otherwise the replica stops, and its log keeps the acknowledged commands.
+
+mod copy;
 
 use std::mem;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
+use kontiki_core::Index;
 
 use super::any::{AnyApp, AppType, Step, attach};
+use super::digest::{Rules, Survey};
 use super::image::{Capture, Encoded};
 use super::pauses::Pauses;
 use super::standby::{Batch, Standby};
-use super::steps::Steps;
+use super::steps::{self, Steps};
 use crate::codec::{CodecError, Encoding};
 use crate::sessions::Context;
 use crate::tables::rows::Rows;
 use crate::threshold::Threshold;
+use copy::CheapCopy;
 
 /// The least size of steps after which a new savepoint is made.
 pub(super) const BYTES_MIN: usize = 64 << 10;
@@ -37,6 +45,8 @@ const SMALL_STATE_BYTES: Threshold = Threshold { usual: 256 << 10, shrunk: 256 }
 pub(super) struct Savepoint {
     state: Saved,
     steps: Steps,
+    /// The last check with a digest, the rules of that digest, and the sum of its fields.
+    checked: (Index, Rules, u64),
     /// The size of steps after which a new savepoint is made. It grows with the state, so that the
     /// cost of saving the state stays proportional to the bytes of commands.
     bytes_max: usize,
@@ -48,9 +58,8 @@ pub(super) struct Savepoint {
 
 enum Saved {
     Encoded(&'static AppType, Encoding, Bytes),
-    Copy(Box<dyn AnyApp>),
-    /// The standby, and the hashes of the responses to the steps that it has not received yet.
-    Standby(Arc<Standby>, Vec<u64>),
+    Copy(CheapCopy),
+    Standby(Arc<Standby>),
 }
 
 /// A later state that is not checked yet.
@@ -77,9 +86,12 @@ impl Savepoint {
     ) -> Result<Self, CodecError> {
         let app = state.app_type();
         let (state, bytes_max) = match state.copy_cheaply() {
-            Some(copy) => (Saved::Copy(copy), state_bytes as usize / COPY_FRACTION),
+            Some(copy) => (
+                Saved::Copy(CheapCopy::new(copy, state_bytes)),
+                state_bytes as usize / COPY_FRACTION,
+            ),
             None if app.has_standby && rows.is_none() => {
-                (Saved::Standby(Standby::new(app, state.encode()?), Vec::new()), usize::MAX)
+                (Saved::Standby(Standby::new(app, state.encode()?)), usize::MAX)
             }
             None => {
                 let bytes = state.encode()?;
@@ -90,6 +102,7 @@ impl Savepoint {
         Ok(Self {
             state,
             steps: Steps::default(),
+            checked: Default::default(),
             bytes_max: bytes_max.max(BYTES_MIN),
             successor: Mutex::default(),
             rows,
@@ -99,7 +112,7 @@ impl Savepoint {
 
     #[inline]
     pub(super) fn standby(&self) -> Option<&Arc<Standby>> {
-        let Saved::Standby(standby, _) = &self.state else { return None };
+        let Saved::Standby(standby) = &self.state else { return None };
         Some(standby)
     }
 
@@ -113,23 +126,22 @@ impl Savepoint {
         Ok(())
     }
 
-    /// Records a step, and the hash of its response.
     #[inline]
-    pub(super) fn add(&mut self, step: Step, context: &Context, command: &[u8], response: u64) {
+    pub(super) fn add(&mut self, step: Step, context: &Context, command: &[u8]) {
         self.rows_bytes = self.rows.as_deref().map_or(0, Rows::end_command);
         self.steps.add(step, context, command);
-        if let Saved::Standby(_, responses) = &mut self.state {
-            responses.push(response);
-        }
+    }
+
+    pub(super) fn on_digest(&mut self, check: Index, digest: &Survey) {
+        self.checked = (check, digest.rules, digest.total);
     }
 
     /// Passes the steps to the standby, if there is one. Executing them has taken this time.
     pub(super) fn hand_over(&mut self, time: Duration) {
-        if let Saved::Standby(standby, responses) = &mut self.state
-            && !responses.is_empty()
+        if let Saved::Standby(standby) = &self.state
+            && self.steps.len() > 0
         {
-            let steps = mem::take(&mut self.steps);
-            standby.follow_later(Batch { steps, responses: mem::take(responses), time });
+            standby.follow_later(Batch { steps: mem::take(&mut self.steps), time });
         }
     }
 
@@ -175,24 +187,36 @@ impl Savepoint {
 
     /// Returns the state after the last step.
     pub(super) fn rebuild(&self) -> Result<Box<dyn AnyApp>, CodecError> {
-        let mut state = match &self.state {
-            Saved::Encoded(app, encoding, bytes) => (app.decode)(*encoding, bytes)?,
-            Saved::Copy(copy) => copy.copy_cheaply().ok_or_else(|| {
-                CodecError("`cheap_copy` returns `None` for a copy; return `Some` always".into())
-            })?,
-            Saved::Standby(standby, _) => standby.copy()?,
-        };
+        match &self.state {
+            Saved::Encoded(app, encoding, bytes) => self.catch_up((app.decode)(*encoding, bytes)?),
+            Saved::Copy(copy) => copy.changed(|state| self.catch_up(state)),
+            Saved::Standby(standby) => self.catch_up(standby.copy()?),
+        }
+    }
+
+    /// Saves the current state, because it may not be the result of the steps.
+    pub(super) fn restart(&mut self, state: &dyn AnyApp, state_bytes: u64) {
+        if self.standby().is_none()
+            && let Err(error) = self.renew_at_once(state, state_bytes)
+        {
+            warn_of(&error);
+        }
+    }
+
+    /// Repeats the steps on a copy of the saved state.
+    fn catch_up(&self, mut state: Box<dyn AnyApp>) -> Result<Box<dyn AnyApp>, CodecError> {
         if let Some(rows) = &self.rows {
             rows.undo();
             attach(&mut *state, rows);
         }
-        for (step, context, command) in self.steps.iter() {
-            let is_executed = state.repeat(step, context, command)?;
-            if is_executed && let Some(rows) = &self.rows {
-                attach(&mut *state, rows);
-                rows.end_command();
-            }
+        let (check, rules, total) = self.checked;
+        let before = self.steps.iter().take_while(|(_, context, _)| context.index < check).count();
+        let rows = self.rows.as_ref();
+        steps::repeat(self.steps.iter().take(before), &mut *state, rows).map_err(difference)?;
+        if before > 0 && state.survey(rules).is_ok_and(|digest| digest.total != total) {
+            return Err(difference(format!("its digest at entry {check}")));
         }
+        steps::repeat(self.steps.iter().skip(before), &mut *state, rows).map_err(difference)?;
         Ok(state)
     }
 
@@ -267,6 +291,13 @@ impl Savepoint {
 /// A large state gets a snapshot after a log of its own size, which comes before this limit.
 fn steps_bytes_max(state_bytes: usize) -> usize {
     (state_bytes + state_bytes / 2).max((8 * state_bytes).min(SMALL_STEPS_BYTES_MAX))
+}
+
+fn difference(place: String) -> CodecError {
+    CodecError(format!(
+        "a copy of the state differs in {place}, perhaps through a field that serde skips, an arena such as \
+         `Slab`, or an `apply` that is not deterministic"
+    ))
 }
 
 fn warn_of(error: &CodecError) {

@@ -15,6 +15,8 @@
 //! | the copy that has served, with that digest | if no command has followed the check |
 //! | the copy that has served, with a snapshot that was decoded and has caught up | before the snapshot is read |
 //!
+//! A snapshot that differs is not saved. The replica has diverged only if the two copies differ too.
+//!
 //! Locks are taken in this order: the turn, the replica, the copies, the queue.
 
 mod copies;
@@ -48,8 +50,6 @@ pub(super) struct Standby {
 /// Steps that the serving copy has made.
 pub(super) struct Batch {
     pub(super) steps: Steps,
-    /// The hash of each response.
-    pub(super) responses: Vec<u64>,
     /// The time that they have taken.
     pub(super) time: Duration,
 }
@@ -119,9 +119,7 @@ impl Standby {
     pub(super) fn copy(&self) -> Result<Box<dyn AnyApp>, CodecError> {
         while self.do_next_job(None) {}
         lock(&self.copies).duplicate().map_err(|CodecError(reason)| {
-            CodecError(format!(
-                "cannot undo a command that has panicked: {reason}; start without `App::STANDBY`"
-            ))
+            CodecError(format!("{reason}; start without `App::STANDBY`"))
         })
     }
 
@@ -191,16 +189,18 @@ impl Standby {
             (!has_captures).then(|| self.exchange(replica))
         };
         let Some(exchanged) = view.change(exchange) else { return false };
-        let difference = exchanged.and_then(|mut copies| {
+        let are_equal = exchanged.is_none_or(|mut copies| {
             self.queue().stands_still = true;
             self.has_progressed.notify_all();
             copies.compare()
         });
-        if let Some(difference) = difference {
+        if !are_equal {
             view.change(|replica| {
                 // Callers have seen the first copy, so that is the one which `force_state` should keep.
-                drop(self.exchange(replica));
-                replica.on_findings(self, vec![Finding::Difference(difference)]);
+                let copies = self.exchange(replica).zip(replica.state_beside(self));
+                let difference =
+                    copies.and_then(|(mut copies, serving)| copies.difference(serving));
+                replica.on_findings(self, Vec::from_iter(difference.map(Finding::Difference)));
             });
         }
         true

@@ -1,7 +1,14 @@
 //! The changes of a state, in a form in which another copy of it can repeat them.
+//!
+//! Serde keeps data, not behaviour: a decoded arena hands out other slots, and a skipped index is empty. So
+//! each step has the hash of its first response, and a copy that responds differently is never used.
 
-use super::any::Step;
+use std::panic::{self, AssertUnwindSafe};
+use std::sync::Arc;
+
+use super::any::{AnyApp, Step, attach};
 use crate::sessions::Context;
+use crate::tables::rows::Rows;
 
 /// Consecutive steps.
 #[derive(Default)]
@@ -41,4 +48,24 @@ impl Steps {
         self.commands.drain(..bytes);
         self.commands.shrink_to(room_bytes);
     }
+}
+
+/// Makes steps on a copy of the state. Fails with the place of the first difference from the original.
+pub(super) fn repeat<'a>(
+    steps: impl Iterator<Item = (Step, &'a Context, &'a [u8])>,
+    copy: &mut dyn AnyApp,
+    rows: Option<&Arc<Rows>>,
+) -> Result<(), String> {
+    for (step, context, command) in steps {
+        let repeated =
+            panic::catch_unwind(AssertUnwindSafe(|| copy.repeat(step, context, command)));
+        if !matches!(repeated, Ok(Ok(true))) {
+            return Err(format!("its response to entry {}", context.index));
+        }
+        if let Some(rows) = rows {
+            attach(copy, rows);
+            rows.end_command();
+        }
+    }
+    Ok(())
 }

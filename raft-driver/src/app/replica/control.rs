@@ -108,6 +108,7 @@ impl<A: AnyApp + ?Sized> Replica<A> {
         self.copies.clear();
         self.app.responses = None;
         self.group.changed_at = at.0;
+        self.app.savepoint.restart(self.app.state.erased(), self.app.state_bytes);
         self.comparison.force(at, node);
     }
 }

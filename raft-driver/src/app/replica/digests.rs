@@ -48,7 +48,7 @@ impl<A: AnyApp + ?Sized> Replica<A> {
             dropped.map(|(check, ..)| check)
         } else {
             let (survey, time) = self.app.pauses.measure(|| survey(self.app.state.erased(), rules));
-            return self.note_digest(survey, time);
+            return self.note_digest(check, survey, time);
         };
         if let Some(dropped) = dropped {
             self.comparison.on_digest(dropped, Own::Skipped);
@@ -56,7 +56,8 @@ impl<A: AnyApp + ?Sized> Replica<A> {
         Own::Pending
     }
 
-    fn note_digest(&mut self, survey: Survey, time: Duration) -> Own {
+    fn note_digest(&mut self, check: Index, survey: Survey, time: Duration) -> Own {
+        self.app.savepoint.on_digest(check, &survey);
         self.digest_time = time;
         self.app.state_bytes = survey.bytes;
         let returned = u8::from(self.app.state.has_timers());
@@ -70,7 +71,8 @@ impl<A: AnyApp + ?Sized> Replica<A> {
     }
 
     fn on_digest(&mut self, check: Index, digest: Option<(Survey, Duration)>) {
-        let own = digest.map_or(Own::Skipped, |(survey, time)| self.note_digest(survey, time));
+        let own =
+            digest.map_or(Own::Skipped, |(survey, time)| self.note_digest(check, survey, time));
         self.comparison.on_digest(check, own);
         self.is_news = true;
     }

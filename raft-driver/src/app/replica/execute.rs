@@ -9,7 +9,7 @@ use kontiki_core::Index;
 
 use super::aborts::Aborts;
 use crate::app::Rejected;
-use crate::app::any::{AnyApp, Call, Execution, Step};
+use crate::app::any::{AnyApp, Call, Execution, ResponseHash, Step};
 use crate::app::command::panic_response;
 use crate::app::digest::{Rules, Survey};
 use crate::app::entry::{Command, Label};
@@ -94,7 +94,7 @@ impl<A: AnyApp + ?Sized> Executor<A> {
                 if let Some(key) = key {
                     group.keys.insert(key, clock_ms(), &responses[start..]);
                 }
-                self.record(Step::Command(encoding), context, bytes, response);
+                self.record(Step::Command(encoding, response), context, bytes);
                 return Ok(());
             }
             Run::Panicked => Rejected::Panicked,
@@ -133,11 +133,11 @@ impl<A: AnyApp + ?Sized> Executor<A> {
             return Ok(None);
         }
         if let Run::Executed(response) = self.run(context, None)? {
-            self.record(Step::Timer, context, &[], response);
+            self.record(Step::Timer(response), context, &[]);
             return Ok(None);
         }
         self.state.repeat(Step::DroppedTimer, context, &[])?;
-        self.record(Step::DroppedTimer, context, &[], 0);
+        self.record(Step::DroppedTimer, context, &[]);
         self.reject(group, context.index);
         Ok(Some(panic_response(context.index)))
     }
@@ -191,7 +191,8 @@ impl<A: AnyApp + ?Sized> Executor<A> {
                     if let Some(call) = &mut call {
                         call.responses.truncate(start); // The response may be written halfway.
                     }
-                    let mut rebuilt = self.savepoint.rebuild()?;
+                    let mut rebuilt =
+                        self.savepoint.rebuild().map_err(|error| not_undone(index, &error))?;
                     if call.is_none() {
                         let kind = kind(|| (app.kind_of_timer)(&mut *rebuilt));
                         tracing::error!(%index, kind, reason, "{TIMER_PANICKED}");
@@ -204,9 +205,9 @@ impl<A: AnyApp + ?Sized> Executor<A> {
     }
 
     #[inline(always)]
-    fn record(&mut self, step: Step, context: &Context, command: &[u8], response: u64) {
+    fn record(&mut self, step: Step, context: &Context, command: &[u8]) {
         self.changed_at = context.index;
-        self.savepoint.add(step, context, command, response);
+        self.savepoint.add(step, context, command);
         self.savepoint.renew(self.state.erased(), self.state_bytes, &self.pauses);
     }
 
@@ -229,8 +230,7 @@ impl<A: AnyApp + ?Sized> Executor<A> {
 }
 
 enum Run {
-    /// With the hash of the response.
-    Executed(u64),
+    Executed(ResponseHash),
     Panicked,
     Undecodable(CodecError),
 }
@@ -238,6 +238,14 @@ enum Run {
 /// Returns the name of a command that has panicked. Decoding it may panic again.
 fn kind(find: impl FnOnce() -> Option<String>) -> String {
     panic::catch_unwind(AssertUnwindSafe(find)).ok().flatten().unwrap_or_else(|| "unknown".into())
+}
+
+fn not_undone(index: Index, error: &CodecError) -> CodecError {
+    CodecError(format!(
+        "cannot undo the command in entry {index}, which has panicked ({error}); if a restart ends here too, \
+         start a release that does not panic, or run `kontiki debug skip DIR {index} --named-elsewhere` \
+         on each node that stops"
+    ))
 }
 
 fn undecodable(own: u32, index: Index, label: Option<Label>, error: &CodecError) -> CodecError {

@@ -5,12 +5,12 @@ use std::panic::{self, AssertUnwindSafe};
 use bytes::Bytes;
 
 use super::{Batch, Finding, Job, Slot};
-use crate::app::any::{AnyApp, AppType, Call, Execution, Step};
+use crate::app::any::{AnyApp, AppType};
 use crate::app::digest::{Rules, Survey};
-use crate::app::format::Format;
 use crate::app::image::Capture;
 use crate::app::replica::survey;
 use crate::app::runner::Host;
+use crate::app::steps;
 use crate::applier::describe;
 use crate::codec::CodecError;
 
@@ -92,34 +92,47 @@ impl Copies {
         }
     }
 
-    /// Compares the copy that has served with the captures of the other one. Releases the snapshots, or returns
-    /// the difference.
-    pub(super) fn compare(&mut self) -> Option<String> {
+    /// Compares the copy that has served with the captures of the other one, and releases the snapshots that
+    /// equal it. Returns whether all captures do.
+    pub(super) fn compare(&mut self) -> bool {
         self.has_captured = false;
-        let digest = self.digest.take();
-        let unsaved = std::mem::take(&mut self.unsaved);
-        let compared = guarded(|| {
-            let served = self.state()?;
-            if let Some((rules, digest)) = digest {
-                check_equal(&survey(served, rules), &digest)?;
-            }
-            unsaved.iter().try_for_each(|unsaved| {
-                check_equal(
-                    &survey(served, Rules::Fields),
-                    &survey(&*unsaved.decoded, Rules::Fields),
-                )
-            })
+        let compared = self.digest.take().map_or(Ok(()), |(rules, digest)| {
+            guarded(|| check_equal(&survey(self.state()?, rules), &digest).map_err(of_standby))
         });
-        for Unsaved { bytes, slot, .. } in unsaved {
-            slot.get_or_init(|| compared.clone().map(|()| bytes).map_err(CodecError));
+        let mut are_equal = compared.is_ok();
+        for Unsaved { bytes, decoded, slot } in std::mem::take(&mut self.unsaved) {
+            let compared =
+                compared.clone().and_then(|()| self.compare_with(&*decoded, of_snapshot));
+            are_equal &= compared.is_ok();
+            slot.get_or_init(|| compared.map(|()| bytes).map_err(CodecError));
         }
-        compared.err()
+        are_equal
+    }
+
+    /// Describes how the standby differs from the serving copy, which has made the same steps.
+    pub(super) fn difference(&mut self, serving: &dyn AnyApp) -> Option<String> {
+        self.compare_with(serving, of_standby).err()
+    }
+
+    fn compare_with(
+        &mut self,
+        other: &dyn AnyApp,
+        describe: fn(String) -> String,
+    ) -> Result<(), String> {
+        guarded(|| {
+            check_equal(&survey(self.state()?, Rules::Fields), &survey(other, Rules::Fields))
+                .map_err(describe)
+        })
     }
 
     fn follow(&mut self, batch: &Batch) -> Result<(), String> {
         self.digest = None;
-        repeat(self.state()?, batch)?;
-        self.unsaved.iter_mut().try_for_each(|unsaved| repeat(&mut *unsaved.decoded, batch))
+        steps::repeat(batch.steps.iter(), self.state()?, None).map_err(of_standby)?;
+        self.unsaved.retain_mut(|Unsaved { decoded, slot, .. }| {
+            let repeated = steps::repeat(batch.steps.iter(), &mut **decoded, None);
+            repeated.map_err(|place| refuse(slot, &of_snapshot(place))).is_ok()
+        });
+        Ok(())
     }
 
     /// A state that does not come back from its encoding only gets no snapshot, as without a standby.
@@ -167,42 +180,25 @@ fn guarded(work: impl FnOnce() -> Result<(), String>) -> Result<(), String> {
     panic::catch_unwind(AssertUnwindSafe(work)).unwrap_or_else(failed)
 }
 
-/// Makes the steps of a batch, and fails unless each has the same response as before.
-fn repeat(state: &mut dyn AnyApp, batch: &Batch) -> Result<(), String> {
-    let survey = &mut Survey::for_responses(Rules::Fields);
-    let responses = &mut Vec::new();
-    for ((step, context, command), expected) in batch.steps.iter().zip(&batch.responses) {
-        responses.clear();
-        let call = match step {
-            Step::Command(encoding) => {
-                Some(Call { encoding, command, unchecked: None, format: Format::NEWEST, responses })
-            }
-            Step::Timer => None,
-            Step::DroppedTimer => {
-                state.repeat(step, context, command).map_err(|error| failure(&error))?;
-                continue;
-            }
-        };
-        let mut execution = Execution::new(context, call, None, survey);
-        state.execute(&mut execution).map_err(|error| failure(&error))?;
-        if execution.response_hash != *expected {
-            return Err(difference(&format!("its response to entry {}", context.index)));
-        }
-    }
-    Ok(())
-}
-
+/// Fails with the place of a difference.
 fn check_equal(served: &Survey, other: &Survey) -> Result<(), String> {
     if served.whole == other.whole {
         return Ok(());
     }
-    Err(difference(&match served.digest.difference(&other.digest).map(|id| served.path(id)) {
+    Err(match served.digest.difference(&other.digest).map(|id| served.path(id)) {
         None | Some("") => "its state".to_owned(),
         Some(path) => format!("`{path}` of its state"),
-    }))
+    })
 }
 
-fn difference(place: &str) -> String {
+fn of_snapshot(place: String) -> String {
+    format!(
+        "a node that started from this snapshot would differ in {place}, perhaps through a field that serde \
+         skips, or an arena such as `Slab`"
+    )
+}
+
+fn of_standby(place: String) -> String {
     format!(
         "this node differs from its standby in {place}, perhaps through a field that serde skips"
     )

@@ -126,7 +126,7 @@ mod tests {
 
     fn batch(time_ms: u64) -> Job {
         let time = Duration::from_millis(time_ms);
-        Job::Follow(Batch { steps: Steps::default(), responses: Vec::new(), time })
+        Job::Follow(Batch { steps: Steps::default(), time })
     }
 
     #[test]

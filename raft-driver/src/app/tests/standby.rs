@@ -143,6 +143,15 @@ fn a_snapshot_that_would_continue_differently_is_not_saved() {
     let mut snapshot = node.0.snapshot().expect("captured");
     node.execute(&mut log, Change::AddQuietly(1));
     assert_says(&restored(&mut snapshot).expect_err("it lacks the bonus"), &["`sum`"]);
+    assert_eq!(node.standing(), "sound");
+
+    let mut snapshot = node.0.snapshot().expect("captured");
+    assert_eq!(node.execute(&mut log, Change::Add(1)), Response::Executed(4));
+    assert_says(
+        &restored(&mut snapshot).expect_err("it lacks the bonus"),
+        &["its response to entry"],
+    );
+    assert_eq!(node.standing(), "sound");
 }
 
 #[test]
