@@ -35,6 +35,9 @@ pub(super) enum Cause {
     /// The same, seen only in the bytes of a snapshot.
     Encoding,
     Snapshot,
+    /// The same, seen without a restart.
+    DecodedCopy,
+    SharedCopy,
     Migration,
     Version,
     Surroundings,
@@ -63,9 +66,14 @@ impl fmt::Display for Finding {
                 "the same commands give another snapshot each time; if only the order of a \
                  `HashMap` in it differs, tell the simulation what to `compare_by`"
             }
-            Cause::Snapshot => {
-                "the node was restored from a snapshot that lacks a part of the state; look for \
-                 `#[serde(skip)]`, or for a field that is not written or not read"
+            Cause::Snapshot | Cause::DecodedCopy => {
+                "the state was restored from a snapshot that lacks a part of it; look for \
+                 `#[serde(skip)]`, or for a field that is not written or not read, such as the order of \
+                 the free slots in a `Slab` or another arena"
+            }
+            Cause::SharedCopy => {
+                "`cheap_copy` shares mutable data with the state, such as an `Arc<Mutex<_>>`; use \
+                 persistent collections, or remove that method"
             }
             Cause::Migration => {
                 "the snapshot of another release gives another state than the commands do; look for \

@@ -8,6 +8,7 @@
 //! if each is executed at most once, has the response of the model, and comes after all calls that
 //! had ended when it began. No search for another order is needed.
 
+mod copies;
 mod difference;
 mod explain;
 mod hosted;

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use kontiki_core::{Entry, Index};
 use kontiki_driver::StateMachine;
-use kontiki_driver::protocol::Overview;
+use kontiki_driver::protocol::{Fingerprint, Overview};
 use kontiki_driver::sessions::Answer;
 
 use super::service::{Command, Detail, Kind, Reply, Seen, Service, text};
@@ -33,6 +33,7 @@ pub(super) type Checks = Box<dyn FnMut(&dyn Instance, Option<(&Command, &Reply)>
 /// A state machine of any release.
 pub(super) trait Instance: StateMachine<Response = Reply, Error = String> + Any {
     fn see(&self, detail: Detail) -> Result<Seen, String>;
+    fn watch_copy(&self) -> Option<Box<dyn Fn() -> Fingerprint>>;
     fn is_founded(&self) -> bool;
     fn overview(&self) -> Option<Overview>;
     fn founding(&self) -> Result<Vec<Bytes>, String>;
@@ -104,6 +105,10 @@ impl<S: Service> Instance for Typed<S> {
             Some(view) => S::look(&self.machine, |state| view(state, detail)),
             None => S::see(&self.machine, detail),
         }
+    }
+
+    fn watch_copy(&self) -> Option<Box<dyn Fn() -> Fingerprint>> {
+        S::watch_copy(&self.machine)
     }
 
     fn is_founded(&self) -> bool {

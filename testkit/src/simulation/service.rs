@@ -59,6 +59,12 @@ pub trait Service: Sized + 'static {
         Seen::of(&Bytes::from(bytes), detail)
     }
 
+    /// Makes a cheap copy of the state, and returns a function that hashes that copy.
+    #[doc(hidden)]
+    fn watch_copy(_: &Self::Machine) -> Option<Box<dyn Fn() -> Fingerprint>> {
+        None
+    }
+
     /// Returns whether the group has decided on its first state.
     fn is_founded(_: &Self::Machine) -> bool {
         true
@@ -231,6 +237,11 @@ impl<A: App> Service for A {
         runner.view().read(|state| {
             Seen::new(state, Fingerprint::of_state(state, A::VERSION).map_err(text)?, detail)
         })
+    }
+
+    fn watch_copy(runner: &Runner<A>) -> Option<Box<dyn Fn() -> Fingerprint>> {
+        let copy = runner.view().read(A::cheap_copy)?;
+        Some(Box::new(move || Fingerprint::of_state(&copy, A::VERSION).unwrap_or_default()))
     }
 
     fn is_founded(runner: &Runner<A>) -> bool {

@@ -285,7 +285,12 @@ impl World {
     pub(super) fn assert_converged(&mut self) -> Result<(), Finding> {
         self.converge()?;
         self.check_versions()?;
-        (0..REPLAYS).try_for_each(|_| replay(&self.models.borrow()))
+        (0..REPLAYS).try_for_each(|_| replay(&self.models.borrow()))?;
+        self.check_copies()
+    }
+
+    pub(super) fn check_copies(&mut self) -> Result<(), Finding> {
+        self.models.borrow().iter().try_for_each(|model| model.lock().check_copies())
     }
 
     pub(super) fn assert_ignores_clock(&mut self) -> Result<(), Finding> {

@@ -2,6 +2,7 @@
 
 mod bank;
 mod bugs;
+mod copies;
 mod machines;
 mod scripts;
 mod standby;

@@ -17,6 +17,8 @@ const REPLAYS: usize = 16;
 pub(super) enum Subject<'a> {
     Node(NodeId, Restored),
     Replay,
+    /// A replay whose state passes through a snapshot after each entry.
+    DecodedCopy,
     /// The reference of a later release.
     Release(&'a Release),
 }
@@ -39,6 +41,7 @@ impl Subject<'_> {
         match self {
             Self::Node(node, _) => [format!("node {}", node.get()), "the model".into()],
             Self::Replay => ["a replay of the log".into(), "the model".into()],
+            Self::DecodedCopy => ["a decoded copy".into(), "the model".into()],
             Self::Release(_) => ["the new release".into(), "the old release".into()],
         }
     }
@@ -104,7 +107,7 @@ impl Model {
         }
     }
 
-    fn finding_at(&self, kind: FindingKind, index: Index, text: String) -> Finding {
+    pub(super) fn finding_at(&self, kind: FindingKind, index: Index, text: String) -> Finding {
         let command = self.command_of(self.entry(index)).map(|(_, command)| command.clone());
         Finding { command, ..Finding::new(kind, text) }
     }
@@ -153,6 +156,7 @@ impl Model {
                 Cause::Clock
             }
             Subject::Node(_, Restored::FromOwnRelease(_)) => Cause::Snapshot,
+            Subject::DecodedCopy => Cause::DecodedCopy,
             Subject::Node(_, Restored::FromOtherRelease(_)) => Cause::Migration,
             Subject::Node(_, Restored::No) | Subject::Replay => Cause::Surroundings,
         }

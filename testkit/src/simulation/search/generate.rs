@@ -127,7 +127,7 @@ impl Run<'_> {
         }
         match self.world.guard(World::converge) {
             Err(finding) if finding.kind != FindingKind::Unavailable => Err(finding),
-            _ => Ok(()),
+            _ => self.world.guard(World::check_copies),
         }
     }
 

@@ -33,7 +33,9 @@ impl Search {
         let Script { seed, steps } = script;
         let ending = match finding.cause {
             Some(Cause::Clock) => vec![Step::AssertConverged, Step::AssertIgnoresClock],
-            Some(Cause::Chance | Cause::Encoding) => vec![Step::AssertConverged],
+            Some(Cause::Chance | Cause::Encoding | Cause::DecodedCopy | Cause::SharedCopy) => {
+                vec![Step::AssertConverged]
+            }
             _ => vec![Step::Converge],
         };
         let began = Stopwatch::start();
