@@ -14,7 +14,8 @@
 //! | `rejections` | a command that panics is rejected by an entry, so that no later release executes it |
 //! | `digest`, `comparison` | replicas compare their responses and states through the log |
 //! | `image` | a snapshot is written only if it can be read, and read only if nothing is lost |
-//! | `replica/aborts` | a command that ends the process is named, and an operator may have it rejected |
+//! | `replica/aborts` | a command that ends the process is named |
+//! | `skips` | an operator may have that command rejected, if no member has executed it |
 //! | `replica` | applies entries under these rules |
 //! | `savepoint` | undoes a command that has panicked |
 //! | `standby` | a second copy of the state is captured in place of the first, and must equal it |
@@ -43,6 +44,7 @@ mod replica;
 mod runner;
 mod sample;
 mod savepoint;
+mod skips;
 mod standby;
 mod steps;
 mod timers;
@@ -80,6 +82,7 @@ pub mod protocol {
     pub use super::registry::{Directive, Directives, Registered, Registration, Registry};
     pub use super::replica::{AbortNote, Executed, Overview, Replica};
     pub use super::runner::Host;
+    pub use super::skips::{Skip, SkipVote};
     pub use crate::source_reader::SourceReader;
     pub use crate::tables::database::{
         Change, Database, Direction, Saving, Store, StoreView, StoredRows, Use,

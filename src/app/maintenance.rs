@@ -5,6 +5,7 @@
 //! and a restart proposes nothing: the replica is compared with its group before its first call. The futures
 //! that an idle replica does not await are boxed for the same reason.
 
+mod poison;
 mod repair;
 mod saving;
 mod source;
@@ -17,9 +18,7 @@ use bytes::Bytes;
 use kontiki_core::Index;
 use kontiki_driver::View;
 use kontiki_driver::codec::CodecError;
-use kontiki_driver::protocol::{
-    Control, FormatNumber, Overview, Phase, Replica, Response, Standing,
-};
+use kontiki_driver::protocol::{Control, FormatNumber, Overview, Phase, Response, Standing};
 use kontiki_driver::sessions::Outcome;
 use kontiki_platform::JoinSet;
 use tokio::task::JoinError;
@@ -29,8 +28,8 @@ use super::deployment::{Deployment, OldEntries};
 use super::service::{Facts, Service};
 use crate::engine::reads::Consistency;
 use crate::error::ExecuteError;
+use crate::peers::AnswerFn;
 use crate::peers::wire::ReplicaQuestion;
-use crate::peers::{AnswerFn, AskError};
 use source::Source;
 
 /// The pause after a proposal has failed.
@@ -138,6 +137,7 @@ impl Service {
             self.call_for_checks(),
             self.convert(),
             self.decide_panics(),
+            self.decide_skips(),
             self.fire_timers(),
             self.compact(),
             self.repair(),
@@ -181,7 +181,7 @@ impl Service {
             || !it.next_timers_ms.is_empty()
             || it.standing != Standing::Sound
             || it.repairs > 0
-            || self.uncompacted(it).is_some()
+            || self.uncompacted(facts).is_some()
     }
 
     /// Waits until this node has joined, and has had no duties for longer than between two checks.
@@ -382,56 +382,6 @@ impl Service {
         })
     }
 
-    /// Rejects commands that have panicked if their callers are gone. A node that has executed them
-    /// first gets a check, and the time to report on it.
-    async fn decide_panics(&self) {
-        let undecided = |facts: &Facts| {
-            let is_sound = facts.overview.standing == Standing::Sound;
-            Some(facts.overview.undecided.clone()).filter(|it| is_sound && !it.is_empty())
-        };
-        loop {
-            let mut commands = self.until(undecided).await;
-            let skipped = self.look(Replica::last_skipped).await;
-            tokio::select! {
-                biased;
-                () = self.wait(|it| it.undecided.iter().all(|index| *index > skipped)) => {}
-                () = Box::pin(self.wait_for_all_members()) => {}
-            }
-            let mut remain = async |pause| {
-                sleep(pause).await;
-                let now = undecided(&self.facts.borrow()).unwrap_or_default();
-                commands.retain(|index| now.contains(index));
-                !commands.is_empty()
-            };
-            if remain(PATIENCE / 4).await
-                && self.check(false).await.is_ok()
-                && remain(PATIENCE + 3 * self.digest_time()).await
-            {
-                for Index(index) in commands {
-                    // Ignore the error: the command is still undecided then.
-                    let _ = self.propose(&Control::Reject { index }, self.link.deadline()).await;
-                }
-            }
-        }
-    }
-
-    /// Waits until each member has answered. A skipped command may have run on one that is unreachable.
-    async fn wait_for_all_members(&self) {
-        for peer in self.peers() {
-            let ask = || self.link.questions.ask_replica(peer, &ReplicaQuestion::Version);
-            while self.peers().contains(&peer)
-                && !matches!(
-                    timeout(PATIENCE, ask()).await,
-                    Ok(Ok(_) | Err(AskError::Unsupported(_)))
-                )
-            {
-                let member = self.deployment.process_of(peer).display();
-                tracing::warn!(%member, "a skipped command waits for a member; start it, or remove it");
-                sleep(PATIENCE).await;
-            }
-        }
-    }
-
     /// Proposes an entry for each timer that is due, while this node leads.
     async fn fire_timers(self: &Arc<Self>) {
         loop {
@@ -456,25 +406,24 @@ impl Service {
         let fired = self.session.propose(Control::Fire { clock_ms }.encode(), deadline).await;
         if let Ok(Outcome::Executed(response)) = fired
             && let Some(index) = Response::panicked_at(&response)
+            && self.look(|replica| *replica.standing() == Standing::Sound).await
         {
             let _ = self.propose(&Control::Reject { index: index.0 }, deadline).await;
         }
     }
 
-    /// Takes a snapshot after each repair, and each change of the format or the version, so that
+    /// Takes a snapshot after each repair, each skip, and each change of the format or the version, so that
     /// the next start need not execute the entries before it.
     async fn compact(&self) {
         let mut pause = RETRY_AFTER;
         loop {
-            let changed_at = self
+            let released = self
                 .until(|facts| {
                     facts.serving()?.ok()?;
-                    self.uncompacted(&facts.overview)
+                    self.uncompacted(facts)
                 })
                 .await;
-            if let Deployment::Node(OldEntries::Removed) = self.deployment {
-                self.link.release_log(changed_at).await;
-            }
+            self.link.release_log(released).await;
             // Ignore the error: it is logged, and the entries are still not covered then.
             let _ = self.link.snapshot().await;
             sleep(pause).await;
@@ -482,16 +431,18 @@ impl Service {
         }
     }
 
-    /// Returns the index of the last such change, unless a snapshot has replaced its entry.
-    fn uncompacted(&self, overview: &Overview) -> Option<Index> {
-        let Overview { changed_at, founded_at, .. } = *overview;
+    /// Returns the index up to which the log must be released, if a snapshot is due.
+    fn uncompacted(&self, facts: &Facts) -> Option<Index> {
+        let Overview { changed_at, founded_at, .. } = facts.overview;
         let status = self.link.status.lock().unwrap_or_else(PoisonError::into_inner);
-        let covered = match self.deployment {
-            Deployment::Node(OldEntries::Removed) => status.base,
-            Deployment::Node(OldEntries::Retained) => status.snapshot,
+        // A new member must not execute a skipped command. It gets the snapshot if the first entry is gone.
+        let first = facts.last_skipped.min(Index(1));
+        let (covered, released) = match self.deployment {
+            Deployment::Node(OldEntries::Removed) => (status.snapshot, changed_at.max(first)),
+            Deployment::Node(OldEntries::Retained) => (status.snapshot, Index::ZERO),
             // No release without versions can open a host, so a new group needs no file.
-            Deployment::Hosted { .. } => status.snapshot.max(founded_at),
+            Deployment::Hosted { .. } => (status.snapshot.max(founded_at), first),
         };
-        (changed_at > covered).then_some(changed_at)
+        (changed_at.max(facts.last_skipped) > covered || released > status.base).then_some(released)
     }
 }

@@ -5,10 +5,10 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
-use kontiki_core::NodeId;
+use kontiki_core::{Index, NodeId};
 use kontiki_driver::View;
 use kontiki_driver::protocol::{
-    AnyApp, Control, Divergence, Format, FormatNumber, Overview, Replica, Roster, Standing,
+    AnyApp, Control, Divergence, Format, FormatNumber, Overview, Replica, Roster, Skip, Standing,
 };
 use kontiki_driver::sessions::{Answer, Outcome};
 use kontiki_driver::threshold::Threshold;
@@ -63,6 +63,8 @@ pub(super) struct Facts {
     /// The newest format that each member has named in its report on the last check.
     pub(super) known_format: Option<FormatNumber>,
     pub(super) has_background_work: bool,
+    pub(super) open_skips: Vec<Skip>,
+    pub(super) last_skipped: Index,
     /// True once the node has caught up after its start, and was compared with the group.
     pub(super) has_joined: bool,
     /// True once a call has waited for that.
@@ -202,6 +204,8 @@ impl Service {
                 self.has_diverged.store(has_diverged, Ordering::Release);
                 facts.format = replica.format();
                 facts.known_format = replica.known_format();
+                facts.open_skips = replica.open_skips().cloned().collect();
+                facts.last_skipped = replica.last_skipped();
                 facts.has_background_work = replica.has_background_work();
                 let Overview { active_version, repairs, rejected, state_bytes, .. } =
                     facts.overview;

@@ -253,9 +253,7 @@ pub fn command_of<A: App>(entry: &Bytes) -> Result<Option<A::Command>, CodecErro
             let label = label.ok_or_else(|| CodecError::decoding("its format is unknown"))?;
             decode_labelled::<A>(label, bytes).map(Some)
         }
-        Contents::Request(_) | Contents::Control(_) | Contents::Opening(_) | Contents::Foreign => {
-            Ok(None)
-        }
+        _ => Ok(None),
     }
 }
 

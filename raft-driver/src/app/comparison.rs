@@ -34,7 +34,7 @@ pub enum Standing {
     /// No difference is known.
     #[default]
     Sound,
-    /// The replica differs from another one, and no majority has decided which is right.
+    /// The replica may differ from another one, and the group has not decided which is right.
     Disputed(Divergence),
     /// The replica does not have the state of the group.
     Diverged(Divergence),
@@ -44,6 +44,7 @@ pub enum Standing {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Divergence {
     pub(super) finding: String,
+    advice: &'static str,
     /// The way to end the difference.
     pub remedy: Remedy,
 }
@@ -61,9 +62,19 @@ pub enum Remedy {
     Rebuild,
 }
 
-impl fmt::Display for Divergence {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let advice = match self.remedy {
+impl Divergence {
+    fn of_skip(index: Index) -> Self {
+        Self {
+            finding: format!(
+                "this node has skipped entry {index}, which another member may have executed"
+            ),
+            advice: "start all members, skip the entry on each that ends, and remove those that are gone",
+            remedy: Remedy::Adopt,
+        }
+    }
+
+    fn new(finding: String, remedy: Remedy) -> Self {
+        let advice = match remedy {
             Remedy::Release => {
                 "either `apply` is not deterministic, or this release has changed it: then start \
                  the previous release, or keep the old behaviour for the old `Context::version`"
@@ -78,7 +89,13 @@ impl fmt::Display for Divergence {
                  file back, or restore a backup"
             }
         };
-        write!(f, "{}; {advice}", self.finding)
+        Self { finding, advice, remedy }
+    }
+}
+
+impl fmt::Display for Divergence {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}; {}", self.finding, self.advice)
     }
 }
 
@@ -95,6 +112,8 @@ pub(super) struct Comparison {
     result: Outcome,
     /// The node whose state was declared to be the group's, and the index of that entry.
     forced: Option<(u64, Index)>,
+    /// The first [skip](super::skips) that waits for the other members.
+    open_skip: Option<Index>,
     pub(super) naming: Naming,
 }
 
@@ -203,7 +222,14 @@ impl Comparison {
     /// Records a divergence that was found in another way.
     pub(super) fn diverge(&mut self, finding: String, remedy: Remedy) {
         if !matches!(self.result.0, Standing::Diverged(_)) {
-            self.earlier.0 = Standing::Diverged(Divergence { finding, remedy });
+            self.earlier.0 = Standing::Diverged(Divergence::new(finding, remedy));
+            self.update();
+        }
+    }
+
+    /// Makes a sound replica count as disputed while a skip is open.
+    pub(super) fn await_skip(&mut self, index: Option<Index>) {
+        if std::mem::replace(&mut self.open_skip, index) != index {
             self.update();
         }
     }
@@ -233,16 +259,16 @@ impl Comparison {
 
     fn update(&mut self) {
         self.result = self.result_before(Index(u64::MAX));
+        if let (Standing::Sound, Some(index)) = (&self.result.0, self.open_skip) {
+            self.result.0 = Standing::Disputed(Divergence::of_skip(index));
+        }
     }
 
     fn result_before(&self, end: Index) -> Outcome {
         if let Some((node, index)) = self.forced.filter(|(node, _)| Some(*node) != self.node) {
             let node = self.naming.of(node);
             let finding = format!("entry {index} made the state of {node} that of the group");
-            return (
-                Standing::Diverged(Divergence { finding, remedy: Remedy::Adopt }),
-                Index::ZERO,
-            );
+            return (Standing::Diverged(Divergence::new(finding, Remedy::Adopt)), Index::ZERO);
         }
         let checks = self.checks.iter().filter(|check| check.index < end);
         checks
@@ -319,7 +345,7 @@ impl Check {
         let found = |what: String, from: String, remedy| {
             let (first, last) = (confirmed.max(self.base).next(), self.index);
             let finding = format!("after entries {first} to {last}, {what} from {from}");
-            Divergence { finding, remedy }
+            Divergence::new(finding, remedy)
         };
         if let Some(what) = node.and_then(difference) {
             let divergence = found(what, "its previous run".into(), Remedy::Release);

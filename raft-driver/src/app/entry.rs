@@ -23,6 +23,7 @@ use super::digest::Digest;
 use super::format::FormatNumber;
 use super::keys::CommandKey;
 use super::registry::Registration;
+use super::skips::SkipVote;
 use crate::codec::{CodecError, Encoding, decode, encode};
 use crate::sessions::client::CommandId;
 use crate::sessions::{Frame, Head, Order, SecretOpening};
@@ -42,6 +43,7 @@ pub(super) enum Contents<'a> {
     Request(Frame),
     Control(Control),
     Opening(SecretOpening),
+    SkipVote(SkipVote),
     /// Bytes that the application has proposed by itself. They have no effect.
     Foreign,
 }
@@ -293,7 +295,8 @@ impl<'a> Contents<'a> {
             return Ok(Self::Command(command));
         }
         if !bytes.starts_with(&MAGIC) {
-            return Ok(Frame::decode(bytes).map_or(Self::Foreign, Self::Request));
+            let vote = || SkipVote::decode(bytes).map_or(Self::Foreign, Self::SkipVote);
+            return Ok(Frame::decode(bytes).map_or_else(vote, Self::Request));
         }
         let request = || {
             Label::decode(bytes).and(Frame::decode_after(bytes, Label::BYTES)).map(Self::Request)

@@ -76,7 +76,7 @@ impl<'a> Listed<'a> {
                 (Self::Control(control), Some(clock_ms))
             }
             Contents::Control(control) => (Self::Control(control), None),
-            Contents::Foreign => (Self::Other, None),
+            Contents::SkipVote(_) | Contents::Foreign => (Self::Other, None),
         }
     }
 }

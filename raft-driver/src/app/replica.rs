@@ -28,6 +28,7 @@ use super::pauses::Pauses;
 use super::registry::Registry;
 use super::runner::{Host, WeakView};
 use super::savepoint::Savepoint;
+use super::skips::Skips;
 use crate::codec::CodecError;
 use crate::sessions::{Admission, Answer, Head, Outcome, Sessions};
 use crate::threshold::Threshold;
@@ -242,7 +243,7 @@ impl<A: AnyApp> Replica<A> {
                 rejected: 0,
                 exceeded: BTreeMap::new(),
                 aborts: None,
-                last_skipped: Index::ZERO,
+                skips: Skips::default(),
             },
             sessions: Sessions::default(),
             group: Group::unfounded(),
@@ -388,6 +389,7 @@ impl<A: AnyApp + ?Sized> Replica<A> {
         let start = self.app.savepoint.standby().map(|_| self.app.pauses.now());
         let applied = self.apply_entries(entries, answers, weight_max);
         self.pause_watch();
+        self.note_skips();
         if let Some(start) = start {
             // Also after an error, the standby must get all steps that the state has.
             self.app.savepoint.hand_over(self.app.pauses.now().saturating_sub(start));
@@ -451,7 +453,12 @@ impl<A: AnyApp + ?Sized> Replica<A> {
                 outcome
             }
             Contents::Opening(opening) => self.sessions.open_secret(entry.index, opening),
-            Contents::Foreign => Outcome::Foreign,
+            Contents::SkipVote(vote) if vote.index < entry.index => {
+                self.is_news = true;
+                self.app.skips.on_vote(vote);
+                Outcome::Ticked
+            }
+            Contents::SkipVote(_) | Contents::Foreign => Outcome::Foreign,
         };
         answers.push(self.sessions.answer(outcome));
         Ok(1)

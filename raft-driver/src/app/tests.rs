@@ -8,6 +8,7 @@ mod origins;
 mod releases;
 mod replicas;
 mod runs;
+mod skips;
 mod standby;
 mod undo;
 mod values;

@@ -1,17 +1,15 @@
-//! Names a command that ends the process, and skips it at the request of an operator.
+//! Names a command that ends the process, and [skips](crate::app::skips) it at the request of an operator.
 //!
 //! Such a command, for example a huge allocation, runs again at each start. It follows the last check on
 //! which this node has reported, so only the replay of those commands is *watched*: each is noted before it
 //! runs, and the note outlives the process.
-//!
-//! Invariant: a skip decides nothing by itself. It counts as a panic on this node, and
-//! [`rejections`](crate::app::rejections) keeps the command if another node has executed it.
 
 use std::ops::RangeInclusive;
 
 use kontiki_core::Index;
 
 use super::Replica;
+use crate::app::skips::{Skip, Skips};
 
 /// A note that outlives the process.
 pub trait AbortNote: Send + Sync {
@@ -29,14 +27,14 @@ pub(super) struct Aborts {
     member: u64,
     note: Box<dyn AbortNote>,
     watched: RangeInclusive<Index>,
-    skipped: Vec<Index>,
 }
 
 impl<A: ?Sized> Replica<A> {
     /// Watches the replay of this member, and skips these entries. Call this before the replica sees its log.
     pub fn watch_aborts(&mut self, member: u64, note: Box<dyn AbortNote>, skipped: Vec<Index>) {
         let watched = Index::ZERO..=Index::ZERO;
-        self.app.aborts = Some(Box::new(Aborts { member, note, watched, skipped }));
+        self.app.aborts = Some(Box::new(Aborts { member, note, watched }));
+        self.app.skips = Skips::new(skipped);
     }
 
     /// Begins the watch, once the replica has seen its log up to `last`.
@@ -48,17 +46,28 @@ impl<A: ?Sized> Replica<A> {
         self.pause_watch();
     }
 
-    /// Returns the last entry that this run has skipped at the request of an operator, or zero.
+    /// Returns the last entry that this or another member has skipped at the request of an operator, or zero.
     pub fn last_skipped(&self) -> Index {
-        self.app.last_skipped
+        self.app.skips.last
+    }
+
+    /// Returns the skipped commands on which the group has not decided yet.
+    #[doc(hidden)]
+    pub fn open_skips(&self) -> impl Iterator<Item = &Skip> {
+        self.group.rejections.undecided().filter_map(|index| self.app.skips.get(index))
+    }
+
+    /// Keeps the replica out of service while a skip is open.
+    pub(super) fn note_skips(&mut self) {
+        let first = self.open_skips().next().map(|skip| skip.index);
+        self.comparison.await_skip(first);
     }
 
     /// Pauses the watch between batches, and ends it after its last entry.
     pub(super) fn pause_watch(&mut self) {
         let Some(aborts) = &mut self.app.aborts else { return };
         aborts.note.pause();
-        let skipped = aborts.skipped.iter().copied();
-        if skipped.fold(*aborts.watched.end(), Index::max) <= self.applied {
+        if *aborts.watched.end() <= self.applied {
             aborts.note.end();
             self.app.aborts = None;
         }
@@ -66,16 +75,11 @@ impl<A: ?Sized> Replica<A> {
 }
 
 impl Aborts {
-    /// Returns whether the command in this entry may run, and notes it if so.
-    pub(super) fn admit(&mut self, index: Index) -> bool {
-        if self.skipped.contains(&index) {
-            tracing::warn!(%index, "skipped a command at the request of an operator");
-            return false;
-        }
+    /// Notes the command that runs next, if it is watched.
+    pub(super) fn on_begun(&mut self, index: Index) {
         if self.watched.contains(&index) {
             self.note.set(Some(index));
         }
-        true
     }
 
     /// Clears the note at once, so that the work on the whole state is not blamed on a command.

@@ -18,6 +18,7 @@ use crate::app::group::{Group, Phase};
 use crate::app::image::CONVERT_FIRST;
 use crate::app::pauses::Pauses;
 use crate::app::savepoint::Savepoint;
+use crate::app::skips::Skips;
 use crate::applier::describe;
 use crate::codec::{CodecError, Encoding, encode};
 use crate::sessions::Context;
@@ -50,7 +51,7 @@ pub(super) struct Executor<A: ?Sized> {
     /// that they have panicked, as in every release.
     pub(super) exceeded: BTreeMap<Index, Rejected>,
     pub(super) aborts: Option<Box<Aborts>>,
-    pub(super) last_skipped: Index,
+    pub(super) skips: Skips,
     /// The last field, so that its type can be erased.
     pub(super) state: A,
 }
@@ -150,11 +151,13 @@ impl<A: AnyApp + ?Sized> Executor<A> {
         if !self.doomed.is_empty() && self.doomed.remove(&index) {
             return Ok(Run::Panicked);
         }
-        if let Some(aborts) = &mut self.aborts
-            && !aborts.admit(index)
-        {
-            self.last_skipped = index;
+        if self.skips.get(index).is_some() {
+            tracing::warn!(%index, "skipped a command at the request of an operator");
+            self.skips.last = index;
             return Ok(Run::Panicked);
+        }
+        if let Some(aborts) = &mut self.aborts {
+            aborts.on_begun(index);
         }
         let start = call.as_ref().map_or(0, |call| call.responses.len());
         // A panic that does not repeat has a local cause: the other nodes execute the command.

@@ -96,6 +96,7 @@ impl<A: AnyApp + ?Sized> Replica<A> {
         self.copies.clear();
         self.comparison.reset(applied);
         self.is_news = true;
+        self.note_skips();
         self.note_timers();
         Ok(())
     }

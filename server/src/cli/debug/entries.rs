@@ -8,7 +8,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use clap::Args;
 use kontiki::codec::Encoding;
-use kontiki::internal::{Aborts, Control, Files, Listed};
+use kontiki::internal::{Aborts, Control, Files, Listed, SkipVote};
 use kontiki::kontiki_storage::RealDisk;
 use kontiki::kontiki_storage::internal::{Retained, RetainedError};
 use kontiki::machine::{Entry, Payload};
@@ -228,7 +228,14 @@ impl Fields {
             }
             Listed::Session => self.kind("session"),
             Listed::Control(control) => self.control(&control),
-            Listed::Other => self.opaque(entry),
+            Listed::Other => match SkipVote::decode(entry) {
+                Some(SkipVote { index, member }) => {
+                    self.kind("skip");
+                    self.add("node", json!(NodeId::new(member).map(|id| format!("{id:#}"))));
+                    self.add("skipped", index);
+                }
+                None => self.opaque(entry),
+            },
         }
     }
 
