@@ -1,13 +1,18 @@
 //! The files in a data directory that name a command which ends the process, and that have it skipped.
 //!
 //! ```text
-//!   executing-{group}              the index of a watched command while it runs, and zero in between
+//!   executing-{group}              the index of a watched command while it runs, and zero in between; `X` follows an abort
 //!   aborted-{group}                the index in which earlier runs have ended, and their number
 //!   skip-{group}-{index}           empty; written by `kontiki debug skip`
 //! ```
 //! Numbers are decimal. The first two files are never synced, because they must outlive only the process. The
 //! rules are in the driver's `app/replica/aborts.rs`.
+//!
+//! A run may also end in an innocent command: by a signal from outside, or by a command of another group. So
+//! such a command is only a *suspect*. The next run executes the suspects one at a time, and records whether
+//! the process aborts meanwhile. Only that record makes the log advise a skip.
 
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::{io, mem};
@@ -15,6 +20,7 @@ use std::{io, mem};
 use kontiki_core::{GroupId, Index, ReplicaId};
 use kontiki_driver::View;
 use kontiki_driver::protocol::{AbortNote, AnyApp};
+use kontiki_platform::AbortWatch;
 use kontiki_storage::{Access, Disk, DiskFile, read_full, write_full};
 
 const EXECUTING: &str = "executing-";
@@ -25,8 +31,8 @@ const SKIP: &str = "skip-";
 pub struct Aborts {
     disk: Arc<dyn Disk>,
     dir: PathBuf,
-    /// The files that were there at the start.
-    names: Vec<String>,
+    /// The files that were there at the start, with their contents.
+    files: BTreeMap<String, String>,
 }
 
 /// The entry in which the last runs of a replica have ended.
@@ -36,6 +42,8 @@ pub struct Named {
     pub index: Index,
     /// The number of those runs.
     pub runs: u64,
+    /// True if the last run has aborted in this command, and no other command is as likely a cause.
+    pub has_aborted: bool,
 }
 
 struct NoteFile {
@@ -43,13 +51,15 @@ struct NoteFile {
     path: PathBuf,
     /// Closed between batches, because a host may watch thousands of replicas.
     open: Option<Arc<dyn DiskFile>>,
-    is_set: bool,
-    /// The file with the notes of earlier runs, if there is one.
-    earlier: Option<PathBuf>,
+    running: Option<Index>,
+    /// The entry in which earlier runs have ended, and the file that names it.
+    suspect: Option<(Index, PathBuf)>,
+    /// Set while the suspect runs.
+    watch: Option<AbortWatch>,
 }
 
 impl Named {
-    /// Returns whether the command is the probable cause. A kill, or a lack of memory, may hit any command
+    /// Returns whether the command may be the cause. A kill, or a lack of memory, may hit any command
     /// once.
     pub fn is_repeated(self) -> bool {
         self.runs >= 2
@@ -64,17 +74,26 @@ impl Aborts {
     pub fn find(disk: Arc<dyn Disk>, dir: &Path) -> io::Result<Self> {
         let mut names = disk.list(dir)?;
         names.retain(|name| [EXECUTING, ABORTED, SKIP].iter().any(|start| name.starts_with(start)));
-        Ok(Self { disk, dir: dir.to_owned(), names })
+        let files = names.into_iter().map(|name| {
+            let text = read_text(&*disk, &dir.join(&name)).unwrap_or_default();
+            (name, text)
+        });
+        Ok(Self { files: files.collect(), dir: dir.to_owned(), disk })
     }
 
     /// Returns the entry in which the last runs of a group's replica have ended, if that was watched.
     pub fn named(&self, group: GroupId) -> Option<Named> {
+        let text = |start| self.files.get(&name(start, group)).map_or("", String::as_str);
+        let earlier = numbers(text(ABORTED));
         let earlier =
-            self.read(ABORTED, group).map(|[index, runs]| Named { index: Index(index), runs });
-        let Some([index @ (1..)]) = self.read(EXECUTING, group) else { return earlier };
+            earlier.map(|[index, runs]| Named { index: Index(index), runs, has_aborted: false });
+        let Some(index) = running(text(EXECUTING)) else { return earlier };
         let runs =
-            earlier.filter(|earlier| earlier.index.0 == index).map_or(0, |earlier| earlier.runs);
-        Some(Named { index: Index(index), runs: runs.saturating_add(1) })
+            earlier.filter(|earlier| earlier.index == index).map_or(0, |earlier| earlier.runs);
+        // A command that ran beside this one is a suspect in the next run, and then waits for its turn.
+        let is_alone = self.files.values().filter_map(|text| running(text)).count() == 1;
+        let has_aborted = text(EXECUTING).ends_with('X') && (is_alone || runs >= 2);
+        Some(Named { index, runs: runs.saturating_add(1), has_aborted })
     }
 
     /// Lets the next starts skip the command in an entry.
@@ -93,10 +112,10 @@ impl Aborts {
         let named = self.named(group);
         let [path, earlier] = [EXECUTING, ABORTED].map(|start| self.dir.join(name(start, group)));
         // Ignore errors: a node that cannot write its notes can still serve.
-        if self.names.contains(&name(EXECUTING, group)) {
+        if self.files.contains_key(&name(EXECUTING, group)) {
             drop(self.disk.remove(&path));
         }
-        if let Some(named @ Named { index, runs }) = named {
+        if let Some(named @ Named { index, runs, .. }) = named {
             let text = format!("{index} {runs}\n");
             drop(
                 self.disk.create(&earlier).and_then(|file| write_full(&*file, text.as_bytes(), 0)),
@@ -105,15 +124,21 @@ impl Aborts {
                 self.report(group, named);
             }
         }
-        let earlier = named.map(|_| earlier);
-        let note =
-            NoteFile { disk: Arc::clone(&self.disk), path, open: None, is_set: false, earlier };
+        let suspect = named.map(|named| (named.index, earlier));
+        let note = NoteFile {
+            disk: Arc::clone(&self.disk),
+            path,
+            open: None,
+            running: None,
+            suspect,
+            watch: None,
+        };
         view.change(|replica| replica.watch_aborts(member.get(), Box::new(note), skipped));
     }
 
-    fn report(&self, group: GroupId, named @ Named { index, runs }: Named) {
-        if !named.is_repeated() {
-            return tracing::warn!(%group, %index, "an earlier run ended while it executed a command");
+    fn report(&self, group: GroupId, Named { index, runs, has_aborted }: Named) {
+        if !has_aborted {
+            return tracing::warn!(%group, %index, runs, "an earlier run ended while it executed a command");
         }
         let flag =
             if group == GroupId::ROOT { String::new() } else { format!(" --group {}", group.0) };
@@ -121,20 +146,10 @@ impl Aborts {
         tracing::error!(%group, %index, runs, remedy, "a command ends the process at each start");
     }
 
-    fn read<const COUNT: usize>(&self, start: &str, group: GroupId) -> Option<[u64; COUNT]> {
-        let name = self.names.iter().find(|found| **found == name(start, group))?;
-        let mut text = [0; 64];
-        let len =
-            read_full(&*self.disk.open(&self.dir.join(name), Access::Read).ok()?, &mut text, 0)
-                .ok()?;
-        let numbers = str::from_utf8(&text[..len]).ok()?.split_whitespace().map(str::parse);
-        numbers.collect::<Result<Vec<u64>, _>>().ok()?.try_into().ok()
-    }
-
     fn skipped(&self, group: GroupId) -> Vec<Index> {
         let start = name(SKIP, group) + "-";
-        self.names
-            .iter()
+        self.files
+            .keys()
             .filter_map(|file| file.strip_prefix(&start)?.parse().ok().map(Index))
             .collect()
     }
@@ -143,19 +158,24 @@ impl Aborts {
 /// Errors are ignored, because a node that cannot write its note can still serve.
 impl AbortNote for NoteFile {
     fn set(&mut self, index: Option<Index>) {
-        if !mem::replace(&mut self.is_set, index.is_some()) && index.is_none() {
+        let returned = mem::replace(&mut self.running, index);
+        if returned == index {
             return;
         }
+        let suspect = self.suspect.as_ref().map(|(index, _)| *index);
         if self.open.is_none() {
             self.open = self.disk.create(&self.path).ok();
         }
+        if index.is_some() && index == suspect {
+            self.watch = AbortWatch::begin(&self.path).ok();
+        }
         if let Some(file) = &self.open {
             // Each note has the same length, so that it overwrites all of the previous one.
-            drop(write_full(
-                &**file,
-                format!("{:020}\n", index.unwrap_or_default().0).as_bytes(),
-                0,
-            ));
+            let note = format!("{:020}\n", index.unwrap_or_default().0);
+            drop(write_full(&**file, note.as_bytes(), 0));
+        }
+        if returned == suspect {
+            self.end();
         }
     }
 
@@ -166,12 +186,51 @@ impl AbortNote for NoteFile {
     }
 
     fn end(&mut self) {
-        if let Some(earlier) = self.earlier.take() {
-            drop(self.disk.remove(&earlier));
+        if let Some((_, file)) = self.suspect.take() {
+            drop(self.disk.remove(&file));
         }
+        self.watch = None;
     }
 }
 
 fn name(start: &str, group: GroupId) -> String {
     format!("{start}{}", group.0)
+}
+
+fn read_text(disk: &dyn Disk, path: &Path) -> io::Result<String> {
+    let mut text = [0; 64];
+    let len = read_full(&*disk.open(path, Access::Read)?, &mut text, 0)?;
+    Ok(String::from_utf8_lossy(&text[..len]).into_owned())
+}
+
+/// Returns the command that was running, if this is the text of such a note.
+fn running(text: &str) -> Option<Index> {
+    let [index] = numbers(text)?;
+    (index > 0).then_some(Index(index))
+}
+
+/// Parses the first line of a note.
+fn numbers<const COUNT: usize>(text: &str) -> Option<[u64; COUNT]> {
+    let numbers = text.lines().next()?.split_whitespace().map(str::parse);
+    numbers.collect::<Result<Vec<u64>, _>>().ok()?.try_into().ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_an_abort_blames_a_command() {
+        let is_blamed = |earlier: &str, own: &str, other: &str| {
+            let files = [("aborted-1", earlier), ("executing-1", own), ("executing-2", other)];
+            let files = files.map(|(name, text)| (name.to_owned(), text.to_owned())).into();
+            let aborts =
+                Aborts { disk: Arc::new(kontiki_storage::RealDisk), dir: PathBuf::new(), files };
+            aborts.named(GroupId(1)).expect("it is a suspect").has_aborted
+        };
+        assert!(is_blamed("7 1\n", "7\nX", "0\n"));
+        assert!(!is_blamed("7 5\n", "7\n", "0\n"), "a signal from outside");
+        assert!(!is_blamed("7 1\n", "7\nX", "9\n"), "another group may have aborted");
+        assert!(is_blamed("7 2\n", "7\nX", "9\n"), "a busy host always runs another command");
+    }
 }

@@ -9,6 +9,8 @@
 //! because its callers may run on another platform.
 #![doc(hidden)]
 
+#[cfg(feature = "disk")]
+mod abort;
 mod pool;
 mod simulated;
 mod task;
@@ -19,6 +21,8 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+#[cfg(feature = "disk")]
+pub use abort::AbortWatch;
 pub use pool::{Pool, Threads};
 pub use simulated::{Boxed, Listener, Preemption, Simulated, Socket, Work};
 pub use task::{JoinSet, in_task, spawn, spawn_blocking, spawn_pipe_thread, spawn_steps};

@@ -34,7 +34,7 @@ fn deposit(balances: &mut Balances, context: &Context, mut name: String, amount:
             let lucky: HashSet<u64> = (0..100_000).step_by(97).collect();
             balances.extend(lucky.iter().take(3).map(|number| (format!("bonus {number}"), 1)));
         }
-        Some(Code::Abort) if amount == 13 => std::process::exit(13),
+        Some(Code::Abort) if amount == 13 => std::process::abort(),
         _ => {}
     }
     let balance = balances.entry(name).or_default();

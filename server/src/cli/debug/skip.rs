@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use clap::Args;
-use kontiki::internal::{Aborts, Control, Files, Listed, OWN_LOG_FOLDER};
+use kontiki::internal::{Aborts, Control, Files, Listed, Named, OWN_LOG_FOLDER};
 use kontiki::kontiki_storage::RealDisk;
 use kontiki::machine::Payload;
 use kontiki::{GroupId, Index};
@@ -47,10 +47,14 @@ pub(super) fn run(args: &SkipArgs, output: &mut dyn Write) -> Result<(), Failure
     }
     let unusable = |error| Failure::new(format!("cannot use {dir}: {error}"));
     let aborts = Aborts::find(Arc::new(RealDisk), &args.dir).map_err(unusable)?;
-    match aborts.named(group).filter(|named| named.is_repeated()).map(|named| named.index) {
-        Some(named) if named == index => {}
+    match aborts.named(group).filter(|named| named.is_repeated()) {
+        Some(named) if named.index == index && named.has_aborted => {}
+        Some(named) if named.index == index => print_warning(
+            "the node has recorded no abort in this entry; if it was only stopped during a slow replay, \
+             undo this skip, and let it finish",
+        ),
         None if args.named_elsewhere => {}
-        Some(named) => {
+        Some(Named { index: named, .. }) => {
             return Err(Failure::new(format!(
                 "this node keeps ending in entry {named}, not in {index}; correct the index"
             )));

@@ -19,7 +19,7 @@ fn named_by(group: &Group, ids: &[usize]) -> Index {
     let named = poll(|| {
         ids.iter().filter(|id| group.has_ended(**id)).for_each(|id| group.restart(*id, "abort"));
         let mut all = ids.iter().filter_map(|id| aborts(group, *id).named(GroupId::ROOT));
-        all.find(|named| named.is_repeated())
+        all.find(|named| named.has_aborted)
     });
     ids.iter().for_each(|id| group.kill(*id));
     named.expect("a node names an entry").index
@@ -71,6 +71,8 @@ fn a_command_that_one_node_has_acknowledged_survives_the_skip() {
     group.kill(1);
     skip(&group, &[2, 3], index);
     group.ask(2, "read").expect_err("the command is undecided");
+    group.restart(3, "abort");
+    group.ask(3, "deposit bob 1").expect_err("its state may be discarded");
     group.restart(1, "no-panic");
     for id in [2, 3] {
         group.until(id, "read", |answer| {

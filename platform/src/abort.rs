@@ -1,0 +1,51 @@
+//! Records that the process has aborted. A process that is stopped or killed leaves no such record.
+
+use std::fs::File;
+use std::io;
+use std::path::Path;
+use std::sync::{Arc, Condvar, Mutex, PoisonError};
+
+use signal_hook::consts::SIGABRT;
+use signal_hook::low_level::{pipe, unregister};
+use signal_hook::{SigId, flag};
+
+static ACTIONS: Mutex<Actions> = Mutex::new(Actions { record: None, default: None });
+static WATCH_ENDED: Condvar = Condvar::new();
+
+/// The actions for SIGABRT, which run in the order of their registration.
+struct Actions {
+    record: Option<SigId>,
+    /// Ends the process. It stays, because a signal whose last action was removed is ignored.
+    default: Option<SigId>,
+}
+
+/// Appends `X` to a file if the process aborts before this is dropped. A process has one at a time.
+#[derive(Debug)]
+pub struct AbortWatch(());
+
+impl AbortWatch {
+    /// Waits for the end of any other watch, and begins one.
+    ///
+    /// # Errors
+    /// The machine is simulated, the file cannot be opened, or the signal cannot be handled.
+    pub fn begin(path: &Path) -> io::Result<Self> {
+        if crate::Platform::current().simulated().is_some() {
+            return Err(io::ErrorKind::Unsupported.into());
+        }
+        let file = File::options().append(true).open(path)?;
+        let actions = ACTIONS.lock().unwrap_or_else(PoisonError::into_inner);
+        let actions = WATCH_ENDED.wait_while(actions, |actions| actions.record.is_some());
+        let mut actions = actions.unwrap_or_else(PoisonError::into_inner);
+        actions.record = Some(pipe::register(SIGABRT, file)?);
+        actions.default.map(unregister);
+        actions.default = flag::register_conditional_default(SIGABRT, Arc::new(true.into())).ok();
+        Ok(Self(()))
+    }
+}
+
+impl Drop for AbortWatch {
+    fn drop(&mut self) {
+        ACTIONS.lock().unwrap_or_else(PoisonError::into_inner).record.take().map(unregister);
+        WATCH_ENDED.notify_all();
+    }
+}
