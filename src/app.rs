@@ -9,6 +9,7 @@ mod executing;
 mod host;
 #[cfg_attr(not(all(feature = "wal", feature = "grpc-plaintext")), allow(dead_code))]
 pub(crate) mod identity;
+mod key_limit;
 mod maintenance;
 #[cfg(all(feature = "wal", feature = "grpc-plaintext"))]
 pub(crate) mod querying;

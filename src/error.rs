@@ -218,17 +218,23 @@ pub enum NotExecuted {
     /// The [key](crate::Node::execute_with_key) is empty, or longer than 128 bytes.
     #[error("the command was not executed: its key must have 1 to 128 bytes")]
     InvalidKey,
-    /// The group remembers the key with another command. Use a new key for each command.
-    #[error("the command was not executed: its key belongs to another command; use a new key")]
+    /// An earlier call with this key **was executed**, with another command. If this call repeats that one,
+    /// a new key would execute it twice. [`execute_request`](crate::Node::execute_request) recognises a
+    /// repetition whose command was built anew.
+    #[error(
+        "the key was already executed, with another command or request, so this call had no effect; to get \
+         the first response, repeat the first call exactly, and use execute_request for commands that \
+         contain times or random numbers"
+    )]
     KeyReused,
     /// The keys have reached [their limit](crate::App::KEY_MEMORY_BYTES). Retry when some have expired.
     #[error(
         "the command was not executed: the group has no room for another key; retry later, raise \
-         App::KEY_MEMORY_BYTES, or lower App::KEY_RETENTION"
+         Builder::key_memory_bytes, or lower App::KEY_RETENTION"
     )]
     KeysFull,
-    /// The call needs a feature that a member may lack: it runs an earlier release of Kontiki, or is a
-    /// founder that has never started. Upgrade, start or remove that member.
+    /// The call needs a feature that a member may lack: it runs an earlier release of Kontiki, or has not
+    /// started since the upgrade or the restore. Upgrade, start or remove that member.
     #[error(
         "the command was not executed: keys need Kontiki 0.1.4 on all members; start, upgrade or \
          remove the others, and retry"

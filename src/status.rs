@@ -215,6 +215,10 @@ pub struct AppStatus {
     /// The time for which captures of the state have held commands back since this node started, in
     /// milliseconds. See [`STANDBY`](crate::App::STANDBY).
     pub capture_wait_ms: u64,
+    /// The size of the [keys](crate::Node::execute_with_key) that the group remembers, at the last comparison.
+    pub key_bytes: u64,
+    /// The [size](crate::App::KEY_MEMORY_BYTES) at which this node refuses new keys.
+    pub key_bytes_max: u64,
 }
 
 /// The replication to another member, as the leader knows it.

@@ -71,7 +71,9 @@ pub mod protocol {
     pub use super::comparison::{Divergence, Remedy, Standing};
     pub use super::digest::Fingerprint;
     pub use super::duties::{Activation, is_active};
-    pub use super::entry::{Control, FirstPart, Roster, ids_in, is_command, is_in_format_4};
+    pub use super::entry::{
+        Control, FirstPart, Roster, admit_key, has_key, ids_in, is_command, is_in_format_4,
+    };
     pub use super::format::{Format, FormatNumber, NEWEST_FORMAT_NUMBER};
     pub use super::group::{Founding, Phase};
     pub use super::image::Image;
@@ -144,7 +146,8 @@ pub trait App: Serialize + DeserializeOwned + Send + Sync + 'static {
     const KEY_RETENTION: Duration = Duration::from_secs(600);
 
     /// The memory for those keys, on each node. A key counts as its own size, that of its response, and
-    /// 128 bytes. At the limit, commands with new keys are refused. 32 MiB by default.
+    /// 128 bytes. At the limit, the node refuses commands with new keys; those in flight may exceed it.
+    /// 32 MiB by default. `Builder::key_memory_bytes` overrides this.
     const KEY_MEMORY_BYTES: u64 = 32 << 20;
 
     /// A command, which changes the state. A recursive type must limit its depth when it is

@@ -27,6 +27,14 @@ const UPGRADE_PAUSE: Duration = Duration::from_millis(50);
 pub(crate) type Outcome<A> = Result<<A as App>::Response, ExecuteError>;
 pub(crate) type Checking<'a> = Boxed<'a, Result<(), NotExecuted>>;
 
+/// The idempotency key of a command.
+#[derive(Clone, Copy)]
+pub(crate) struct Key<'a> {
+    pub(crate) name: &'a [u8],
+    /// The bytes that a repetition must share with the first call. Without them, it must have the same command.
+    pub(crate) request: Option<&'a [u8]>,
+}
+
 /// A group, as one of its callers sees it.
 pub(crate) trait Destination: Sync {
     fn batches(&self) -> &Arc<Batches>;
@@ -52,6 +60,11 @@ pub(crate) trait Destination: Sync {
         deadline: Instant,
     ) -> Option<Checking<'a>>;
 
+    /// Decides whether a new key has room. Returns `None` if another process proposes the command.
+    fn admits_key(&self, _deadline: Instant) -> Option<Boxed<'_, bool>> {
+        None
+    }
+
     /// Returns true if the group may have responded differently.
     fn has_diverged(&self) -> bool;
 
@@ -76,7 +89,7 @@ struct Sent {
 #[inline]
 pub(crate) fn execute<'a, A: App>(
     to: &'a dyn Destination,
-    key: Option<&'a [u8]>,
+    key: Option<Key<'a>>,
     command: A::Command,
 ) -> impl Future<Output = Outcome<A>> + use<'a, A> {
     let deadline = to.deadline();
@@ -127,12 +140,12 @@ fn send_at_once<A: App>(
 
 async fn send<A: App>(
     to: &dyn Destination,
-    key: Option<&[u8]>,
+    key: Option<Key<'_>>,
     command: A::Command,
     deadline: Instant,
 ) -> Result<Sent, NotExecuted> {
     let group = match (key, to.known()) {
-        (Some(key), _) if !is_valid_key(key) => return Err(NotExecuted::InvalidKey),
+        (Some(key), _) if !is_valid_key(key.name) => return Err(NotExecuted::InvalidKey),
         (Some(_), _) => wait_for_keys(to, deadline).await?,
         (None, Some(group)) => group,
         (None, None) => to.learn(deadline).await?,
@@ -142,6 +155,9 @@ async fn send<A: App>(
         encode::<A>(to, key, command, &mut prepared, group.format).map_err(|reason| *reason)?;
     if let Some(checking) = to.check(needed, &prepared, group, deadline) {
         checking.await?;
+    }
+    if let Some(verdict) = key.and_then(|_| to.admits_key(deadline)) {
+        prepared.admit_key(verdict.await);
     }
     Ok(submit(to, &mut prepared, group, deadline))
 }
@@ -179,7 +195,7 @@ async fn wait_for_keys(to: &dyn Destination, deadline: Instant) -> Result<Servin
 #[inline]
 fn encode<A: App>(
     to: &dyn Destination,
-    key: Option<&[u8]>,
+    key: Option<Key<'_>>,
     command: A::Command,
     prepared: &mut Prepared,
     format: Format,
@@ -192,8 +208,12 @@ fn encode<A: App>(
         tracing::warn!(%error, "rejected a command that cannot be decoded");
         return Err(NotExecuted::Rejected(Rejected::Undecodable).into());
     }
-    if let Some(key) = key {
-        prepared.set_key::<A>(key, &command).map_err(NotExecuted::Encode)?;
+    match key {
+        Some(Key { name, request: Some(request) }) => prepared.set_request::<A>(name, request),
+        Some(Key { name, request: None }) => {
+            prepared.set_key::<A>(name, &command).map_err(NotExecuted::Encode)?
+        }
+        None => {}
     }
     Ok(A::version_of(&command))
 }

@@ -10,7 +10,7 @@ use kontiki_platform::Boxed;
 use tokio::time::Instant;
 
 use super::Node;
-use super::calls::{self, Checking, Destination};
+use super::calls::{self, Checking, Destination, Key};
 use super::deployment::Deployment;
 use super::service::{Service, Serving};
 use crate::error::{ExecuteError, NotExecuted};
@@ -44,9 +44,12 @@ impl<A: App> Node<A> {
     /// gets the first response. A key has 1 to 128 bytes. All callers of the group share the keys, so
     /// put the name of the user before a key that a user has chosen.
     ///
+    /// A repetition must have the same command; otherwise use [`execute_request`](Self::execute_request). A
+    /// node that has the key from a snapshot ignores empty fields that only one of the commands has.
+    ///
     /// # Errors
     /// An error describes only this call, so an earlier one with the key may have been executed.
-    /// [`KeyReused`](NotExecuted::KeyReused) means that the key belongs to another command, and
+    /// [`KeyReused`](NotExecuted::KeyReused) means that the key was executed with another command, and
     /// [`KeysFull`](NotExecuted::KeysFull) that the keys have reached [`App::KEY_MEMORY_BYTES`].
     /// [`NotUpgraded`](NotExecuted::NotUpgraded) means that the group cannot use keys yet.
     ///
@@ -63,7 +66,35 @@ impl<A: App> Node<A> {
         key: impl AsRef<[u8]>,
         command: A::Command,
     ) -> Result<A::Response, ExecuteError> {
-        calls::execute::<A>(&*self.service, Some(key.as_ref()), command).await
+        let key = Key { name: key.as_ref(), request: None };
+        calls::execute::<A>(&*self.service, Some(key), command).await
+    }
+
+    /// Works like [`execute_with_key`](Self::execute_with_key) for a command that each attempt builds anew,
+    /// with a time or a random number in it. A repetition gets the first response if it has the same
+    /// `request`, such as the path and the body of an HTTP request. The group keeps only a hash of it.
+    ///
+    /// # Errors
+    /// The same as that method. [`KeyReused`](NotExecuted::KeyReused) means that the key was executed for
+    /// another request, or by that method.
+    ///
+    /// # Examples
+    /// ```
+    /// # async fn run<A: kontiki::App<Command = (u64, u64)>>(node: kontiki::Node<A>) -> Result<(), kontiki::Error> {
+    /// let pay = || (100, rand::random()); // an amount, and the number of its receipt
+    /// let first = node.execute_request("payment 7 of alice", "amount=100", pay()).await?;
+    /// let same = node.execute_request("payment 7 of alice", "amount=100", pay()).await?; // has no effect
+    /// # Ok(())
+    /// # }
+    /// ```
+    pub async fn execute_request(
+        &self,
+        key: impl AsRef<[u8]>,
+        request: impl AsRef<[u8]>,
+        command: A::Command,
+    ) -> Result<A::Response, ExecuteError> {
+        let key = Key { name: key.as_ref(), request: Some(request.as_ref()) };
+        calls::execute::<A>(&*self.service, Some(key), command).await
     }
 
     /// Executes many commands in their order, each exactly once, and returns their outcomes. This takes
@@ -75,8 +106,8 @@ impl<A: App> Node<A> {
     ///
     /// One call timeout applies to all commands, and those that have not begun by then are not executed.
     /// For a long list, use [`execute_stream`](Self::execute_stream). Dropping the future leaves the
-    /// outcomes open. While a member runs Kontiki 0.1.3 or earlier, or a founder has never started, a
-    /// change of the leader may reorder the commands.
+    /// outcomes open. While a member runs Kontiki 0.1.3 or earlier, a change of the leader may reorder the
+    /// commands.
     ///
     /// # Examples
     /// ```
@@ -109,7 +140,7 @@ impl<A: App> Node<A> {
     /// [panics](NotExecuted::Rejected) does not end the stream.
     ///
     /// Dropping the result leaves the remaining outcomes open, under the same rule. While a member runs
-    /// Kontiki 0.1.3 or earlier, or a founder has never started, only one command is in flight.
+    /// Kontiki 0.1.3 or earlier, only one command is in flight.
     ///
     /// # Examples
     /// ```
@@ -181,6 +212,10 @@ impl Destination for Service {
             }
             self.test_decoding(command, group.starts, deadline).await
         }))
+    }
+
+    fn admits_key(&self, deadline: Instant) -> Option<Boxed<'_, bool>> {
+        Some(Box::pin(self.has_room_for_key(deadline)))
     }
 
     fn has_diverged(&self) -> bool {

@@ -5,6 +5,7 @@
 //! starve them. No task holds anything while it sleeps, so one that is not polled delays nobody.
 
 use std::io;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Condvar, LazyLock, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -21,6 +22,8 @@ const READERS_TURN: Duration = Duration::from_millis(2);
 pub(super) struct TokioHost {
     /// Notified when the overview of the replica may have changed.
     pub(super) news: Notify,
+    /// The size of the keys, which a call reads without waiting for `apply`.
+    pub(super) key_bytes: AtomicU64,
     unlocked: Notify,
     readers: Mutex<Readers>,
     have_read: Condvar,
@@ -44,6 +47,7 @@ impl TokioHost {
     pub(super) fn new() -> Self {
         Self {
             news: Notify::new(),
+            key_bytes: AtomicU64::new(0),
             unlocked: Notify::new(),
             readers: Mutex::default(),
             have_read: Condvar::new(),
@@ -127,6 +131,10 @@ impl Host for TokioHost {
             return; // The readers may need this thread, and the engine leaves them time anyway.
         }
         drop(self.have_read.wait_timeout_while(self.readers(), READERS_TURN, |it| it.woken > 0));
+    }
+
+    fn note_key_bytes(&self, bytes: u64) {
+        self.key_bytes.store(bytes, Relaxed);
     }
 
     fn spawn(&self, job: Box<dyn FnOnce() + Send>) -> io::Result<()> {

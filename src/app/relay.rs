@@ -6,7 +6,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::future::join_all;
 use kontiki_core::{Index, NodeId};
-use kontiki_driver::protocol::{Control, Format, Response, Stamp, is_command, is_in_format_4};
+use kontiki_driver::protocol::{
+    Control, Format, Response, Stamp, admit_key, has_key, is_command, is_in_format_4,
+};
 use kontiki_driver::sessions::client::{NoAnswer, Retry};
 use kontiki_driver::sessions::{Answer, Outcome};
 use kontiki_platform::Boxed;
@@ -311,7 +313,12 @@ impl Service {
         if let Some(checking) = Destination::check(self, needed, &prepared, group, deadline) {
             checking.await?;
         }
-        Ok(entry)
+        if !has_key(&entry) {
+            return Ok(entry);
+        }
+        let mut entry = Vec::from(entry);
+        admit_key(&mut entry, Box::pin(self.has_room_for_key(deadline)).await);
+        Ok(entry.into())
     }
 
     /// Rejects a command that has panicked, because its caller may propose no control entry.

@@ -65,6 +65,7 @@ pub(super) struct Facts {
     pub(super) has_background_work: bool,
     pub(super) open_skips: Vec<Skip>,
     pub(super) last_skipped: Index,
+    pub(super) has_warned_of_keys: bool,
     /// True once the node has caught up after its start, and was compared with the group.
     pub(super) has_joined: bool,
     /// True once a call has waited for that.
@@ -207,6 +208,7 @@ impl Service {
                 facts.open_skips = replica.open_skips().cloned().collect();
                 facts.last_skipped = replica.last_skipped();
                 facts.has_background_work = replica.has_background_work();
+                self.warn_of_keys(facts, replica.key_bytes());
                 let Overview { active_version, repairs, rejected, state_bytes, .. } =
                     facts.overview;
                 let app = AppStatus {
@@ -217,6 +219,8 @@ impl Service {
                     rejected_commands: rejected,
                     state_bytes,
                     capture_wait_ms: replica.capture_wait().as_millis() as u64,
+                    key_bytes: replica.key_bytes(),
+                    key_bytes_max: self.key_bytes_max(),
                 };
                 self.link.status.lock().unwrap_or_else(PoisonError::into_inner).app = Some(app);
             });

@@ -34,6 +34,8 @@ pub struct Config {
     /// True if the user has chosen one of the two thresholds, even at its default.
     pub(crate) has_own_snapshots: bool,
     pub(crate) callers: Callers,
+    /// Overrides the constant of an `App`.
+    pub(crate) key_memory_bytes: Option<u64>,
     /// True if the transport reports the disk of every peer, and refuses all but the recorded one.
     pub(crate) identifies_disks: bool,
 }
@@ -58,6 +60,7 @@ impl Config {
             snapshot_bytes: SNAPSHOT_BYTES,
             has_own_snapshots: false,
             trace: None,
+            key_memory_bytes: None,
             callers: Callers::default(),
             identifies_disks: false,
         }

@@ -57,6 +57,7 @@ pub(crate) struct Shared<R> {
     /// A permit for each state that may still be fetched from another replica.
     pub(crate) fetching: Arc<Semaphore>,
     pub(crate) entry_bytes_max: usize,
+    pub(crate) key_memory_bytes: Option<u64>,
     /// The longest time that a call may take.
     pub(crate) call_timeout: Duration,
     pub(crate) leadership: watch::Receiver<Leadership>,

@@ -159,7 +159,7 @@ fn replication(status: &Status) -> [MetricFamily; 2] {
     ]
 }
 
-fn app(app: &AppStatus) -> [MetricFamily; 7] {
+fn app(app: &AppStatus) -> [MetricFamily; 9] {
     [
         gauge("kontiki_app_version", "The version that this node runs.", app.version.into()),
         gauge(
@@ -192,6 +192,16 @@ fn app(app: &AppStatus) -> [MetricFamily; 7] {
             "The time for which captures of the state have held commands back.",
             app.capture_wait_ms as f64 / 1000.0,
         ),
+        gauge(
+            "kontiki_app_key_bytes",
+            "The size of the keys of recent commands.",
+            app.key_bytes as f64,
+        ),
+        gauge(
+            "kontiki_app_key_limit_bytes",
+            "The size at which new keys are refused.",
+            app.key_bytes_max as f64,
+        ),
     ]
 }
 
@@ -213,6 +223,8 @@ mod tests {
             rejected_commands: 5,
             state_bytes: 6,
             capture_wait_ms: 7500,
+            key_bytes: 8,
+            key_bytes_max: 9,
         };
         let page = TextEncoder::new().encode_to_string(&app(&status)).expect("encoded");
         let values: Vec<&str> = page.lines().filter(|line| !line.starts_with('#')).collect();
@@ -224,6 +236,8 @@ mod tests {
             "kontiki_app_rejected_commands_total 5",
             "kontiki_app_state_bytes 6",
             "kontiki_app_capture_wait_seconds_total 7.5",
+            "kontiki_app_key_bytes 8",
+            "kontiki_app_key_limit_bytes 9",
         ];
         assert_eq!(values, expected);
     }

@@ -28,7 +28,7 @@ use tokio::time::Instant;
 
 use super::messages::Absence;
 use crate::app::Serving;
-use crate::app::calls::{self, Checking, Destination};
+use crate::app::calls::{self, Checking, Destination, Key};
 use crate::app::identity::AppId;
 use crate::engine::batching::Batching;
 use crate::engine::config::Callers;
@@ -139,7 +139,21 @@ impl<A: App> Remote<A> {
         key: impl AsRef<[u8]>,
         command: A::Command,
     ) -> Result<A::Response, ExecuteError> {
-        calls::execute::<A>(self, Some(key.as_ref()), command).await
+        calls::execute::<A>(self, Some(Key { name: key.as_ref(), request: None }), command).await
+    }
+
+    /// Executes one command for a key and a request, like [`Node::execute_request`](crate::Node::execute_request).
+    ///
+    /// # Errors
+    /// The same as that method.
+    pub async fn execute_request(
+        &self,
+        key: impl AsRef<[u8]>,
+        request: impl AsRef<[u8]>,
+        command: A::Command,
+    ) -> Result<A::Response, ExecuteError> {
+        let key = Key { name: key.as_ref(), request: Some(request.as_ref()) };
+        calls::execute::<A>(self, Some(key), command).await
     }
 
     /// Executes many commands in their order, each exactly once, like

@@ -80,6 +80,7 @@ pub(super) struct EngineSettings {
     pub(super) heartbeat_interval: Option<Duration>,
     pub(super) election_timeout: Option<Duration>,
     pub(super) entry_bytes_max: Option<usize>,
+    pub(super) key_memory_bytes: Option<u64>,
     pub(super) recent_bytes_max: Option<usize>,
     pub(super) snapshot_entries: Option<u64>,
     pub(super) snapshot_bytes: Option<u64>,
@@ -197,6 +198,7 @@ impl EngineSettings {
         set(&mut config.snapshot_bytes, self.snapshot_bytes);
         config.has_own_snapshots = self.snapshot_entries.or(self.snapshot_bytes).is_some();
         config.trace = self.trace.clone();
+        config.key_memory_bytes = self.key_memory_bytes;
         config.callers = self.callers;
         config.validate()?;
         Ok(config)

@@ -23,6 +23,14 @@ enum Command {
     List(Vec<u64>),
     Hashed(HashMap<u64, u64>, HashSet<u64>),
     Pairs(BTreeSet<(u64, u64)>),
+    Limit(Limit),
+}
+
+#[derive(Clone, Serialize, Deserialize)]
+#[serde(untagged)]
+enum Limit {
+    Quota { quota: u64 },
+    Lock { is_locked: bool, reason: String },
 }
 
 impl App for Counter {
@@ -66,6 +74,18 @@ fn a_repetition_through_any_process_gets_the_first_response_also_after_a_restart
         );
         assert_eq!(remote.execute_with_key("b", Command::Other).await, Ok(2));
         assert_eq!(nodes.get(2).await.execute_with_key("b", Command::Other).await, Ok(2));
+
+        assert_eq!(remote.execute_request("c", "body", Command::Plain).await, Ok(3));
+        assert_eq!(remote.execute_request("c", "body", Command::Other).await, Ok(3));
+        assert_eq!(nodes.get(2).await.execute_request("c", "body", Command::Other).await, Ok(3));
+        assert_eq!(
+            remote.execute_request("c", "other", Command::Plain).await,
+            refused(NotExecuted::KeyReused)
+        );
+        assert_eq!(
+            remote.execute_with_key("d", Command::Plain).await,
+            refused(NotExecuted::KeysFull)
+        );
     });
 }
 
@@ -121,5 +141,42 @@ fn the_order_of_a_list_tells_commands_apart_and_that_of_a_hash_table_does_not() 
         let pairs = |one, other| Command::Pairs([(1, one), (2, other)].into());
         assert_eq!(node.execute_with_key("c", pairs(3, 4)).await, Ok(3));
         assert_eq!(node.execute_with_key("c", pairs(4, 3)).await, refused(NotExecuted::KeyReused));
+    });
+}
+
+#[test]
+fn variants_without_names_and_without_data_are_told_apart() {
+    simulate(async {
+        let node = Site::new(1).node(1).start(Counter(0)).await.expect("starts");
+        let call = |limit| node.execute_with_key("a", Command::Limit(limit));
+        assert_eq!(call(Limit::Quota { quota: 0 }).await, Ok(1));
+        let lock = Limit::Lock { is_locked: false, reason: String::new() };
+        assert_eq!(call(lock).await, refused(NotExecuted::KeyReused));
+    });
+}
+
+#[test]
+fn each_node_warns_and_refuses_at_its_own_limit_and_keeps_the_keys_of_the_others() {
+    simulate(async {
+        // The third founder never starts.
+        let site = Site::new(3);
+        let start = |id, bytes| site.founder(id).key_memory_bytes(bytes).start(Counter(0));
+        let (small, large) = tokio::try_join!(start(1, 160), start(2, 10_000)).expect("they start");
+        let warnings =
+            || world().timeline().iter().filter(|line| line.contains("near their limit")).count();
+        assert_eq!(small.execute_with_key("a", Command::Plain).await, Ok(1));
+        sleep(Duration::from_secs(1)).await;
+        let app = small.status().app.expect("an app");
+        assert_eq!((app.key_bytes, app.key_bytes_max, warnings()), (131, 160, 1));
+
+        for (key, count) in ["b", "c", "d", "e"].into_iter().zip(2..) {
+            assert_eq!(large.execute_with_key(key, Command::Plain).await, Ok(count));
+            assert_eq!(small.execute_with_key(key, Command::Plain).await, Ok(count));
+        }
+        assert_eq!(
+            small.execute_with_key("f", Command::Plain).await,
+            refused(NotExecuted::KeysFull)
+        );
+        assert_eq!(warnings(), 1);
     });
 }

@@ -90,12 +90,17 @@ pub trait AnyApp: Any + Send + Sync {
 pub struct AppType {
     /// See [`App::VERSION`].
     pub version: u32,
+    /// See [`App::KEY_MEMORY_BYTES`].
+    #[doc(hidden)]
+    pub key_memory_bytes: u64,
     pub(super) encoding: Encoding,
     pub(super) decode: fn(Encoding, &[u8]) -> Decoded,
     pub(super) read: fn(Encoding, &mut dyn Read) -> Decoded,
     pub(super) has_standby: bool,
     /// Exchanges two states of this type.
     pub(super) exchange: fn(&mut dyn AnyApp, &mut dyn AnyApp),
+    /// Decodes a command, and hashes it as a whole.
+    pub(super) hash_command: fn(Encoding, &[u8]) -> Result<u64, CodecError>,
     /// Names the command of a call.
     pub(super) kind_of_call: fn(&Call<'_>) -> Option<String>,
     /// Names the command of the first timer in a state.
@@ -177,11 +182,16 @@ impl AppType {
             assert!(A::VERSION > 0, "versions begin at 1");
             &Self {
                 version: A::VERSION,
+                key_memory_bytes: A::KEY_MEMORY_BYTES,
                 encoding: A::ENCODING,
                 decode: |encoding, bytes| Ok(Box::new(encoding.decode::<A>(bytes)?)),
                 read: |encoding, from| Ok(Box::new(encoding.read::<A>(from)?)),
                 has_standby: A::STANDBY,
                 exchange: |one, other| mem::swap(one.typed_mut::<A>(), other.typed_mut()),
+                hash_command: |encoding, bytes| {
+                    let command: A::Command = encoding.decode(bytes)?;
+                    Ok(Survey::without_paths(Rules::Fields).summarize(&command)?.identity.whole)
+                },
                 kind_of_call: |call| {
                     kind_of::<A::Command>(&call.encoding.decode(call.command).ok()?)
                 },

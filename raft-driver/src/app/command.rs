@@ -5,10 +5,10 @@ use kontiki_core::Index;
 
 use super::completeness::check_kept;
 use super::digest::{Digest, Rules, Summary, Survey};
-use super::entry::{Command, Contents, Label, key_prefix};
+use super::entry::{Command, Contents, Label, admit_key, key_prefix};
 use super::fidelity::Original;
 use super::format::Format;
-use super::keys::CommandKey;
+use super::keys::{CommandKey, Fingerprint};
 use super::{App, Rejected};
 use crate::codec::{CodecError, Encoding, decode};
 use crate::sessions::Head;
@@ -89,8 +89,24 @@ impl Prepared {
     /// # Errors
     /// Serde cannot serialize the command.
     pub fn set_key<A: App>(&mut self, key: &[u8], value: &A::Command) -> Result<(), CodecError> {
-        self.key = key_prefix(CommandKey::of::<A>(key, value)?);
+        self.set_fingerprint::<A>(key, Fingerprint::of_command::<A>(value)?);
         Ok(())
+    }
+
+    /// Works like [`set_key`](Self::set_key), but repetitions are recognised by their request.
+    #[doc(hidden)]
+    pub fn set_request<A: App>(&mut self, key: &[u8], request: &[u8]) {
+        self.set_fingerprint::<A>(key, Fingerprint::of_request(request));
+    }
+
+    pub(super) fn set_fingerprint<A: App>(&mut self, key: &[u8], fingerprint: Fingerprint) {
+        self.key = key_prefix(CommandKey::of::<A>(key, fingerprint));
+    }
+
+    /// Says whether the key has room.
+    #[doc(hidden)]
+    pub fn admit_key(&mut self, has_room: bool) {
+        admit_key(&mut self.key, has_room);
     }
 
     /// Returns the entry of the command with this head.

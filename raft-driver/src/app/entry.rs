@@ -21,7 +21,7 @@ use serde::{Deserialize, Serialize};
 
 use super::digest::Digest;
 use super::format::FormatNumber;
-use super::keys::CommandKey;
+use super::keys::{CommandKey, set_verdict};
 use super::registry::Registration;
 use super::skips::SkipVote;
 use crate::codec::{CodecError, Encoding, decode, encode};
@@ -173,6 +173,20 @@ pub(super) fn key_prefix(key: CommandKey<'_>) -> Vec<u8> {
 pub(super) fn origin_in(entry: &Entry) -> Option<u64> {
     let Payload::Command(bytes) = &entry.payload else { return None };
     bytes.strip_prefix(&[MAGIC[0], MAGIC[1], CONTROL_WITH_ORIGIN])?.try_get_u64_le().ok()
+}
+
+/// Returns whether an entry is a command with a key.
+#[doc(hidden)]
+pub fn has_key(entry: &[u8]) -> bool {
+    entry.starts_with(&[MAGIC[0], MAGIC[1], KEYED])
+}
+
+/// Writes into the entry of a command whether its key has room, if it has one.
+#[doc(hidden)]
+pub fn admit_key(entry: &mut [u8], has_room: bool) {
+    if has_key(entry) {
+        set_verdict(&mut entry[MAGIC.len() + 1..], has_room);
+    }
 }
 
 /// Returns the time in an entry that fires a timer.

@@ -2,13 +2,15 @@
 //!
 //! Invariants:
 //! - A key is forgotten only when its time has passed. A full table refuses new keys instead.
-//! - The limits come with each entry, so replicas agree although their releases have other constants.
+//! - The member that proposes a command decides whether its key has room, and the entry carries that
+//!   [verdict](set_verdict) and the retention. Replicas measure different sizes during a rollout.
 //! - A rejected command has had no effect, and leaves no key.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::{Buf, Bytes};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
+use xxhash_rust::xxh3::xxh3_64;
 
 use super::App;
 use super::digest::{Rules, Survey};
@@ -27,8 +29,10 @@ const OVERHEAD_BYTES: usize = 128;
 #[derive(Clone, Copy, Debug)]
 pub(super) struct CommandKey<'a> {
     pub(super) name: &'a [u8],
-    fingerprint: Fingerprint,
+    pub(super) fingerprint: Fingerprint,
     retention_ms: u64,
+    /// The size of the table at which a new key is refused. A verdict makes it zero or unlimited. Entries
+    /// that 0.1.4 has proposed have the limit itself.
     memory_bytes: u64,
 }
 
@@ -51,20 +55,39 @@ pub(super) struct Keys {
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
-struct Record(Expiry, Fingerprint, Bytes);
+struct Record(Expiry, Fingerprint, Bytes, #[serde(skip)] OwnHash);
+
+/// The hash of a command as this release decodes it. A snapshot has none, because another release may read it.
+type OwnHash = Option<u64>;
 
 /// The last millisecond in which a key is remembered.
 type Expiry = u64;
 
 /// The [hashes](super::digest) of a command: the sum of its fields, its structure, and the whole.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
-struct Fingerprint(u64, u64, u64);
+pub(super) struct Fingerprint(u64, u64, u64);
 
 impl Fingerprint {
-    /// A release may have added an empty field since the first call. Only the sum is then comparable.
-    fn matches(self, Self(total, structure, whole): Self) -> bool {
-        self.0 == total && (self.1 != structure || self.2 == whole)
+    pub(super) fn of_command<A: App>(command: &A::Command) -> Result<Self, CodecError> {
+        let survey = Survey::of(command, Rules::Comparison { version: 0 })?;
+        Ok(Self(survey.total, survey.structure, survey.whole))
     }
+
+    /// Returns the fingerprint of any command that was built from this request. Bytes have no structure.
+    pub(super) fn of_request(request: &[u8]) -> Self {
+        Self(xxh3_64(request), 0, 0)
+    }
+
+    pub(super) fn is_of_request(&self) -> bool {
+        matches!(self, Self(_, 0, 0))
+    }
+}
+
+/// Writes into an encoded key whether the table has room for it. A key that the table has needs no room.
+pub(super) fn set_verdict(key: &mut [u8], has_room: bool) {
+    let Some((_, rest)) = CommandKey::decode(key) else { return };
+    let end = key.len() - rest.len();
+    key[end - size_of::<u64>()..end].fill(if has_room { u8::MAX } else { 0 });
 }
 
 /// Returns whether a key has from 1 to 128 bytes. An empty one is most likely a missing one.
@@ -74,14 +97,9 @@ pub fn is_valid_key(name: &[u8]) -> bool {
 
 impl<'a> CommandKey<'a> {
     /// `name` must be [valid](is_valid_key).
-    pub(super) fn of<A: App>(name: &'a [u8], command: &A::Command) -> Result<Self, CodecError> {
-        let survey = Survey::of(command, Rules::Comparison { version: 0 })?;
-        Ok(Self {
-            name,
-            fingerprint: Fingerprint(survey.total, survey.structure, survey.whole),
-            retention_ms: A::KEY_RETENTION.as_millis().try_into().unwrap_or(u64::MAX),
-            memory_bytes: A::KEY_MEMORY_BYTES,
-        })
+    pub(super) fn of<A: App>(name: &'a [u8], fingerprint: Fingerprint) -> Self {
+        let retention_ms = A::KEY_RETENTION.as_millis().try_into().unwrap_or(u64::MAX);
+        Self { name, fingerprint, retention_ms, memory_bytes: A::KEY_MEMORY_BYTES }
     }
 
     pub(super) fn encode(self) -> Vec<u8> {
@@ -119,11 +137,29 @@ impl Keys {
         self.size_bytes
     }
 
+    /// Returns whether the keys that have not expired at this time are below a limit.
+    pub(super) fn has_room(&self, clock_ms: u64, bytes_max: u64) -> bool {
+        let mut expired = self.by_expiry.iter().take_while(|(expiry, _)| *expiry < clock_ms);
+        let mut size_bytes = self.size_bytes;
+        while size_bytes >= bytes_max {
+            let Some((_, name)) = expired.next() else { return false };
+            size_bytes -= self.records[name].size_bytes(name);
+        }
+        true
+    }
+
     /// Returns the response to a command that must not be executed.
-    pub(super) fn response(&mut self, key: CommandKey<'_>, clock_ms: u64) -> Option<&[u8]> {
+    pub(super) fn response(
+        &mut self,
+        key: CommandKey<'_>,
+        clock_ms: u64,
+        hash: impl FnOnce() -> OwnHash,
+    ) -> Option<&[u8]> {
         self.expire(clock_ms);
         match self.records.get(key.name) {
-            Some(Record(_, first, response)) if first.matches(key.fingerprint) => Some(response),
+            Some(first @ Record(_, _, response, _)) if first.matches(key.fingerprint, hash) => {
+                Some(response)
+            }
             Some(_) => Some(&[KeyRefusal::Reused as u8]),
             None if self.size_bytes >= key.memory_bytes => Some(&[KeyRefusal::Full as u8]),
             None => None,
@@ -131,9 +167,15 @@ impl Keys {
     }
 
     /// Remembers the response to a command that had none.
-    pub(super) fn insert(&mut self, key: CommandKey<'_>, clock_ms: u64, response: &[u8]) {
+    pub(super) fn insert(
+        &mut self,
+        key: CommandKey<'_>,
+        clock_ms: u64,
+        hash: OwnHash,
+        response: &[u8],
+    ) {
         let expiry = clock_ms.saturating_add(key.retention_ms);
-        let record = Record(expiry, key.fingerprint, Bytes::copy_from_slice(response));
+        let record = Record(expiry, key.fingerprint, Bytes::copy_from_slice(response), hash);
         self.add(Bytes::copy_from_slice(key.name), record);
     }
 
@@ -153,8 +195,22 @@ impl Keys {
 }
 
 impl Record {
+    /// Returns whether a command repeats the first one. Neither is executed, whatever a replica answers.
+    fn matches(
+        &self,
+        Fingerprint(total, structure, whole): Fingerprint,
+        hash: impl FnOnce() -> OwnHash,
+    ) -> bool {
+        let Self(_, first, _, first_hash) = *self;
+        if first.1 == structure {
+            return (first.0, first.2) == (total, whole);
+        }
+        // Either a release has added an empty field, or the commands differ in empty values.
+        first.0 == total && (first_hash.is_none() || first_hash == hash())
+    }
+
     fn size_bytes(&self, name: &[u8]) -> u64 {
-        let Self(_, _, response) = self;
+        let Self(_, _, response, _) = self;
         (OVERHEAD_BYTES + name.len() + response.len()) as u64
     }
 }

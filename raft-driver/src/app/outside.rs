@@ -14,6 +14,7 @@ use super::command::Prepared;
 use super::completeness::check_kept;
 use super::entry::{Command, Label};
 use super::format::Format;
+use super::keys::CommandKey;
 use crate::applier::describe;
 use crate::codec::{CodecError, Encoding};
 use crate::sessions::{Frame, Head, Request, SecretOpening, is_secret};
@@ -38,7 +39,6 @@ pub fn rewrite_entry<A: App>(
         return Ok((stamp.opening(entry).ok_or_else(unknown_format)?, None));
     };
     let head = stamp.head(head)?;
-    let key = key.map(|key| key.name);
     let (needed, prepared) = without_panic(|| prepare::<A>(key, label, bytes, format))?;
     Ok((prepared.entry(head), Some((needed, prepared))))
 }
@@ -69,7 +69,7 @@ impl Stamp {
 
 /// Fails unless this release reads the command as the caller has meant it.
 fn prepare<A: App>(
-    key: Option<&[u8]>,
+    key: Option<CommandKey<'_>>,
     label: Label,
     sent: &[u8],
     format: Format,
@@ -86,8 +86,12 @@ fn prepare<A: App>(
         Encoding::Bincode if own.shape == label.shape => {}
         Encoding::Bincode => return Err(CodecError("it has other fields or variants".into())),
     }
-    if let Some(key) = key {
-        prepared.set_key::<A>(key, &command)?;
+    match key {
+        Some(key) if key.fingerprint.is_of_request() => {
+            prepared.set_fingerprint::<A>(key.name, key.fingerprint)
+        }
+        Some(key) => prepared.set_key::<A>(key.name, &command)?,
+        None => {}
     }
     Ok((A::version_of(&command), prepared))
 }

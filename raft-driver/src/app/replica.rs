@@ -182,6 +182,18 @@ impl<A: ?Sized> Replica<A> {
         self.known_format() >= Some(FormatNumber::FOUR)
     }
 
+    /// Returns the size of the keys, as [`KEY_MEMORY_BYTES`](super::App::KEY_MEMORY_BYTES) counts it.
+    #[doc(hidden)]
+    pub fn key_bytes(&self) -> u64 {
+        self.group.keys.size_bytes()
+    }
+
+    /// Returns whether the keys are below a limit at this replicated time.
+    #[doc(hidden)]
+    pub fn has_room_for_key(&self, clock_ms: u64, bytes_max: u64) -> bool {
+        self.group.keys.has_room(clock_ms, bytes_max)
+    }
+
     /// Returns the registry, if the group is the root of hosts.
     pub fn registry(&self) -> &Registry {
         &self.group.registry

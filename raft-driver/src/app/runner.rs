@@ -54,6 +54,10 @@ pub trait Host: Send + Sync {
     /// Called after the replica was unlocked or saved. `is_news` is set if its overview may have changed.
     fn on_unlock(&self, is_news: bool);
 
+    /// Called with the size of the keys before the replica is unlocked.
+    #[doc(hidden)]
+    fn note_key_bytes(&self, _: u64) {}
+
     /// Runs a job on a thread of its own.
     ///
     /// # Errors
@@ -128,6 +132,9 @@ fn with_lock<A: ?Sized, T>(
 ) -> T {
     let result = change(&mut replica);
     let (host, is_news) = replica.take_news();
+    if let Some(host) = &host {
+        host.note_key_bytes(replica.key_bytes());
+    }
     drop(replica);
     if let Some(host) = host {
         host.on_unlock(is_news);

@@ -206,6 +206,7 @@ impl<R: Send + 'static> Replica<R> {
             blocking: facilities.blocking.clone(),
             locking: facilities.locking.clone(),
             checks: facilities.checks.clone(),
+            key_memory_bytes: config.key_memory_bytes,
             entry_bytes_max: config.raft.entry_bytes_max,
             call_timeout: config.call_timeout,
             leadership: leadership_seen,

@@ -43,6 +43,15 @@ impl Builder {
         self
     }
 
+    /// Sets the memory for the [keys](crate::Node::execute_with_key) of each group, in place of
+    /// [`App::KEY_MEMORY_BYTES`](crate::App::KEY_MEMORY_BYTES). A node refuses its callers' new keys at its
+    /// own limit, but keeps all keys that other nodes accept. So a rolling restart can change the limit.
+    #[must_use]
+    pub fn key_memory_bytes(mut self, bytes: u64) -> Self {
+        self.settings.engine.key_memory_bytes = Some(bytes);
+        self
+    }
+
     /// Sets how many bytes of recent entries are kept in memory. 32 MiB by default.
     #[must_use]
     pub fn recent_bytes_max(mut self, bytes: usize) -> Self {

@@ -16,6 +16,7 @@ use crate::app::entry::{Command, Label};
 use crate::app::format::Format;
 use crate::app::group::{Group, Phase};
 use crate::app::image::CONVERT_FIRST;
+use crate::app::outside::without_panic;
 use crate::app::pauses::Pauses;
 use crate::app::savepoint::Savepoint;
 use crate::app::skips::Skips;
@@ -70,12 +71,16 @@ impl<A: AnyApp + ?Sized> Executor<A> {
         responses: &mut Vec<u8>,
     ) -> Result<(), CodecError> {
         let clock_ms = || context.time.as_millis() as u64;
-        if let Some(known) = key.and_then(|key| group.keys.response(key, clock_ms())) {
+        let encoding = label.map_or(Encoding::Bincode, |label| label.encoding);
+        let hash =
+            |state: &A| without_panic(|| (state.app_type().hash_command)(encoding, bytes)).ok();
+        if let Some(known) =
+            key.and_then(|key| group.keys.response(key, clock_ms(), || hash(&self.state)))
+        {
             responses.extend_from_slice(known);
             return Ok(());
         }
         let context = &context.with_version(group.active_version);
-        let encoding = label.map_or(Encoding::Bincode, |label| label.encoding);
         let is_new = |it: &Label| !self.complete_shapes.contains(&(it.version, it.shape));
         let unchecked = label.filter(is_new);
         let format = label.map_or(Format::One, |_| group.format.values().max(Format::Two));
@@ -93,7 +98,7 @@ impl<A: AnyApp + ?Sized> Executor<A> {
                     self.complete_shapes.insert((label.version, label.shape));
                 }
                 if let Some(key) = key {
-                    group.keys.insert(key, clock_ms(), &responses[start..]);
+                    group.keys.insert(key, clock_ms(), hash(&self.state), &responses[start..]);
                 }
                 self.record(Step::Command(encoding, response), context, bytes);
                 return Ok(());
