@@ -11,10 +11,13 @@
 //! A node that did the opposite has diverged. A committed `Reject` is in the logs of a majority,
 //! which therefore skips the command in every release.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use kontiki_core::Index;
 use serde::{Deserialize, Serialize};
+
+/// The most rejections that are remembered after their report. A session has no more commands in flight.
+const RECENT_MAX: usize = 16_384;
 
 /// The commands since the last report that this replica has not executed.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -23,6 +26,9 @@ pub(super) struct Rejections {
     reported: u64,
     /// The indexes of the commands, and whether their rejection is final.
     skipped: BTreeMap<u64, bool>,
+    /// The newest rejections that this run has seen, for a caller whose own `Reject` comes late.
+    #[serde(skip)]
+    recent: BTreeSet<u64>,
 }
 
 /// The effect of a `Reject`.
@@ -41,7 +47,15 @@ impl Rejections {
 
     pub(super) fn on_reject(&mut self, index: u64) -> Rejection {
         if index <= self.reported {
-            return Rejection::TooLate;
+            return if self.recent.contains(&index) {
+                Rejection::Final
+            } else {
+                Rejection::TooLate
+            };
+        }
+        self.recent.insert(index);
+        if self.recent.len() > RECENT_MAX {
+            self.recent.pop_first();
         }
         match self.skipped.insert(index, true) {
             Some(_) => Rejection::Final,

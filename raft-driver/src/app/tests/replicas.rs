@@ -195,6 +195,16 @@ fn a_rejection_holds_for_a_release_that_does_not_panic() {
 }
 
 #[test]
+fn a_caller_learns_of_a_rejection_that_reports_have_passed() {
+    let (mut log, mut nodes) = group([Code::Usual; 3]);
+    let (index, _) = log.command::<Sum>(Op::Add(13));
+    log.control(&Control::Reject { index });
+    log.compare(&mut nodes);
+    log.control(&Control::Reject { index });
+    assert_eq!(nodes[0].try_follow(&log), Ok(Some(Outcome::Ticked)));
+}
+
+#[test]
 fn a_command_that_one_node_has_executed_and_reported_is_not_rejected() {
     let (mut log, mut nodes) = group([Code::Fixed, Code::Usual, Code::Usual]);
     let (index, _) = log.command::<Sum>(Op::Add(13));
