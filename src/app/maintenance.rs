@@ -54,13 +54,6 @@ enum NotFounded {
     Proposal(#[from] ExecuteError),
 }
 
-/// Returns the time between two checks. Digests take a hundredth of the time, or up to a twentieth
-/// where that finds a divergence within ten seconds.
-fn check_interval(digest_time: Duration) -> Duration {
-    let usual = (100 * digest_time).clamp(Duration::from_millis(100), Duration::from_secs(10));
-    usual.max(20 * digest_time)
-}
-
 impl Service {
     /// Performs all duties until the node stops.
     pub(super) async fn maintain(self: Arc<Self>) {
@@ -190,7 +183,7 @@ impl Service {
         loop {
             self.until(|facts| (!is_busy(facts)).then_some(())).await;
             let busy = self.until(|facts| is_busy(facts).then_some(()));
-            if timeout(2 * check_interval(self.digest_time()), busy).await.is_err() {
+            if timeout(2 * self.check_interval(), busy).await.is_err() {
                 return;
             }
         }
@@ -245,6 +238,14 @@ impl Service {
                 return;
             }
         }
+    }
+
+    /// Returns the time between two checks. Digests take a hundredth of the time, or up to a twentieth
+    /// where that finds a divergence within ten seconds.
+    fn check_interval(&self) -> Duration {
+        let digest_time = self.facts.borrow().usual_digest_time;
+        let usual = (100 * digest_time).clamp(Duration::from_millis(100), Duration::from_secs(10));
+        usual.max(20 * digest_time)
     }
 
     fn digest_time(&self) -> Duration {
@@ -346,7 +347,7 @@ impl Service {
             // Ignore the error: the check is still needed then.
             let _ = self.check(false).await;
             self.publish().await;
-            earliest = Instant::now() + check_interval(self.digest_time());
+            earliest = Instant::now() + self.check_interval();
         }
     }
 

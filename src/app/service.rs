@@ -63,6 +63,7 @@ pub(super) struct Facts {
     /// The newest format that each member has named in its report on the last check.
     pub(super) known_format: Option<FormatNumber>,
     pub(super) has_background_work: bool,
+    pub(super) usual_digest_time: Duration,
     pub(super) open_skips: Vec<Skip>,
     pub(super) last_skipped: Index,
     pub(super) has_warned_of_keys: bool,
@@ -205,6 +206,7 @@ impl Service {
                 self.has_diverged.store(has_diverged, Ordering::Release);
                 facts.format = replica.format();
                 facts.known_format = replica.known_format();
+                facts.usual_digest_time = replica.usual_digest_time();
                 facts.open_skips = replica.open_skips().cloned().collect();
                 facts.last_skipped = replica.last_skipped();
                 facts.has_background_work = replica.has_background_work();

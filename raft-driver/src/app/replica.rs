@@ -76,7 +76,8 @@ pub struct Replica<A: ?Sized> {
     storage: Option<Box<saving::Storage>>,
     /// The index of the last check.
     checked: Index,
-    digest_time: Duration,
+    /// The durations of the last digests, the newest first.
+    digest_times: [Duration; 3],
     next_timers_ms: Vec<u64>,
     starts: u64,
     repairs: u64,
@@ -271,7 +272,7 @@ impl<A: AnyApp> Replica<A> {
             view: None,
             storage: None,
             checked: Index::ZERO,
-            digest_time: Duration::ZERO,
+            digest_times: Default::default(),
             next_timers_ms: Vec::new(),
             starts: 0,
             repairs: 0,
@@ -312,7 +313,7 @@ impl<A: AnyApp + ?Sized> Replica<A> {
             unreported: self.comparison.unreported().map(|(check, _)| check),
             undigested: self.copies.front().map(|(check, ..)| *check),
             is_replay_verified: !self.replay.awaits_digest(&self.comparison),
-            digest_time: self.digest_time,
+            digest_time: self.digest_times[0],
             undecided: self.group.rejections.undecided().collect(),
             next_timers_ms: self.next_timers_ms.clone(),
             starts: self.starts,

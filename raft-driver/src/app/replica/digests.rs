@@ -32,6 +32,12 @@ impl<A: AnyApp + ?Sized> Replica<A> {
         self.app.pauses.total()
     }
 
+    /// Returns the shortest time of the last digests. A pause of the process makes a single one take longer.
+    #[doc(hidden)]
+    pub fn usual_digest_time(&self) -> Duration {
+        self.digest_times.into_iter().min().unwrap_or_default()
+    }
+
     /// Computes the digest of the state, or leaves that to a thread that has a copy.
     pub(super) fn take_digest(&mut self, check: Index, rules: Rules) -> Own {
         let reported = || self.last_reported.values();
@@ -58,7 +64,8 @@ impl<A: AnyApp + ?Sized> Replica<A> {
 
     fn note_digest(&mut self, check: Index, survey: Survey, time: Duration) -> Own {
         self.app.savepoint.on_digest(check, &survey);
-        self.digest_time = time;
+        self.digest_times.rotate_right(1);
+        self.digest_times[0] = time;
         self.app.state_bytes = survey.bytes;
         let returned = u8::from(self.app.state.has_timers());
         if survey.timers > returned && !mem::replace(&mut self.has_warned_of_timers, true) {

@@ -179,6 +179,17 @@ fn a_state_that_has_grown_allows_more_commands_before_a_capture() {
     assert_eq!(work_of(|| count(&mut node, &mut log, 1, 1_000_000)), (2, 0));
 }
 
+#[test]
+fn only_three_slow_digests_in_a_row_count_as_usual() {
+    let (mut log, mut node) = large();
+    let seconds = [(); 3].map(|()| {
+        log.check();
+        node.follow(&log);
+        node.0.view().look(Replica::usual_digest_time).as_secs()
+    });
+    assert_eq!(seconds, [0, 0, 1]);
+}
+
 /// Counts the events whose message names the standby.
 struct Advice(Arc<AtomicU32>);
 
