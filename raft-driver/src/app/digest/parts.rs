@@ -193,6 +193,7 @@ impl<'a, 'w> Fields<'a, 'w> {
                 walk.add_aspect(place, aspect, 0);
             }
             walk.add_kind(place, Kind::Neutral);
+            walk.add_detail(place, Aspect::Skipped, 1);
         });
     }
 }

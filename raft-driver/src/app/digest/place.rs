@@ -15,6 +15,10 @@ pub(super) enum Aspect {
     Variant = 5,
     /// The [`Kind`](super::walk::Kind). The version of the app is added to this number.
     Kind = 6,
+    /// A field that `skip_serializing_if` leaves out, which may stand for a default that is not empty.
+    Skipped = u64::MAX - 2,
+    /// An option within an option. In a set, the presence of two `Some(None)` equals that of one `Some(Some(_))`.
+    InnerPresence = u64::MAX - 1,
     /// A float in a comparison, so that it may replace an integer.
     Float = u64::MAX,
 }

@@ -81,6 +81,17 @@ impl<'a, 'w> Visitor<'a, 'w> {
         self.scalar(Scalar::Text, kind, hash, value.len() + 1)
     }
 
+    /// Adds an option with this many values.
+    #[inline]
+    fn presence(&mut self, count: u64) {
+        // The inner option of `Some(Some(_))` has the same place, and adds a second time.
+        self.add(Aspect::Presence, count);
+        self.walk.note_type(mix(Aspect::Presence as u64, count));
+        if self.somes > 0 {
+            self.walk.add_detail(self.place, Aspect::InnerPresence, count * self.somes);
+        }
+    }
+
     fn nothing(self) -> Whole {
         Whole { hash: mix(Scalar::Nothing as u64, self.somes), kind: Kind::Neutral }
     }
@@ -182,15 +193,12 @@ impl<'a, 'w> ser::Serializer for Visitor<'a, 'w> {
     }
 
     fn serialize_none(mut self) -> Visited {
-        self.add(Aspect::Presence, 0);
-        self.walk.note_type(mix(Aspect::Presence as u64, 0));
+        self.presence(0);
         self.serialize_unit()
     }
 
     fn serialize_some<T: Serialize + ?Sized>(mut self, value: &T) -> Visited {
-        // The inner option of `Some(Some(_))` has the same place, and adds a second time.
-        self.add(Aspect::Presence, 1);
-        self.walk.note_type(mix(Aspect::Presence as u64, 1));
+        self.presence(1);
         value.serialize(Self { somes: self.somes + 1, ..self })
     }
 

@@ -247,3 +247,27 @@ fn the_hashes_are_a_stable_format() {
         [14360229477537032030, 13756784740015959035, 7720101293336743100]
     );
 }
+
+#[test]
+fn fields_that_are_left_out_hide_no_difference_in_a_set() {
+    #[derive(PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+    struct Item {
+        id: u8,
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        patch: Option<Option<()>>,
+        #[serde(skip_serializing_if = "bool::clone")]
+        is_enabled: bool,
+    }
+
+    let set = |items: [_; 2]| {
+        let items =
+            (0..).zip(items).map(|(id, (patch, is_enabled))| Item { id, patch, is_enabled });
+        Fingerprint::of_state(&BTreeSet::from_iter(items), 1).expect("serializable")
+    };
+    let both = set([(Some(None), true), (Some(None), true)]);
+    assert_eq!(both.difference(&set([(Some(Some(())), true), (None, true)])), Some("*.patch"));
+    assert_eq!(
+        both.difference(&set([(Some(None), true), (Some(None), false)])),
+        Some("*.is_enabled")
+    );
+}

@@ -180,6 +180,21 @@ impl<'a> Walk<'a> {
         self.add_value(place, aspect as u64, value);
     }
 
+    /// Adds an aspect that the digests of earlier releases lack. It stays out of the sums that they have.
+    pub(super) fn add_detail(&mut self, place: &Place<'_>, aspect: Aspect, value: u64) {
+        let (Rules::Comparison { .. }, Some(survey)) = (self.rules, &mut self.survey) else {
+            return;
+        };
+        // The keys of all maps share their places, and a release may add a map.
+        if self.key.is_none()
+            && let Some(at) = survey.find(place.field.wrapping_add(aspect as u64), place)
+            && value != 0
+        {
+            let (_, sum) = &mut survey.digest.fields[at];
+            *sum = sum.wrapping_add(mix(place.exact, value));
+        }
+    }
+
     #[inline(always)]
     fn add_value(&mut self, place: &Place<'_>, aspect: u64, value: u64) {
         let hash = if value == 0 { 0 } else { mix(place.exact.wrapping_add(aspect), value) };

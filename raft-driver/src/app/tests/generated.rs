@@ -122,10 +122,6 @@ fn values_have_equal_digests_exactly_if_they_are_equal() {
             Some((Fingerprint::of_state(&value, 1).expect("serializable"), value))
         };
         let Some((own, value)) = fingerprint(choices) else { return };
-        // In a set, two `Some(None)` have the sum of one `Some(Some(()))`. If that leaves a field skipped, the
-        // values look like those of two releases.
-        let skips_nested_option = layers.windows(2).any(|it| it == [Layer::Struct, Layer::Option]);
-        let may_hide = skips_nested_option || layers.iter().any(Layer::may_hide);
         for round in 0..8 {
             let mut changed = choices.to_vec();
             let [at, other] = [(); 2].map(|()| random.random_range(0..4 + 2 * round));
@@ -138,7 +134,7 @@ fn values_have_equal_digests_exactly_if_they_are_equal() {
             let is_found = own.difference(&theirs).is_some();
             assert_eq!(own.is_same(&theirs), value == changed, "{value:?} and {changed:?}");
             assert!(
-                is_found == (value != changed) || !is_found && may_hide,
+                is_found == (value != changed) || !is_found && layers.iter().any(Layer::may_hide),
                 "{value:?} and {changed:?}"
             );
         }
