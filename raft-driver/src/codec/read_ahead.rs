@@ -3,17 +3,20 @@
 //! Such a pass waits for one cache miss after the other. So a few entries are first visited by a
 //! serializer that only touches their texts, and the processor overlaps those misses.
 
+use std::convert::identity;
 use std::fmt::{self, Display};
 use std::hint::black_box;
 use std::mem::needs_drop;
 
-use serde::ser::{self, Impossible, Serialize, SerializeMap, Serializer};
+use serde::ser::{self, Serialize, SerializeMap, Serializer};
 
 use crate::threshold::Threshold;
 
 /// The number of entries from which a map no longer fits into the caches.
 const LARGE: Threshold = Threshold { usual: 16 << 10, shrunk: 4 };
 const ENTRIES_AHEAD: usize = 16;
+/// The deepest part of an entry that is touched.
+const DEPTH_MAX: u8 = 8;
 const CACHE_LINE_BYTES: usize = 64;
 /// The processor finds the further lines of a long text by itself.
 const LINES_MAX: usize = 4;
@@ -36,7 +39,7 @@ pub(crate) fn collect_map<S: Serializer, K: Serialize, V: Serialize>(
     loop {
         ahead.extend(entries.by_ref().take(ENTRIES_AHEAD));
         let is_last = ahead.len() < ENTRIES_AHEAD;
-        ahead.iter().for_each(touch);
+        ahead.iter().for_each(|entry| _ = Touch { depth: 0 }.part(entry));
         ahead.drain(..).try_for_each(&mut write)?;
         if is_last {
             return map.end();
@@ -44,21 +47,29 @@ pub(crate) fn collect_map<S: Serializer, K: Serialize, V: Serialize>(
     }
 }
 
-#[inline]
-fn touch<T: Serialize + ?Sized>(value: &T) {
-    let _ = value.serialize(Touch); // An error only skips the rest of this value.
+/// Reads the texts of a value, but no collections. It never fails, because a `Serialize` may unwrap.
+struct Touch {
+    depth: u8,
 }
 
-/// Reads the texts of a value, but no collections.
-struct Touch;
+impl Touch {
+    #[inline]
+    fn part<T: Serialize + ?Sized>(&self, value: &T) -> Touched {
+        if self.depth < DEPTH_MAX {
+            // Ignore the error: the pass itself gets it too.
+            let _ = value.serialize(Self { depth: self.depth + 1 });
+        }
+        Ok(())
+    }
+}
 
 type Touched = Result<(), fmt::Error>;
 
 macro_rules! methods {
-    ($result:ty = $value:expr; $($method:ident($($parameter:ty),*)),*) => {$(
+    ($result:ty = $of_self:expr; $($method:ident($($parameter:ty),*)),*) => {$(
         #[inline]
         fn $method(self $(, _: $parameter)*) -> Result<$result, fmt::Error> {
-            $value
+            Ok($of_self(self))
         }
     )*};
 }
@@ -67,7 +78,7 @@ macro_rules! wrappers {
     ($($method:ident($($parameter:ty),*)),*) => {$(
         #[inline]
         fn $method<T: Serialize + ?Sized>(self, $(_: $parameter,)* value: &T) -> Touched {
-            value.serialize(self)
+            self.part(value)
         }
     )*};
 }
@@ -75,30 +86,29 @@ macro_rules! wrappers {
 impl Serializer for Touch {
     type Ok = ();
     type Error = fmt::Error;
-    type SerializeSeq = Impossible<(), fmt::Error>;
-    type SerializeMap = Impossible<(), fmt::Error>;
+    type SerializeSeq = Self;
+    type SerializeMap = Self;
     type SerializeTuple = Self;
     type SerializeTupleStruct = Self;
     type SerializeTupleVariant = Self;
     type SerializeStruct = Self;
     type SerializeStructVariant = Self;
 
-    methods!(() = Ok(());
+    methods!(() = drop;
         serialize_u8(u8), serialize_u16(u16), serialize_u32(u32), serialize_u64(u64),
         serialize_i8(i8), serialize_i16(i16), serialize_i32(i32), serialize_i64(i64),
         serialize_u128(u128), serialize_i128(i128), serialize_f32(f32), serialize_f64(f64),
         serialize_bool(bool), serialize_char(char), serialize_none(), serialize_unit(),
         serialize_unit_struct(&'static str), serialize_unit_variant(&'static str, u32, &'static str)
     );
-    methods!(Self = Ok(Self);
+    methods!(Self = identity;
+        serialize_seq(Option<usize>),
+        serialize_map(Option<usize>),
         serialize_tuple(usize),
         serialize_tuple_struct(&'static str, usize),
         serialize_tuple_variant(&'static str, u32, &'static str, usize),
         serialize_struct(&'static str, usize),
         serialize_struct_variant(&'static str, u32, &'static str, usize)
-    );
-    methods!(Impossible<(), fmt::Error> = Err(fmt::Error);
-        serialize_seq(Option<usize>), serialize_map(Option<usize>)
     );
     wrappers!(
         serialize_some(),
@@ -121,6 +131,31 @@ impl Serializer for Touch {
     fn collect_str<T: Display + ?Sized>(self, _: &T) -> Touched {
         Ok(())
     }
+
+    fn collect_seq<I: IntoIterator>(self, _: I) -> Touched {
+        Ok(())
+    }
+
+    fn collect_map<K, V, I: IntoIterator<Item = (K, V)>>(self, _: I) -> Touched {
+        Ok(())
+    }
+}
+
+impl SerializeMap for Touch {
+    type Ok = ();
+    type Error = fmt::Error;
+
+    fn serialize_key<T: Serialize + ?Sized>(&mut self, _: &T) -> Touched {
+        Ok(())
+    }
+
+    fn serialize_value<T: Serialize + ?Sized>(&mut self, _: &T) -> Touched {
+        Ok(())
+    }
+
+    fn end(self) -> Touched {
+        Ok(())
+    }
 }
 
 macro_rules! fields {
@@ -131,8 +166,7 @@ macro_rules! fields {
 
             #[inline]
             fn $method<T: Serialize + ?Sized>(&mut self, $(_: $parameter,)? value: &T) -> Touched {
-                touch(value);
-                Ok(())
+                self.part(value)
             }
 
             #[inline]
@@ -144,6 +178,7 @@ macro_rules! fields {
 }
 
 fields!(
+    SerializeSeq::serialize_element(),
     SerializeTuple::serialize_element(),
     SerializeTupleStruct::serialize_field(),
     SerializeTupleVariant::serialize_field(),
@@ -157,6 +192,24 @@ mod tests {
 
     use super::*;
     use crate::codec::Encoding;
+
+    #[test]
+    fn a_serialize_that_unwraps_meets_no_error() {
+        struct Careless;
+
+        impl Serialize for Careless {
+            fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+                let mut map = serializer.serialize_map(Some(1)).expect("a map");
+                map.serialize_entry("a", &1).expect("an entry");
+                map.end()
+            }
+        }
+
+        let map = BTreeMap::from_iter((0..LARGE.usual).map(|number| (number, Careless)));
+        let plain =
+            BTreeMap::from_iter(map.keys().map(|number| (number, BTreeMap::from([("a", 1)]))));
+        assert!(Encoding::MessagePack.encode(&map) == Encoding::MessagePack.encode(&plain));
+    }
 
     #[test]
     fn a_large_map_keeps_all_entries() {
