@@ -5,6 +5,7 @@
 
 mod pack;
 pub(crate) mod read_ahead;
+pub(crate) mod stack;
 mod unpack;
 
 use std::fmt::Display;

@@ -247,6 +247,10 @@ impl Savepoint {
     }
 
     fn renew_at_once(&mut self, state: &dyn AnyApp, state_bytes: u64) -> Result<(), CodecError> {
+        if let Saved::Encoded(AppType { encoding: Encoding::Bincode, .. }, ..) = self.state {
+            // That encoder has no limit of depth.
+            state.add_to(&mut Survey::without_paths(Rules::Fields))?;
+        }
         let mut new = Self::new(state, state_bytes, self.rows.clone())?;
         if let Saved::Encoded(.., bytes) = &new.state {
             state.check_encoded(bytes)?;

@@ -1,5 +1,6 @@
 mod captures;
 mod crates;
+mod depth;
 mod format;
 mod generated;
 mod group;

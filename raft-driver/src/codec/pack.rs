@@ -19,6 +19,7 @@ use std::mem;
 use rmp::encode::{self, ByteBuf};
 use serde::ser::{self, Serialize};
 
+use super::stack::{Stack, too_deep};
 use super::{CodecError, Encoding, read_ahead};
 
 /// The type of the extension. Applications may use only types from 0 on.
@@ -44,6 +45,7 @@ pub(super) struct Packer<'a> {
     /// The name of a type whose sequences repeat their first element at their end.
     repeating: Option<&'static str>,
     repeated_bytes: usize,
+    stack: Stack,
 }
 
 /// Appends a value to `bytes`.
@@ -81,6 +83,9 @@ impl<'a> Packer<'a> {
 
     #[inline]
     fn value<T: Serialize + ?Sized>(&mut self, value: &T) -> Done {
+        if self.stack.is_spent() {
+            return Err(too_deep(""));
+        }
         value.serialize(Value { packer: self, type_name: type_name::<T>(), somes: 0 })?;
         if self.buffer.as_slice().len() >= CHUNK_BYTES && self.unsized_count == 0 {
             self.pass_on()?;

@@ -12,6 +12,7 @@ use serde::forward_to_deserialize_any;
 
 use super::CodecError;
 use super::pack::{EXTENSION_NAME, SOME_NIL};
+use super::stack::Stack;
 
 /// The deepest nesting of arrays and maps.
 const DEPTH_MAX: u16 = 1024;
@@ -59,6 +60,7 @@ pub(super) struct Unpacker<'de> {
     /// The head of the next value, if it was read already.
     peeked: Option<Head>,
     depth: u16,
+    stack: Stack,
 }
 
 /// The beginning of a value.
@@ -108,7 +110,7 @@ impl Data<'_, '_> {
 impl<'de> Unpacker<'de> {
     #[inline]
     pub(super) fn new(source: Source<'de>) -> Self {
-        Self { source, peeked: None, depth: 0 }
+        Self { source, peeked: None, depth: 0, stack: Stack::default() }
     }
 
     /// Returns whether the source has no more bytes.
@@ -246,8 +248,8 @@ impl<'de> Unpacker<'de> {
         visit: impl FnOnce(&mut Parts<'_, 'de>) -> Result<T, CodecError>,
     ) -> Result<T, CodecError> {
         self.depth += 1;
-        if self.depth >= DEPTH_MAX {
-            return Err(CodecError::decoding(format!("it is nested {DEPTH_MAX} levels deep")));
+        if self.depth >= DEPTH_MAX || self.stack.is_spent() {
+            return Err(CodecError::decoding(format!("it is nested {} levels deep", self.depth)));
         }
         let mut parts = Parts { unpacker: self, left: len };
         let value = visit(&mut parts);

@@ -60,10 +60,11 @@ impl<'a> Place<'a> {
     }
 
     pub(super) fn path(&self) -> String {
-        match self.parent.map(Place::path) {
-            Some(parent) if !parent.is_empty() => format!("{parent}.{}", self.name),
-            _ => self.name.to_owned(),
-        }
+        let places = std::iter::successors(Some(self), |place| place.parent);
+        let mut names =
+            Vec::from_iter(places.map(|place| place.name).filter(|name| !name.is_empty()));
+        names.reverse();
+        names.join(".")
     }
 }
 

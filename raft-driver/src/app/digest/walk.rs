@@ -9,6 +9,7 @@ use super::place::{Aspect, Place, mix};
 use super::serializer::Visitor;
 use super::{Rules, Survey};
 use crate::codec::CodecError;
+use crate::codec::stack::{Stack, too_deep};
 
 /// The hashes that tell two values of one release apart, if they differ in serde's data model.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -71,6 +72,7 @@ pub(super) struct Walk<'a> {
     cursor: usize,
     /// The sum over the key of a map, while one is visited.
     key: Option<u64>,
+    stack: Stack,
 }
 
 impl<'a> Walk<'a> {
@@ -97,7 +99,15 @@ impl<'a> Walk<'a> {
 
     #[inline]
     fn new(rules: Rules, order: &'a mut Order) -> Self {
-        Self { rules, order, summary: Summary::default(), survey: None, cursor: 0, key: None }
+        Self {
+            rules,
+            order,
+            summary: Summary::default(),
+            survey: None,
+            cursor: 0,
+            key: None,
+            stack: Stack::default(),
+        }
     }
 
     #[inline(always)]
@@ -113,6 +123,9 @@ impl<'a> Walk<'a> {
         place: &Place<'_>,
         value: &T,
     ) -> Result<u64, CodecError> {
+        if self.stack.is_spent() {
+            return Err(too_deep(&place.path()));
+        }
         self.visit_inline(place, value)
     }
 

@@ -2,6 +2,7 @@
 
 use std::mem;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
 use kontiki_core::Index;
@@ -172,7 +173,14 @@ impl View<dyn AnyApp> {
     }
 }
 
-/// Surveys a state. One that cannot be serialized is not compared; its snapshots report the error.
+/// Surveys a state. One that cannot be serialized is not compared.
 pub(in crate::app) fn survey(state: &dyn AnyApp, rules: Rules) -> Survey {
-    state.survey(rules).unwrap_or_default()
+    /// A state that fails does so at each check, so the warnings become rarer.
+    static FAILURES: AtomicU64 = AtomicU64::new(1);
+    state.survey(rules).unwrap_or_else(|error| {
+        if FAILURES.fetch_add(1, Relaxed).is_power_of_two() {
+            tracing::warn!(%error, "the state is neither compared nor saved");
+        }
+        Survey::default()
+    })
 }
