@@ -13,6 +13,7 @@
 //! | it learns of a newer term | as before, so that a candidate that cannot win delays no other |
 //! | a newer term ends its leader's | early, counted from the time at which that leader would be lost |
 //! | as a pre-candidate, it refuses a shorter log | early, because the sender would now vote for it |
+//! | while it is behind, it refuses a pre-candidate only because of a lease | after the next attempt of that node |
 //! | a voter refuses it | early |
 //! | it grants a pre-vote, or withdraws for another pre-candidate | no sooner than early |
 //!
@@ -83,6 +84,8 @@ pub(crate) enum Input {
     Refused,
     /// This pre-candidate has refused another one, whose log is less up to date.
     RivalBehind,
+    /// This node has lost its leader, and has refused a pre-candidate only because of a lease.
+    RivalEarly,
     /// This follower has granted a pre-vote.
     PreVoteGranted,
     /// This pre-candidate gives its round up for another one.
@@ -188,6 +191,11 @@ impl ElectionTimer {
                 self.election_at = situation.promised_until.max(now);
             }
             Input::NewerTerm(previously) => self.on_newer_term(previously, situation),
+            // The rival knows nothing of the lease, and may have spent its early elections.
+            Input::RivalEarly if situation.backlog.is_behind(now, config) => {
+                self.delay_until(now + config.election_timeout * 2 + config.heartbeat_interval);
+            }
+            Input::RivalEarly => {}
             Input::Refused => self.hurry(situation),
             Input::PreVoteGranted => {
                 if let Some(at) = self.take_early_election(situation) {
@@ -291,5 +299,30 @@ impl Jitter {
         let nanos = u64::try_from(max.as_nanos()).unwrap_or(u64::MAX).max(1);
         // The bias of the remainder is less than a nanosecond.
         Duration::from_nanos(self.0 % nanos)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::Index;
+
+    #[test]
+    fn a_node_that_is_behind_waits_for_the_rival_that_its_lease_has_delayed() {
+        let config = &Config::new(NodeId::new(1).expect("not zero"));
+        let now = Instant(0) + config.election_timeout;
+        let wait = |backlog| {
+            let situation =
+                Situation { now, config, backlog, promised_until: now + config.election_timeout };
+            let mut timer = ElectionTimer::new(config, Pcg32::new(1, 1));
+            timer.handle(Input::LeaderLost, situation);
+            timer.handle(Input::RivalEarly, situation);
+            timer.deadline().since(now)
+        };
+        let idle = Backlog::default();
+        let mut behind = idle;
+        behind.on_requested(Index(1), Instant(0));
+        assert!(wait(&idle) < config.election_timeout + config.heartbeat_interval);
+        assert!(wait(&behind) > config.election_timeout * 2, "the rival's longest timeout");
     }
 }

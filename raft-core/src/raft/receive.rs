@@ -285,6 +285,11 @@ impl Raft {
             self.postpone_early_election(candidate);
         } else if matches!(self.role, Role::PreCandidate(_)) && last < self.node.log.last() {
             self.node.tell_timer(Input::RivalBehind);
+        } else if self.leader().is_none()
+            && self.node.has_granted_lease()
+            && last >= self.node.log.last()
+        {
+            self.node.tell_timer(Input::RivalEarly);
         }
     }
 
