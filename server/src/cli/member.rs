@@ -85,8 +85,8 @@ pub(super) struct IdArgs {
 pub(super) struct RemoveArgs {
     /// Id of the member, as printed by kontiki member list
     id: MemberArg,
-    /// Remove the member even if the remaining voters have no live quorum, or a silent host may have
-    /// the only replica of a group
+    /// Remove the member even if the remaining voters have no live quorum, or a group may need a silent
+    /// host for its majority
     #[arg(long)]
     force: bool,
     #[command(flatten)]
@@ -115,8 +115,8 @@ pub(super) struct ReplaceArgs {
     /// Peer URLs of the new member, comma-separated; in an embedded group also HOST:PORT
     #[arg(long, value_name = "URLS", requires = "name")]
     peer_urls: Option<PeerAddresses>,
-    /// Replace the member even if the voters have no live quorum, or a silent host may have the only
-    /// replica of a group
+    /// Replace the member even if the voters have no live quorum, or a group may need a silent host
+    /// for its majority
     #[arg(long, requires = "name")]
     force: bool,
     /// Read the id of the new member of an embedded group in decimal, as Node::builder takes it
