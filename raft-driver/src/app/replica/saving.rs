@@ -15,7 +15,7 @@ use kontiki_core::{Index, ReplicaId};
 use super::Replica;
 use crate::app::any::AnyApp;
 use crate::app::comparison::Standing;
-use crate::app::format::Format;
+use crate::app::format::{Format, FormatNumber};
 use crate::app::group::{Group, Phase};
 use crate::app::runner::Host;
 use crate::app::{Rejected, View};
@@ -201,6 +201,7 @@ impl<A: AnyApp + ?Sized> View<A> {
     pub fn edit<T>(&self, edit: impl FnOnce(&mut A) -> T) -> Result<T, CodecError> {
         self.advance(|replica| {
             replica.group = Group::new(Format::NEWEST, replica.version(), 0);
+            replica.group.begin_format(FormatNumber::NEWEST);
             replica.app.rows.iter().for_each(|rows| rows.set_savepoint());
             replica.app.savepoint.dismiss_standby(replica.app.state.erased())?;
             Ok(edit(&mut replica.app.state))
