@@ -45,7 +45,7 @@ const SMALL_STATE_BYTES: Threshold = Threshold { usual: 256 << 10, shrunk: 256 }
 pub(super) struct Savepoint {
     state: Saved,
     steps: Steps,
-    /// The last check with a digest, the rules of that digest, and the sum of its fields.
+    /// The last check with a digest, the rules of that digest, and its hash of the whole state.
     checked: (Index, Rules, u64),
     /// The size of steps after which a new savepoint is made. It grows with the state, so that the
     /// cost of saving the state stays proportional to the bytes of commands.
@@ -133,7 +133,7 @@ impl Savepoint {
     }
 
     pub(super) fn on_digest(&mut self, check: Index, digest: &Survey) {
-        self.checked = (check, digest.rules, digest.total);
+        self.checked = (check, digest.rules, digest.whole);
     }
 
     /// Passes the steps to the standby, if there is one. Executing them has taken this time.
@@ -209,11 +209,11 @@ impl Savepoint {
             rows.undo();
             attach(&mut *state, rows);
         }
-        let (check, rules, total) = self.checked;
+        let (check, rules, whole) = self.checked;
         let before = self.steps.iter().take_while(|(_, context, _)| context.index < check).count();
         let rows = self.rows.as_ref();
         steps::repeat(self.steps.iter().take(before), &mut *state, rows).map_err(difference)?;
-        if before > 0 && state.survey(rules).is_ok_and(|digest| digest.total != total) {
+        if before > 0 && state.survey(rules).is_ok_and(|digest| digest.whole != whole) {
             return Err(difference(format!("its digest at entry {check}")));
         }
         steps::repeat(self.steps.iter().skip(before), &mut *state, rows).map_err(difference)?;

@@ -13,7 +13,13 @@ struct Tickets<const IS_CLONED: bool> {
     count: u64,
     shared: Arc<Mutex<u64>>,
     ballast: String,
+    slots: Slots,
 }
+
+/// Only a probe shows that its order counts.
+#[derive(Clone, Default, Serialize, Deserialize)]
+#[serde(transparent)]
+struct Slots(Vec<bool>);
 
 #[derive(Serialize, Deserialize)]
 enum Change {
@@ -21,6 +27,8 @@ enum Change {
     Draw,
     DrawQuietly,
     Share,
+    /// Adds two slots, whose order depends on the count.
+    Arrange,
     Ballast(String),
     Panic,
 }
@@ -34,6 +42,7 @@ impl<const IS_CLONED: bool> App for Tickets<IS_CLONED> {
         match change {
             Change::Draw => return self.count,
             Change::DrawQuietly => self.last = self.count,
+            Change::Arrange => self.slots.0.extend([self.count == 1, self.count != 1]),
             Change::Share => *self.shared.lock().expect("not poisoned") += 1,
             Change::Ballast(text) => self.ballast = text,
             Change::Panic => panic!("as requested"),
@@ -70,11 +79,13 @@ fn another_response_stops_the_node_until_the_command_is_rejected() {
 
 #[test]
 fn another_digest_stops_the_node() {
-    let (mut log, mut node) = renewed();
-    node.execute(&mut log, Change::DrawQuietly);
-    log.check();
-    log.command::<Tickets<false>>(Change::Panic);
-    assert_says(&node.try_follow(&log).expect_err("it stops"), &["its digest at entry"]);
+    for change in [Change::DrawQuietly, Change::Arrange] {
+        let (mut log, mut node) = renewed();
+        node.execute(&mut log, change);
+        log.check();
+        log.command::<Tickets<false>>(Change::Panic);
+        assert_says(&node.try_follow(&log).expect_err("it stops"), &["its digest at entry"]);
+    }
 }
 
 #[test]
