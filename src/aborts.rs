@@ -133,7 +133,10 @@ impl Aborts {
             suspect,
             watch: None,
         };
-        view.change(|replica| replica.watch_aborts(member.get(), Box::new(note), skipped));
+        view.change(|replica| {
+            replica.watch_aborts(member.get(), Box::new(note), skipped);
+            replica.name_group(group);
+        });
     }
 
     fn report(&self, group: GroupId, Named { index, runs, has_aborted }: Named) {

@@ -68,7 +68,8 @@ impl Divergence {
             finding: format!(
                 "this node has skipped entry {index}, which another member may have executed"
             ),
-            advice: "start all members, skip the entry on each that ends, and remove those that are gone",
+            advice: "start all members, and skip the entry on each that ends; removing a member gives up \
+                     what it has executed",
             remedy: Remedy::Adopt,
         }
     }
@@ -76,7 +77,8 @@ impl Divergence {
     fn new(finding: String, remedy: Remedy) -> Self {
         let advice = match remedy {
             Remedy::Release => {
-                "either `apply` is not deterministic, or this release has changed it: then start \
+                "`apply` is not deterministic, or snapshots miss a part of the state, such as a skipped field \
+                 or the free slots of an arena; or this release has changed `apply`: then start \
                  the previous release, or keep the old behaviour for the old `Context::version`"
             }
             Remedy::Repair => {

@@ -12,7 +12,7 @@
 //!   the operator's file, and the same votes in the log.
 
 use bytes::{Buf, Bytes};
-use kontiki_core::Index;
+use kontiki_core::{GroupId, Index};
 
 /// A vote changes no replicated state, so it needs no format: earlier releases ignore such an entry.
 const VOTE: &[u8] = b"\xf5kontiki-skip";
@@ -44,6 +44,8 @@ pub(super) struct Skips {
     requested: Vec<Skip>,
     /// The last command that any member is known to have skipped.
     pub(super) last: Index,
+    /// The group that an operator must name, on a host.
+    pub(super) group: Option<GroupId>,
 }
 
 impl SkipVote {
@@ -63,7 +65,7 @@ impl SkipVote {
 impl Skips {
     pub(super) fn new(requested: Vec<Index>) -> Self {
         let requested = requested.into_iter().map(|index| Skip { index, voters: Vec::new() });
-        Self { requested: requested.collect(), last: Index::ZERO }
+        Self { requested: requested.collect(), ..Self::default() }
     }
 
     #[inline]

@@ -62,7 +62,7 @@ impl Service {
             return Some(Control::Reject { index: index.0 }.encode());
         };
         let member = self.deployment.process_of(peer).display();
-        tracing::warn!(%index, %member, "a skipped command waits for a member; start it, or remove it");
+        tracing::warn!(%index, %member, "a skipped command waits for a member, which may have executed it");
         None
     }
 }

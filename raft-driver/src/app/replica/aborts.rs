@@ -6,7 +6,7 @@
 
 use std::ops::RangeInclusive;
 
-use kontiki_core::Index;
+use kontiki_core::{GroupId, Index};
 
 use super::Replica;
 use crate::app::skips::{Skip, Skips};
@@ -35,6 +35,12 @@ impl<A: ?Sized> Replica<A> {
         let watched = Index::ZERO..=Index::ZERO;
         self.app.aborts = Some(Box::new(Aborts { member, note, watched }));
         self.app.skips = Skips::new(skipped);
+    }
+
+    /// Names the group in the advice to skip a command. Call this after [`watch_aborts`](Self::watch_aborts).
+    #[doc(hidden)]
+    pub fn name_group(&mut self, group: GroupId) {
+        self.app.skips.group = (group != GroupId::ROOT).then_some(group);
     }
 
     /// Begins the watch, once the replica has seen its log up to `last`.

@@ -83,10 +83,16 @@ impl<A: AnyApp + ?Sized> Replica<A> {
 
     fn on_report(&mut self, node: u64, check: Index, digests: Digests) {
         if let Some(index) = self.group.rejections.on_report(check.0) {
-            let finding = format!(
-                "the command in entry {index} panicked on this node, but not on {}",
-                self.comparison.naming.of(node)
-            );
+            let reporter = self.comparison.naming.of(node);
+            let finding = match self.app.skips.get(index) {
+                Some(_) => format!(
+                    "this node has skipped entry {index}, which {reporter} has executed; if {reporter} skips \
+                     it too, delete its file skip-*-{index}, and restart it"
+                ),
+                None => format!(
+                    "the command in entry {index} panicked on this node, but not on {reporter}"
+                ),
+            };
             self.comparison.diverge(finding, Remedy::Adopt);
         }
         self.comparison.on_report(check, node, digests);

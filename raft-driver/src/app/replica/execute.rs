@@ -5,7 +5,7 @@ use std::panic::{self, AssertUnwindSafe};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use kontiki_core::Index;
+use kontiki_core::{GroupId, Index};
 
 use super::aborts::Aborts;
 use crate::app::Rejected;
@@ -199,8 +199,10 @@ impl<A: AnyApp + ?Sized> Executor<A> {
                     if let Some(call) = &mut call {
                         call.responses.truncate(start); // The response may be written halfway.
                     }
-                    let mut rebuilt =
-                        self.savepoint.rebuild().map_err(|error| not_undone(index, &error))?;
+                    let mut rebuilt = self
+                        .savepoint
+                        .rebuild()
+                        .map_err(|error| not_undone(self.skips.group, index, &error))?;
                     if call.is_none() {
                         let kind = kind(|| (app.kind_of_timer)(&mut *rebuilt));
                         tracing::error!(%index, kind, reason, "{TIMER_PANICKED}");
@@ -248,10 +250,11 @@ fn kind(find: impl FnOnce() -> Option<String>) -> String {
     panic::catch_unwind(AssertUnwindSafe(find)).ok().flatten().unwrap_or_else(|| "unknown".into())
 }
 
-fn not_undone(index: Index, error: &CodecError) -> CodecError {
+fn not_undone(group: Option<GroupId>, index: Index, error: &CodecError) -> CodecError {
+    let flag = group.map(|group| format!(" --group {}", group.0)).unwrap_or_default();
     CodecError(format!(
         "cannot undo the command in entry {index}, which has panicked ({error}); if a restart ends here too, \
-         start a release that does not panic, or run `kontiki debug skip DIR {index} --named-elsewhere` \
+         start a release that does not panic, or run `kontiki debug skip DIR {index}{flag} --named-elsewhere` \
          on each node that stops"
     ))
 }

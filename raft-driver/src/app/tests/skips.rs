@@ -51,7 +51,7 @@ fn the_report_of_a_survivor_ends_a_skip() {
     let (mut log, index) = log();
     log.push(SkipVote { index, member: 1 }.encode());
     log.compare(&mut [Node::new(2, Numbers::default())]);
-    assert_says(&skipping(index, &log).standing(), &["diverged", "but not on node 2"]);
+    assert_says(&skipping(index, &log).standing(), &["diverged", "which node 2 has executed"]);
 }
 
 #[test]

@@ -66,10 +66,11 @@ fn renewed() -> (Log, Node<Tickets<false>>) {
 #[test]
 fn another_response_stops_the_node_until_the_command_is_rejected() {
     let (mut log, mut node) = renewed();
+    node.0.view().change(|replica| replica.name_group(kontiki_core::GroupId(7)));
     assert_eq!(node.execute(&mut log, Change::Draw), Response::Executed(2));
     let (index, _) = log.command::<Tickets<false>>(Change::Panic);
     let place = format!("its response to entry {}", index - 1);
-    let remedy = format!("debug skip DIR {index}");
+    let remedy = format!("debug skip DIR {index} --group 7");
     assert_says(&node.try_follow(&log).expect_err("it stops"), &[&place, "serde skips", &remedy]);
 
     log.control(&Control::Reject { index });
