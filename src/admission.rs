@@ -181,7 +181,9 @@ impl<R: Send + 'static> Admissions<R> {
         while self.policy.rejoins || self.policy.replaces_after.is_some() {
             sleep(WATCH_PAUSE).await;
             let group = self.link.members.borrow().membership.clone();
-            if let Ok(Liveness { mut silences, .. }) = self.liveness(&group) {
+            if self.may_await_members() {
+                lock(&self.silences).clear();
+            } else if let Ok(Liveness { mut silences, .. }) = self.liveness(&group) {
                 let mut measured = lock(&self.silences);
                 for (_, silence) in silences.iter_mut().filter(|(id, _)| measured.contains_key(id))
                 {
@@ -190,6 +192,13 @@ impl<R: Send + 'static> Admissions<R> {
                 *measured = silences;
             }
         }
+    }
+
+    /// Returns whether this node has skipped a command, or may still do so in its replay. A silent member may
+    /// have acknowledged that command, so no timer may remove it.
+    fn may_await_members(&self) -> bool {
+        let status = lock(&self.link.status);
+        status.app.as_ref().is_some_and(|app| app.has_open_skip || status.replay_target.is_some())
     }
 
     /// Serves the nodes of earlier releases, whose request is a handshake with another disk.

@@ -219,6 +219,9 @@ pub struct AppStatus {
     pub key_bytes: u64,
     /// The [size](crate::App::KEY_MEMORY_BYTES) at which this node refuses new keys.
     pub key_bytes_max: u64,
+    /// True while a skipped command waits for the other members.
+    #[serde(skip)]
+    pub(crate) has_open_skip: bool,
 }
 
 /// The replication to another member, as the leader knows it.

@@ -225,6 +225,7 @@ mod tests {
             capture_wait_ms: 7500,
             key_bytes: 8,
             key_bytes_max: 9,
+            has_open_skip: false,
         };
         let page = TextEncoder::new().encode_to_string(&app(&status)).expect("encoded");
         let values: Vec<&str> = page.lines().filter(|line| !line.starts_with('#')).collect();

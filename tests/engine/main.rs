@@ -35,6 +35,7 @@ mod reacting;
 mod rejoin;
 mod replay;
 mod secrets;
+mod skips;
 mod slow_links;
 mod snapshots;
 mod start;
