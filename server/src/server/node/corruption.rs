@@ -170,7 +170,10 @@ async fn check_every(
 async fn raise_alarms(backend: &Backend, corrupt: BTreeSet<u64>) {
     let alarm = AlarmType::Corrupt.into();
     for member_id in corrupt {
-        if backend.reader.alarms().contains(&AlarmMember { member_id, alarm }) {
+        // A check takes seconds, in which the operator may have removed the member and ended its alarm.
+        let members = backend.node.membership().current().membership;
+        let was_removed = NodeId::new(member_id).is_some_and(|id| members.was_removed(id));
+        if was_removed || backend.reader.alarms().contains(&AlarmMember { member_id, alarm }) {
             continue;
         }
         let action = AlarmAction::Activate.into();
