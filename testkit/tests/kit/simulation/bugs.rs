@@ -166,11 +166,9 @@ fn script_of_the_lost_update() {
 #[should_panic(expected = "`stamp` differs")]
 fn script_of_the_skipped_field() {
     use kontiki_testkit::simulation::parse;
-    let mut group = crate::simulation::bugs::careless_bank().seed(8).start();
-    group.execute(1, parse(r#"Deposit(name: "Carl", amount: 70)"#));
-    group.snapshot(1);
-    group.restart(1);
-    group.execute(1, parse(r#"Deposit(name: "Carl", amount: 4)"#));
+    let mut group = crate::simulation::bugs::careless_bank().seed(1).start();
+    group.execute(1, parse(r#"Deposit(name: "Anna", amount: 48)"#));
+    group.execute(1, parse(r#"Deposit(name: "Anna", amount: 74)"#));
     group.assert_converged();
 }
 
