@@ -9,8 +9,10 @@ use kontiki_testkit::mutations;
 const PRESETS: [&str; 5] = ["placement", "beginnings", "growth", "runs", "tables"];
 /// The other families, each with some of its kinds. A seed of a whole family would play three episodes.
 const FAMILIES: &[(&str, &[&str])] = &[
+    ("absences", &["replace_majority", "miss_removal"]),
     ("advice", &["one_address"]),
     ("calls", &["repeat_keys"]),
+    ("clocks", &["preempt"]),
     ("disks", &["damage"]),
     ("duties", &["repair"]),
     ("faults", &["upgrade", "outlive_lease"]),
@@ -20,6 +22,7 @@ const FAMILIES: &[(&str, &[&str])] = &[
     ("life", &["return_volume"]),
     ("networks", &["relocate"]),
     ("parts", &["own_log", "own_machine"]),
+    ("poison", &["undo_on_copy", "skip_abort"]),
     ("sizes", &["large_commands"]),
     ("slowness", &["slow_member"]),
 ];
