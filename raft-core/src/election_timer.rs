@@ -43,7 +43,7 @@ const EARLY_ELECTIONS_MAX: u8 = 4;
 /// The election timeouts for which a leader that could not commit does not campaign: one in which the
 /// others notice its loss, and two for their election.
 const SIT_OUT_TIMEOUTS: u32 = 3;
-/// That time doubles with each further resignation, because the others may have longer timeouts.
+/// Each further resignation doubles that time, because the others may have longer timeouts.
 const SIT_OUT_DOUBLINGS_MAX: u32 = 4;
 /// The length of its probation, in [stuck timeouts](Config::disk_stuck_timeout). If its fault lasts and
 /// its priority keeps bringing the leadership back, the group still works for nine tenths of the time.

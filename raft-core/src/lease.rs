@@ -9,7 +9,7 @@
 //!   restart, it keeps that promise once more, even if its settings have changed.
 //!
 //! A message cannot get a new field, because programs match on it, and carry it in their own transports.
-//! So a leader with leases rounds `sent_at` down to a millisecond, and the reply subtracts one nanosecond
+//! A leader with leases thus rounds `sent_at` down to a millisecond, and the reply subtracts one nanosecond
 //! for each millisecond that it promises. A follower of an earlier release returns the time unchanged, and
 //! so promises nothing. A leader of an earlier release merely sees a slightly older heartbeat.
 

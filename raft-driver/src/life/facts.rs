@@ -136,7 +136,7 @@ pub enum Heard<'a> {
 pub enum Senders {
     /// Any process at an address in the settings.
     Anyone,
-    /// Only nodes with this node's secret, or with a certificate of its authority.
+    /// The nodes with this node's secret, or with a certificate of its authority.
     Certified,
 }
 

@@ -16,7 +16,7 @@ struct Tickets<const IS_CLONED: bool> {
     slots: Slots,
 }
 
-/// Only a probe shows that its order counts.
+/// A collection whose order matters, which only a probe reveals.
 #[derive(Clone, Default, Serialize, Deserialize)]
 #[serde(transparent)]
 struct Slots(Vec<bool>);

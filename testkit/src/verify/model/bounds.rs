@@ -79,7 +79,7 @@ pub enum Opening {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Counting {
     AllVoters,
-    /// Only those whose disks the group has recorded, as in the engine.
+    /// The voters whose disks the group has recorded, as in the engine.
     RecordedDisks,
 }
 
