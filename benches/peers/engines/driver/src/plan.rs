@@ -10,9 +10,10 @@ pub const PEAK_CALLERS: u64 = 1024;
 const STREAM_CALLERS: u64 = 8192;
 
 /// The sets of workloads, by their names.
-const SETS: [(&str, &str); 9] = [
+const SETS: [(&str, &str); 10] = [
     ("disk", "disk/16/1 disk/16/64 disk/16/1024 disk/1024/1024 disk/read/64"),
     ("stream", "disk/16/8192 disk/1024/8192"),
+    ("orders", "orders/64 orders/1024"),
     ("slow", "slow/16/8192"),
     ("rate", "rate/16/1000 rate/16/10000 rate/16/30000 rate/16/100000"),
     ("follower", "disk/16/1024 follower/16/1024 remote/16/1024 outside/16/1024"),
@@ -38,6 +39,7 @@ pub fn help() -> String {
   outside/BYTES/CALLERS  like follower, with callers that use a Caller
   memory/BYTES/CALLERS   one group in one process, without disk and network
   groups/GROUPS/CALLERS  like disk, with 16-byte commands that are spread over many groups
+  orders/CALLERS         like disk, with an order of five lines as command and response
   rows/ROWS/CALLERS      like disk, with commands that replace random rows of 256 bytes
   accounts/KEYS/CALLERS  like disk, with commands that replace random accounts in a hash map
   arrivals/KEYS/RATE     like accounts, with so many calls per second that begin independently
@@ -74,9 +76,9 @@ pub enum System {
     EarlierMany,
     /// Like tables, at that commit
     EarlierTables,
-    /// Kontiki with a plain state machine: disk and memory
+    /// Kontiki with a plain state machine: disk, orders and memory
     Propose,
-    /// The Go library: all but remote, outside and memory
+    /// The Go library: all but orders, remote, outside and memory
     Dragonboat,
     /// The Go library hashicorp/raft: disk, rate, accounts, arrivals and single
     Hashicorp,
@@ -175,6 +177,8 @@ pub enum Setup {
     Memory,
     /// Three processes that can host many groups.
     Groups(u64),
+    /// Like `Disk`, with structs as commands and responses.
+    Orders,
     /// Like `Disk`, with a state of so many rows.
     Rows(u64),
     /// Like `Disk`, with so many accounts in memory.
@@ -248,6 +252,7 @@ impl Workload {
             ["remote", bytes, callers] => (Setup::Remote, call(bytes)?, callers),
             ["outside", bytes, callers] => (Setup::Outside, call(bytes)?, callers),
             ["memory", bytes, callers] => (Setup::Memory, call(bytes)?, callers),
+            ["orders", callers] => (Setup::Orders, Call::Write(26), callers),
             ["rows", rows, callers] => {
                 (Setup::Rows(number("ROWS", rows, 1 << 30)?), Call::Write(256), callers)
             }
@@ -328,6 +333,8 @@ impl Workload {
                 System::Dragonboat,
             ) => Some("tan"),
             (Setup::Groups(_), System::Dragonboat) => Some("pebble"),
+            (Setup::Orders, System::Execute) => Some("orders"),
+            (Setup::Orders, System::Propose) => Some("orders-by-hand"),
             (Setup::Rows(_), System::Dragonboat) => Some("tan"),
             (Setup::Rows(_), System::Execute) => Some("map"),
             (Setup::Rows(_), System::Tables) => Some("tables"),
@@ -353,6 +360,7 @@ impl fmt::Display for Workload {
             Setup::Remote => write!(f, "remote/{call}/{}", self.callers),
             Setup::Outside => write!(f, "outside/{call}/{}", self.callers),
             Setup::Memory => write!(f, "memory/{call}/{}", self.callers),
+            Setup::Orders => write!(f, "orders/{}", self.callers),
             Setup::Rows(rows) => write!(f, "rows/{rows}/{}", self.callers),
             Setup::Accounts(keys) => write!(f, "accounts/{keys}/{}", self.callers),
             Setup::Arrivals(keys) => write!(f, "arrivals/{keys}/{}", self.callers),

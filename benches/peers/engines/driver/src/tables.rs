@@ -66,7 +66,7 @@ fn cpu(results: &Results) -> Table {
 fn arrangements(results: &Results) -> Table {
     let systems = [Execute, Earlier, Propose, Dragonboat, Openraft];
     let is_other = |it: &Workload| {
-        !matches!(it.setup, Setup::Disk | Setup::Slow | Setup::Rate)
+        !matches!(it.setup, Setup::Disk | Setup::Orders | Setup::Slow | Setup::Rate)
             && it.setup.state_size().is_none()
     };
     grid(results, "other arrangements, calls per second", &systems, is_other, THROUGHPUT)
@@ -163,7 +163,7 @@ fn overload(results: &Results) -> Table {
 
 /// Returns whether a workload belongs to the first tables.
 fn is_ordinary(workload: &Workload) -> bool {
-    matches!(workload.setup, Setup::Disk | Setup::Slow) && !workload.is_overload()
+    matches!(workload.setup, Setup::Disk | Setup::Orders | Setup::Slow) && !workload.is_overload()
 }
 
 fn label(workload: Workload) -> String {
@@ -171,6 +171,7 @@ fn label(workload: Workload) -> String {
         |count, noun| format!("{} {noun}{}", grouped(count), if count == 1 { "" } else { "s" });
     let work = match (workload.setup, workload.call) {
         (Setup::Groups(groups), _) => count(groups, "group"),
+        (Setup::Orders, _) => "orders".into(),
         (Setup::Rows(rows), _) => count(rows, "row"),
         (Setup::Accounts(keys) | Setup::Arrivals(keys) | Setup::Single(keys), _) => {
             count(keys, "key")
@@ -180,7 +181,7 @@ fn label(workload: Workload) -> String {
     };
     let callers = count(workload.callers, "caller");
     match workload.setup {
-        Setup::Disk | Setup::Groups(_) | Setup::Rows(_) | Setup::Accounts(_) => {
+        Setup::Disk | Setup::Orders | Setup::Groups(_) | Setup::Rows(_) | Setup::Accounts(_) => {
             format!("{work}, {callers}")
         }
         Setup::Single(_) => format!("{work}, {callers}, one node"),

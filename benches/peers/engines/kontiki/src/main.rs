@@ -2,12 +2,14 @@
 //! runs one in each group of a `Host`, `propose` runs a `StateMachine`, and `memory` is three such nodes
 //! without disk and network. `tables:ROWS`, `cached:ROWS` and `map:ROWS` keep so many rows, and
 //! `accounts:KEYS` and `standby:KEYS` so many accounts. `remote` calls through `Host::remote`, and
-//! `outside` through a `Caller`.
+//! `outside` through a `Caller`. `orders` and `orders-by-hand` replicate structs.
 //!
 //! The driver also builds this program with an earlier release, so later API needs the feature `today`.
 
 mod accounts;
 mod memory;
+mod orders;
+mod orders_by_hand;
 mod rows;
 #[cfg(feature = "today")]
 mod stream;
@@ -89,6 +91,11 @@ fn main() -> Result<(), Error> {
             let start = |machine| Ok(runtime.block_on(builder.start_machine(machine))?);
             program.serve(&[Proposing::start(start)?])
         }
+        "orders" => {
+            let node = runtime.block_on(builder.start(orders::Shop::default()))?;
+            program.serve(&[Executing::<1, _>(node)])
+        }
+        "orders-by-hand" => program.serve(&[runtime.block_on(orders_by_hand::start(builder))?]),
         "memory" => program.serve(&memory::start()?),
         other => Err(format!("unknown variant {other}").into()),
     }
@@ -126,11 +133,18 @@ impl App for Counter {
 }
 
 /// An app that counts the bytes of its commands.
-trait Counting: App<Command = Bytes, Response = u64> {
+trait Counting: App<Command: Send + Sync, Response: Send> {
+    /// Returns a command that counts as these bytes.
+    fn command(bytes: Bytes) -> Self::Command;
+
     fn count(&self) -> u64;
 }
 
 impl Counting for Counter {
+    fn command(bytes: Bytes) -> Bytes {
+        bytes
+    }
+
     fn count(&self) -> u64 {
         self.0
     }
@@ -151,7 +165,8 @@ impl<const BATCH_MAX: usize, A: Counting> Member for Executing<BATCH_MAX, A> {
         if BATCH_MAX == 1 {
             return self.write(commands[0].clone()).await;
         }
-        let outcomes = self.0.execute_many(commands.to_vec()).await;
+        let commands = Vec::from_iter(commands.iter().cloned().map(A::command));
+        let outcomes = self.0.execute_many(commands).await;
         Ok(outcomes.into_iter().try_for_each(|outcome| outcome.map(drop))?)
     }
 
@@ -165,7 +180,7 @@ impl<const BATCH_MAX: usize, A: Counting> Member for Executing<BATCH_MAX, A> {
     }
 
     async fn write(&self, command: Bytes) -> Result<(), Error> {
-        Ok(self.0.execute(command).await.map(drop)?)
+        Ok(self.0.execute(A::command(command)).await.map(drop)?)
     }
 
     async fn read(&self) -> Result<u64, Error> {
@@ -267,8 +282,10 @@ impl StateMachine for Machine {
 }
 
 #[derive(Clone)]
-struct Proposing {
-    node: Handle<u64>,
+struct Proposing<R = u64> {
+    node: Handle<R>,
+    /// Returns a command that counts as these bytes.
+    command: fn(Bytes) -> Bytes,
     count: Arc<AtomicU64>,
 }
 
@@ -276,13 +293,13 @@ impl Proposing {
     fn start(start: impl FnOnce(Machine) -> Result<Handle<u64>, Error>) -> Result<Self, Error> {
         let count = Arc::<AtomicU64>::default();
         let node = start(Machine { count: Arc::clone(&count), applied: Index::ZERO })?;
-        Ok(Self { node, count })
+        Ok(Self { node, command: Counter::command, count })
     }
 }
 
-impl Member for Proposing {
+impl<R: Clone + Send + Sync + 'static> Member for Proposing<R> {
     async fn write(&self, command: Bytes) -> Result<(), Error> {
-        Ok(self.node.propose(command).await.map(drop)?)
+        Ok(self.node.propose((self.command)(command)).await.map(drop)?)
     }
 
     async fn read(&self) -> Result<u64, Error> {

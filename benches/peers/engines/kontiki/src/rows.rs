@@ -49,6 +49,10 @@ impl App for Rows {
 }
 
 impl Counting for Rows {
+    fn command(bytes: Bytes) -> Bytes {
+        bytes
+    }
+
     fn count(&self) -> u64 {
         self.bytes
     }

@@ -15,7 +15,7 @@ use crate::{Counting, LIST_MAX};
 
 /// Keeps so many commands in flight. As many as make a list are timed together, from the start of the
 /// first to the end of the last.
-pub async fn run(node: Node<impl Counting>, feed: Feed, in_flight: usize) {
+pub async fn run<A: Counting>(node: Node<A>, feed: Feed, in_flight: usize) {
     let timed = in_flight.min(LIST_MAX);
     let starts = Mutex::new(VecDeque::new());
     let starts = || starts.lock().expect("not poisoned");
@@ -30,7 +30,7 @@ pub async fn run(node: Node<impl Counting>, feed: Feed, in_flight: usize) {
             starts().push_back(Instant::now());
         }
         taken += 1;
-        Poll::Ready(feed.command(taken))
+        Poll::Ready(feed.command(taken).map(A::command))
     });
     let mut outcomes = node.execute_stream(commands).zip(stream::iter(1_usize..));
     let mut succeeded = 0;
