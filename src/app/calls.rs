@@ -133,7 +133,7 @@ fn send_at_once<A: App>(
 ) -> Option<Sent> {
     let group = to.known()?;
     let mut prepared = Prepared::default();
-    prepared.encode::<A>(command, group.format).ok()?.ok()?;
+    prepared.encode::<A>(command, group.format.values()).ok()?.ok()?;
     let is_checked = to.check(A::version_of(command), &prepared, group, deadline).is_none();
     is_checked.then(|| submit(to, &mut prepared, group, deadline))
 }
@@ -151,8 +151,8 @@ async fn send<A: App>(
         (None, None) => to.learn(deadline).await?,
     };
     let mut prepared = Prepared::default();
-    let needed =
-        encode::<A>(to, key, command, &mut prepared, group.format).map_err(|reason| *reason)?;
+    let needed = encode::<A>(to, key, command, &mut prepared, group.format.values())
+        .map_err(|reason| *reason)?;
     if let Some(checking) = to.check(needed, &prepared, group, deadline) {
         checking.await?;
     }
@@ -164,13 +164,13 @@ async fn send<A: App>(
 
 #[inline]
 fn submit(to: &dyn Destination, command: &mut Prepared, group: Serving, deadline: Instant) -> Sent {
-    let ticket = to.batches().submit(command.encoded(), group.has_format_4, deadline);
-    Sent { ticket, format: group.format }
+    let ticket = to.batches().submit(command.encoded(), group.format, deadline);
+    Sent { ticket, format: group.format.values() }
 }
 
 /// Returns the facts for a command that needs format 4 if the group has it.
 async fn certain_facts(to: &dyn Destination, deadline: Instant) -> Result<Serving, NotExecuted> {
-    match to.known().filter(|group| group.has_format_4) {
+    match to.known().filter(|group| group.format.has_order_and_keys()) {
         Some(group) => Ok(group),
         None => to.learn(deadline).await,
     }
@@ -180,7 +180,7 @@ async fn certain_facts(to: &dyn Destination, deadline: Instant) -> Result<Servin
 async fn wait_for_keys(to: &dyn Destination, deadline: Instant) -> Result<Serving, NotExecuted> {
     loop {
         let group = certain_facts(to, deadline).await?;
-        if group.has_format_4 {
+        if group.format.has_order_and_keys() {
             return Ok(group);
         }
         if deadline - Instant::now() < 2 * UPGRADE_PAUSE {

@@ -181,7 +181,7 @@ impl Destination for Service {
         Box::pin(async move {
             let serving = self.serving(deadline).await?;
             match &self.deployment {
-                Deployment::Hosted { root, .. } if !serving.has_format_4 => {
+                Deployment::Hosted { root, .. } if !serving.format.has_order_and_keys() => {
                     root.wait_for_format(deadline).await;
                     self.serving(deadline).await
                 }

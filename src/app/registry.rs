@@ -3,13 +3,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use kontiki_driver::protocol::{
-    Control, Format, FormatNumber, Phase, Registration, Registry, Replica,
-};
+use kontiki_driver::protocol::{Control, FormatNumber, Phase, Registration, Registry, Replica};
 use kontiki_driver::sessions::Answer;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::service::Service;
+use super::service::{Facts, Service};
 use crate::engine::link::Link;
 use crate::error::{ExecuteError, NotExecuted};
 
@@ -27,24 +25,15 @@ impl RootRegistry {
     }
 
     /// Returns the format of the root, from format 2 on. All hosts can read it.
-    pub(crate) fn format(&self) -> Format {
-        self.0.facts.borrow().overview.format.max(Format::Two)
-    }
-
-    pub(super) fn format_number(&self) -> FormatNumber {
-        self.0.facts.borrow().format
-    }
-
-    /// Returns whether the root is known to have format 4, which all groups may then use.
-    pub(crate) fn has_format_4(&self) -> bool {
-        self.0.facts.borrow().has_format_4()
+    pub(crate) fn format(&self) -> FormatNumber {
+        self.0.facts.borrow().format.max(FormatNumber::TWO)
     }
 
     /// Waits until the root knows its format after a start. The groups must serve while the root has no
     /// majority, so it gets one election timeout, in which it also replays its own log.
     pub(crate) async fn wait_for_format(&self, deadline: Instant) {
         let root = &self.0;
-        let known = root.until(|facts| (facts.has_format_4() || facts.has_joined).then_some(()));
+        let known = root.until(Facts::format_for_calls);
         let patience = root.link.election_timeout.min((deadline - Instant::now()) / 2);
         // Ignore the error: the format of its log counts then.
         _ = timeout(patience, known).await;

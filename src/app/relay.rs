@@ -7,7 +7,7 @@ use bytes::Bytes;
 use futures_util::future::join_all;
 use kontiki_core::{Index, NodeId};
 use kontiki_driver::protocol::{
-    Control, Format, Response, Stamp, admit_key, has_key, is_command, is_in_format_4,
+    Control, FormatNumber, Response, Stamp, admit_key, has_key, is_command, is_in_format_4,
 };
 use kontiki_driver::sessions::client::{NoAnswer, Retry};
 use kontiki_driver::sessions::{Answer, Outcome};
@@ -286,20 +286,21 @@ impl Service {
         let group = self.serving(deadline).await?;
         let (entry, command) = match sender {
             Sender::Host => {
-                let command = self.app.prepare(&entry, group.format);
+                let command = self.app.prepare(&entry, group.format.values());
                 (entry, command.map_err(|error| self.deployment.unreadable(self.id, error))?)
             }
-            Sender::Outside if group.format < Format::Three => {
+            Sender::Outside if group.format < FormatNumber::THREE => {
                 let reason =
                     "a member may run an earlier release of Kontiki; upgrade it, and retry";
                 return Err(NotExecuted::Refused(reason.to_owned()));
             }
             // The caller has learnt of the format from another node.
-            Sender::Outside if !group.has_format_4 && is_in_format_4(&entry) => {
+            Sender::Outside if !group.format.has_order_and_keys() && is_in_format_4(&entry) => {
                 return Err(NotExecuted::Unavailable);
             }
             Sender::Outside => {
-                let rewritten = self.app.rewrite(&entry, group.format, stamp(&self.session));
+                let rewritten =
+                    self.app.rewrite(&entry, group.format.values(), stamp(&self.session));
                 rewritten.map_err(|error| {
                     NotExecuted::Refused(format!(
                         "version {} of the App cannot read it ({error}); give the caller and the \

@@ -76,8 +76,7 @@ pub(super) struct Facts {
 /// The facts that a command needs.
 #[derive(Clone, Copy)]
 pub(crate) struct Serving {
-    pub(super) format: Format,
-    pub(super) has_format_4: bool,
+    pub(super) format: FormatNumber,
     pub(super) active_version: u32,
     pub(super) starts: u64,
 }
@@ -85,29 +84,26 @@ pub(crate) struct Serving {
 impl Serving {
     /// Returns the facts of a caller without a replica. The replica that it calls checks its commands.
     #[cfg(all(feature = "wal", feature = "grpc-plaintext"))]
-    pub(crate) fn elsewhere(format: Format, has_format_4: bool) -> Self {
-        Self { format, has_format_4, active_version: 0, starts: 0 }
+    pub(crate) fn elsewhere(format: FormatNumber) -> Self {
+        Self { format, active_version: 0, starts: 0 }
     }
 }
 
 impl Facts {
-    pub(super) fn has_format_4(&self) -> bool {
-        self.format >= FormatNumber::FOUR
+    /// Returns the format, or `None` while the group may have a later one that changes how calls are made.
+    pub(super) fn format_for_calls(&self) -> Option<FormatNumber> {
+        (self.format.has_order_and_keys() || self.has_joined).then_some(self.format)
     }
 
     /// Returns whether the node serves, or `None` while that is undecided.
     pub(super) fn serving(&self) -> Option<Result<Serving, Divergence>> {
-        let Overview { format, active_version, starts, ref standing, .. } = self.overview;
+        let Overview { active_version, starts, ref standing, .. } = self.overview;
         match standing {
-            Standing::Sound => {
-                let has_format_4 = self.has_format_4();
-                self.has_joined.then_some(Ok(Serving {
-                    format,
-                    has_format_4,
-                    active_version,
-                    starts,
-                }))
-            }
+            Standing::Sound => self.has_joined.then_some(Ok(Serving {
+                format: self.format,
+                active_version,
+                starts,
+            })),
             Standing::Disputed(_) => None,
             Standing::Diverged(reason) => Some(Err(reason.clone())),
         }
@@ -260,25 +256,22 @@ impl Service {
         if let Deployment::Hosted { root, .. } = &self.deployment {
             // The replicas of a host announce their starts late, but its root does at once.
             serving.starts += root.starts();
-            // The flag comes first, because format 3 has begun no later.
-            serving.has_format_4 |= root.has_format_4();
             serving.format = serving.format.max(root.format());
         }
         serving
     }
 
-    /// Returns whether the group has format 4, or `None` while this replica may not know.
+    /// Returns the format of the group, or `None` while this replica may not know.
     #[cfg(all(feature = "wal", feature = "grpc-plaintext"))]
-    pub(crate) fn has_format_4(&self) -> Option<bool> {
-        let facts = self.facts.borrow();
-        (facts.has_format_4() || facts.has_joined).then_some(facts.has_format_4())
+    pub(crate) fn format_for_calls(&self) -> Option<FormatNumber> {
+        self.facts.borrow().format_for_calls()
     }
 
     /// Returns the format of the host's root, which all hosts can read.
     pub(super) fn root_format(&self) -> Option<Format> {
         match &self.deployment {
             Deployment::Node(_) => None,
-            Deployment::Hosted { root, .. } => Some(root.format()),
+            Deployment::Hosted { root, .. } => Some(root.format().values()),
         }
     }
 
@@ -329,7 +322,7 @@ impl Service {
         let own = self.facts.borrow().format;
         match &self.deployment {
             Deployment::Node(_) => own,
-            Deployment::Hosted { root, .. } => own.max(root.format_number()),
+            Deployment::Hosted { root, .. } => own.max(root.format()),
         }
     }
 

@@ -7,7 +7,7 @@ use std::time::Duration;
 use kontiki_core::{AfterLeaving, Feature, GroupId, MemberState, Membership, NodeId};
 use kontiki_driver::codec::{CodecError, decode, encode};
 use kontiki_driver::life::current_id;
-use kontiki_driver::protocol::{Directive, Format, Registered, Registration, Registry};
+use kontiki_driver::protocol::{Directive, FormatNumber, Registered, Registration, Registry};
 use kontiki_platform::Boxed;
 use tokio::time::{Instant, sleep, timeout_at};
 
@@ -116,7 +116,7 @@ impl Cluster {
         let deadline = Instant::now() + self.root().link().call_timeout / 2;
         loop {
             self.newest_record(GroupId::ROOT).await?;
-            if self.registry().format() >= Format::Three {
+            if self.registry().format() >= FormatNumber::THREE {
                 return Ok(());
             }
             if Instant::now() >= deadline && self.registry().is_founded() {

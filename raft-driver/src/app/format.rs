@@ -39,6 +39,12 @@ impl FormatNumber {
     pub const FIVE: Self = Self(5);
     pub const NEWEST: Self = Self::FIVE;
 
+    /// Returns whether commands may have an order and a key.
+    #[inline]
+    pub fn has_order_and_keys(self) -> bool {
+        self >= Self::FOUR
+    }
+
     /// Returns the format of the values.
     #[inline]
     pub fn values(self) -> Format {

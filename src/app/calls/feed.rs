@@ -9,7 +9,7 @@ use std::pin::Pin;
 
 use futures_util::{FutureExt, Stream, StreamExt, stream};
 use kontiki_driver::App;
-use kontiki_driver::protocol::{Format, Prepared};
+use kontiki_driver::protocol::{Format, FormatNumber, Prepared};
 use kontiki_driver::sessions::client::{Commands, Sequence};
 use kontiki_driver::threshold::Threshold;
 use tokio::task::coop::{consume_budget, unconstrained};
@@ -35,7 +35,7 @@ struct Feed<'a, A, S> {
     limit: Limit,
     chain: ChainSender,
     /// `None` before the first piece, which alone waits until the format is certain.
-    has_format_4: Option<bool>,
+    format: Option<FormatNumber>,
     pieces: VecDeque<Piece>,
     /// The commands in those pieces, and their size.
     len: usize,
@@ -113,7 +113,7 @@ impl<'a, A: App, S: Stream<Item = A::Command>> Feed<'a, A, S> {
             input: Some(Box::pin(input)),
             limit,
             chain: ChainSender::new(sequence),
-            has_format_4: None,
+            format: None,
             pieces: VecDeque::new(),
             len: 0,
             size_bytes: 0,
@@ -144,7 +144,7 @@ impl<'a, A: App, S: Stream<Item = A::Command>> Feed<'a, A, S> {
 
     /// Returns the number of commands that the next piece may have.
     fn room(&self) -> usize {
-        let is_ordered = self.has_format_4 == Some(true);
+        let is_ordered = self.format.is_some_and(FormatNumber::has_order_and_keys);
         let commands_max = match &self.limit {
             _ if self.pieces.len() >= PIECES_MAX || self.size_bytes >= BYTES_MAX.get() => 0,
             Limit::List(_) if !is_ordered && !self.pieces.is_empty() => 0,
@@ -167,7 +167,7 @@ impl<'a, A: App, S: Stream<Item = A::Command>> Feed<'a, A, S> {
         consume_budget().await;
         let to = self.to;
         let deadline = self.deadline();
-        let facts = match self.has_format_4.and(to.known()) {
+        let facts = match self.format.and(to.known()) {
             Some(group) => Ok(group),
             None => certain_facts(to, deadline).await,
         };
@@ -180,14 +180,15 @@ impl<'a, A: App, S: Stream<Item = A::Command>> Feed<'a, A, S> {
                 return self.add(piece);
             }
         };
-        self.has_format_4 = Some(group.has_format_4);
-        let mut piece = Piece::new(group.format);
+        self.format = Some(group.format);
+        let mut piece = Piece::new(group.format.values());
         let mut commands = Commands::default();
         let mut prepared = Prepared::default();
         let mut next = Some(first);
         let room = self.room();
         while let Some(command) = next.take() {
-            let checked = match encode::<A>(to, None, command, &mut prepared, group.format) {
+            let checked = match encode::<A>(to, None, command, &mut prepared, group.format.values())
+            {
                 Ok(needed) => match to.check(needed, &prepared, group, deadline) {
                     Some(checking) => checking.await.map_err(Box::new),
                     None => Ok(()),
@@ -202,7 +203,7 @@ impl<'a, A: App, S: Stream<Item = A::Command>> Feed<'a, A, S> {
                 if Batches::is_enough(command) && piece.len > 0 {
                     // A large command is not copied, and does not make a request too large for others.
                     self.send(piece, std::mem::take(&mut commands), group, deadline);
-                    piece = Piece::new(group.format);
+                    piece = Piece::new(group.format.values());
                 } else if commands.len() == 1 {
                     commands.reserve(self.expected_bytes(command, room));
                 }
@@ -235,7 +236,7 @@ impl<'a, A: App, S: Stream<Item = A::Command>> Feed<'a, A, S> {
         if !commands.is_empty() {
             let batches = self.to.batches();
             piece.ticket =
-                Some(batches.submit_piece(commands, &mut self.chain, group.has_format_4, deadline));
+                Some(batches.submit_piece(commands, &mut self.chain, group.format, deadline));
         }
         self.add(piece);
     }

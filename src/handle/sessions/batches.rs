@@ -15,6 +15,7 @@ use std::sync::{Arc, Mutex, MutexGuard, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
+use kontiki_driver::protocol::FormatNumber;
 use kontiki_driver::sessions::client::{Call, Client, Commands, Sequence};
 use tokio::sync::{Notify, SetOnce, oneshot};
 use tokio::task::yield_now;
@@ -78,7 +79,7 @@ enum Wait {
 struct Batch {
     commands: Commands,
     spans: Spans,
-    has_format_4: bool,
+    format: FormatNumber,
     /// Set for a piece of a list or a stream, which was not gathered.
     place: Option<Place>,
     /// The earliest deadline of its calls.
@@ -137,18 +138,16 @@ impl Batches {
     pub(crate) fn submit(
         self: &Arc<Self>,
         commands: &mut Commands,
-        has_format_4: bool,
+        format: FormatNumber,
         deadline: Instant,
     ) -> Ticket {
         let caller = Caller::queued(commands.len());
         let mut gathering = lock(&self.gathering);
-        let is_displaced = gathering
-            .open
-            .as_ref()
-            .is_some_and(|open| !open.takes(commands, has_format_4, deadline));
+        let is_displaced =
+            gathering.open.as_ref().is_some_and(|open| !open.takes(commands, format, deadline));
         let displaced = if is_displaced { gathering.close() } else { None };
         let Gathering { open, batching, expected_bytes, .. } = &mut *gathering;
-        let open = open.get_or_insert_with(|| Box::new(self.new_batch(has_format_4, deadline)));
+        let open = open.get_or_insert_with(|| Box::new(self.new_batch(format, deadline)));
         batching.on_arrived(open.due_at, call_size(commands));
         let ticket = open.ticket();
         open.spans.add(caller, ticket.first);
@@ -174,10 +173,10 @@ impl Batches {
         self: &Arc<Self>,
         commands: Commands,
         chain: &mut chain::Sender,
-        has_format_4: bool,
+        format: FormatNumber,
         deadline: Instant,
     ) -> Ticket {
-        let mut batch = self.new_batch(has_format_4, deadline);
+        let mut batch = self.new_batch(format, deadline);
         let ticket = batch.ticket();
         batch.spans.add(Caller::queued(commands.len()), 0);
         batch.commands = commands;
@@ -197,7 +196,7 @@ impl Batches {
         command: Bytes,
         deadline: Instant,
     ) -> Result<Bytes, ExecuteError> {
-        let ticket = self.submit(&mut Commands::one(&[], &command), false, deadline);
+        let ticket = self.submit(&mut Commands::one(&[], &command), FormatNumber::ONE, deadline);
         drop(command); // Do not keep both while the call waits.
         ticket.wait().await;
         response_of(ticket.end(0)).cloned()
@@ -224,7 +223,7 @@ impl Batches {
         self.attempts.client()
     }
 
-    fn new_batch(&self, has_format_4: bool, deadline: Instant) -> Batch {
+    fn new_batch(&self, format: FormatNumber, deadline: Instant) -> Batch {
         let (_wanted, gone) = oneshot::channel();
         let runtime = self.attempts.route.runtime().id();
         let ends = Arc::new(Ends { all: SetOnce::new(), deadline, runtime, _wanted });
@@ -232,7 +231,7 @@ impl Batches {
         Batch {
             commands: Commands::default(),
             spans: Spans::default(),
-            has_format_4,
+            format,
             place: None,
             deadline,
             due_at,
@@ -274,7 +273,7 @@ impl Batches {
 
     /// Returns the future that runs a closed batch to its end.
     fn depart(self: Arc<Self>, batch: Batch) -> impl Future<Output = ()> + Send {
-        let Batch { commands, spans, has_format_4, place, deadline, due_at, ends, gone } = batch;
+        let Batch { commands, spans, format, place, deadline, due_at, ends, gone } = batch;
         let mut departure = Departure {
             batches: self,
             callers: Arc::downgrade(&ends),
@@ -287,7 +286,8 @@ impl Batches {
             let departure = &mut departure;
             departure.ends = Err(Unanswered::Unknown);
             let attempts = &departure.batches.attempts;
-            let call = Call::of_commands(commands).in_sequence(sequence, has_format_4);
+            let call =
+                Call::of_commands(commands).in_sequence(sequence, format.has_order_and_keys());
             departure.ends = tokio::select! {
                 biased;
                 _ = gone => return,
@@ -356,11 +356,9 @@ impl Batch {
     }
 
     /// Returns whether a command may join. One that is a batch by itself is not copied.
-    fn takes(&self, command: &Commands, has_format_4: bool, deadline: Instant) -> bool {
+    fn takes(&self, command: &Commands, format: FormatNumber, deadline: Instant) -> bool {
         let distance = deadline.max(self.deadline) - deadline.min(self.deadline);
-        distance < DEADLINE_SPREAD_MAX
-            && has_format_4 == self.has_format_4
-            && !Batches::is_enough(command)
+        distance < DEADLINE_SPREAD_MAX && format == self.format && !Batches::is_enough(command)
     }
 
     fn add(&mut self, command: &mut Commands, deadline: Instant, expected_bytes: usize) {

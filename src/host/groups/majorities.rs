@@ -9,7 +9,7 @@ use futures_util::future::join_all;
 use kontiki_core::{GroupId, MemberState, Membership, NodeId};
 use kontiki_driver::host::placement::on_host;
 use kontiki_driver::host::planner::ReplicaReport;
-use kontiki_driver::protocol::{Format, Registered};
+use kontiki_driver::protocol::{FormatNumber, Registered};
 
 use super::locating::Located;
 use super::lost;
@@ -58,7 +58,7 @@ impl Answers {
                     }
                 }
                 // All hosts know surveys from format 3 on.
-                Ok(_) if cluster.registry().format() < Format::Three => {
+                Ok(_) if cluster.registry().format() < FormatNumber::THREE => {
                     answers.earlier_releases.push(host)
                 }
                 _ => {}

@@ -193,7 +193,7 @@ impl CallerBuilder {
             clock: Clock::start(),
             call_timeout,
             election_timeout,
-            has_format_4: Mutex::default(),
+            format: Mutex::default(),
         });
         outside.platform.spawn(Outside::learn_format(Arc::downgrade(&outside)));
         Ok(Caller { outside, groups: Arc::default() })

@@ -287,7 +287,7 @@ impl Journey<'_> {
     fn request(&self, entries: &[Bytes]) -> Request {
         let RemoteCaller { group, app, ref origin, .. } = *self.caller;
         let run = || PackedRun::new(entries, self.patience);
-        if origin.has_format_4() {
+        if origin.format().has_order_and_keys() {
             // The replica gives up a little earlier, so that its reason arrives in time.
             let time_left = (self.deadline - Instant::now()) / 32 * 31;
             let time_left_ms = time_left.as_millis().try_into().unwrap_or(u32::MAX);

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use kontiki_core::{GroupId, Membership, NodeId};
 use kontiki_driver::codec::decode;
-use kontiki_driver::protocol::Format;
+use kontiki_driver::protocol::FormatNumber;
 use kontiki_grpc::internal::calls::{CallError, CallerTransport};
 use kontiki_platform::{Boxed, Platform};
 use tokio::time::error::Elapsed;
@@ -51,8 +51,8 @@ pub(in crate::host) struct Outside {
     pub(super) clock: Clock,
     pub(super) call_timeout: Duration,
     pub(super) election_timeout: Duration,
-    /// True if the root has format 4. `None` until a node has answered.
-    pub(super) has_format_4: Mutex<Option<bool>>,
+    /// The format of the root, up to format 4. `None` until a node has answered.
+    pub(super) format: Mutex<Option<FormatNumber>>,
 }
 
 impl Origin {
@@ -108,18 +108,16 @@ impl Origin {
         sleep(self.election_timeout() / 50).await;
     }
 
-    /// Returns the format of the root, as far as it is known here.
     pub(super) fn serving(&self) -> Serving {
-        let has_format_4 = self.has_format_4();
-        let format = self.host().map_or(Format::NEWEST, |host| host.registry().format());
-        Serving::elsewhere(format, has_format_4)
+        Serving::elsewhere(self.format())
     }
 
-    /// Returns whether the root is known to have format 4.
-    pub(super) fn has_format_4(&self) -> bool {
+    /// Returns the format of the root, as far as it is known here.
+    pub(super) fn format(&self) -> FormatNumber {
         match self {
-            Self::Host(host) => host.local.cluster.registry().has_format_4(),
-            Self::Outside(outside) => *lock(&outside.has_format_4) == Some(true),
+            Self::Host(host) => host.local.cluster.registry().format(),
+            // A group serves callers from format 3 on.
+            Self::Outside(outside) => lock(&outside.format).unwrap_or(FormatNumber::THREE),
         }
     }
 
@@ -132,7 +130,7 @@ impl Origin {
             }
             Self::Outside(outside) => outside,
         };
-        while lock(&outside.has_format_4).is_none() {
+        while lock(&outside.format).is_none() {
             if let Some(reason) = self.refusal() {
                 return Err(NotExecuted::Refused(reason));
             }
@@ -234,15 +232,16 @@ impl Outside {
         while let Some(this) = caller.upgrade() {
             let asking = async { this.ask(this.any_node()?, &Request::Format).await.ok() };
             let answer = match timeout(this.election_timeout, asking).await {
-                Ok(Some(Reply::Format(answer))) => answer,
-                Ok(Some(Reply::Invalid(_))) => Some(false), // The request came with format 4.
+                Ok(Some(Reply::Format(Some(true)))) => Some(FormatNumber::FOUR),
+                Ok(Some(Reply::Format(Some(false)))) => Some(FormatNumber::THREE),
+                Ok(Some(Reply::Invalid(_))) => Some(FormatNumber::THREE), // The request came with format 4.
                 _ => None,
             };
-            let known = answer.max(*lock(&this.has_format_4));
-            *lock(&this.has_format_4) = known;
+            let known = answer.max(*lock(&this.format));
+            *lock(&this.format) = known;
             let pause = match known {
-                Some(true) => return,
-                Some(false) => this.election_timeout,
+                Some(FormatNumber::FOUR) => return,
+                Some(_) => this.election_timeout,
                 None => this.election_timeout / 50,
             };
             drop(this);

@@ -71,9 +71,9 @@ impl CallerService {
     async fn answer(&self, request: Request) -> Option<Reply> {
         let Served { root, host } = self.node.get()?;
         Some(match (request.group(), host) {
-            _ if matches!(request, Request::Format) => {
-                Reply::Format(root.upgrade()?.has_format_4())
-            }
+            _ if matches!(request, Request::Format) => Reply::Format(
+                root.upgrade()?.format_for_calls().map(|format| format.has_order_and_keys()),
+            ),
             (GroupId::ROOT, _) => answer_with(&*root.upgrade()?, Sender::Outside, request).await,
             (_, Some(host)) => answer_on_host(&*host.upgrade()?, Sender::Outside, request).await,
             (_, None) => Reply::Absence(Some(Absence::NoGroup)),

@@ -63,7 +63,8 @@ pub struct Call<F = NoAnswer> {
     stage: Stage,
     commands: Vec<Progress<F>>,
     sequence: Sequence,
-    has_format_4: bool,
+    /// The order of a command that follows no other.
+    free_order: Order,
 }
 
 #[derive(Debug)]
@@ -125,14 +126,15 @@ impl<F: Failure> Call<F> {
             contents: Contents::Commands(commands.into_records()),
             stage: Stage::New,
             sequence: Sequence::Independent,
-            has_format_4: false,
+            free_order: Order::BeforeFormat4,
         }
     }
 
     /// Sets the dependence of the commands. Before format 4, the table does not enforce their order.
     #[must_use]
     pub fn in_sequence(self, sequence: Sequence, has_format_4: bool) -> Self {
-        Self { sequence, has_format_4, ..self }
+        let free_order = if has_format_4 { Order::Any } else { Order::BeforeFormat4 };
+        Self { sequence, free_order, ..self }
     }
 
     /// Creates the call of an entry that the state machine tolerates twice.
@@ -142,7 +144,7 @@ impl<F: Failure> Call<F> {
             stage: Stage::Entry,
             commands: vec![Progress::Open],
             sequence: Sequence::Independent,
-            has_format_4: false,
+            free_order: Order::BeforeFormat4,
         }
     }
 
@@ -162,15 +164,16 @@ impl<F: Failure> Call<F> {
         let Stage::Numbered(numbers @ Numbers { session, first, .. }) = self.stage else {
             return None;
         };
+        let is_ordered = self.free_order != Order::BeforeFormat4;
         let can_name = |earlier: CommandId| earlier.session == session && earlier.number < first;
-        if earlier.is_some_and(|earlier| !self.has_format_4 || !can_name(earlier)) {
+        if earlier.is_some_and(|earlier| !is_ordered || !can_name(earlier)) {
             return None;
         }
         let last = self.commands.iter().rposition(Progress::is_open)? as u64;
         let Contents::Commands(records) = &mut self.contents else { return None };
         let mut earlier = earlier.map(|earlier| earlier.number);
         records.number(numbers.head(), |number| {
-            if !self.has_format_4 {
+            if !is_ordered {
                 return Order::BeforeFormat4;
             }
             let order = Order::after(earlier, number);
@@ -238,7 +241,7 @@ impl<F: Failure> Call<F> {
     }
 
     pub(super) fn responses_max(&self) -> u64 {
-        self.free_order().responses_max()
+        self.free_order.responses_max()
     }
 
     pub(super) fn stage(&self) -> Stage {
@@ -251,7 +254,7 @@ impl<F: Failure> Call<F> {
 
     /// The heads of a list or a stream are written for each attempt, by [`follow`](Self::follow).
     pub(super) fn number(&mut self, numbers: Numbers) {
-        let order = self.free_order();
+        let order = self.free_order;
         if let (Contents::Commands(records), Sequence::Independent) =
             (&mut self.contents, self.sequence)
         {
@@ -298,10 +301,6 @@ impl<F: Failure> Call<F> {
             Progress::Ended(Err(failure)) => self.sequence.is_broken_by(failure),
             _ => false,
         })
-    }
-
-    fn free_order(&self) -> Order {
-        if self.has_format_4 { Order::Any } else { Order::BeforeFormat4 }
     }
 
     pub(super) fn continue_after(&mut self, pause: Duration) -> Next<F> {
