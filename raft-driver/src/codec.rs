@@ -3,7 +3,9 @@
 //! [`encode`] and [`decode`] use the standard format of bincode. An [`App`](crate::App) chooses its
 //! [`Encoding`].
 
+mod markers;
 mod pack;
+pub(crate) mod packer;
 pub(crate) mod read_ahead;
 pub(crate) mod stack;
 mod unpack;
@@ -15,7 +17,8 @@ use bytes::Bytes;
 use serde::de::{DeserializeOwned, DeserializeSeed};
 use serde::{Deserialize, Serialize};
 
-use pack::Packer;
+use pack::Encoder;
+pub(crate) use pack::extension_pair;
 use unpack::{Source, Unpacker};
 
 /// The reason why a value cannot be encoded or decoded.
@@ -68,7 +71,7 @@ impl Encoding {
         mut into: &mut dyn Write,
     ) -> Result<(), CodecError> {
         match self {
-            Self::MessagePack => Packer::streaming(into).pack(value).map(drop),
+            Self::MessagePack => Encoder::new(&mut Vec::new()).streaming(into).pack(value),
             Self::Bincode => {
                 let config = bincode::config::standard();
                 let written = bincode::serde::encode_into_std_write(value, &mut into, config);
@@ -85,7 +88,7 @@ impl Encoding {
         bytes: &mut Vec<u8>,
     ) -> Result<(), CodecError> {
         match self {
-            Self::MessagePack => pack::append(value, bytes),
+            Self::MessagePack => Encoder::new(bytes).pack(value),
             Self::Bincode => {
                 let config = bincode::config::standard();
                 let written = bincode::serde::encode_into_std_write(value, bytes, config);
@@ -144,7 +147,9 @@ pub(crate) fn with_repetitions<T: Serialize + DeserializeOwned>(
     value: &T,
     type_name: &'static str,
 ) -> Result<T, CodecError> {
-    Encoding::MessagePack.decode(&Packer::repeating(type_name).pack(value)?)
+    let mut bytes = Vec::new();
+    Encoder::new(&mut bytes).repeating(type_name).pack(value)?;
+    Encoding::MessagePack.decode(&bytes)
 }
 
 /// Encodes a value in bincode.

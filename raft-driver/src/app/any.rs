@@ -65,6 +65,17 @@ pub trait AnyApp: Any + Send + Sync {
     /// Adds this state to a survey.
     fn add_to(&self, survey: &mut Survey) -> Result<Summary, CodecError>;
 
+    /// Adds this state to a survey, and appends it to `bytes` as MessagePack.
+    #[doc(hidden)]
+    fn add_and_pack(
+        &self,
+        survey: &mut Survey,
+        bytes: &mut Vec<u8>,
+    ) -> Result<Summary, CodecError> {
+        let summary = self.add_to(survey)?;
+        self.append_to(Encoding::MessagePack, bytes).map(|()| summary)
+    }
+
     /// Appends the encoded state to `bytes`.
     fn append_to(&self, encoding: Encoding, bytes: &mut Vec<u8>) -> Result<(), CodecError>;
 
@@ -270,6 +281,14 @@ impl<A: App> AnyApp for A {
         survey.add(0, self)
     }
 
+    fn add_and_pack(
+        &self,
+        survey: &mut Survey,
+        bytes: &mut Vec<u8>,
+    ) -> Result<Summary, CodecError> {
+        survey.add_and_pack(0, self, Some(bytes))
+    }
+
     fn append_to(&self, encoding: Encoding, bytes: &mut Vec<u8>) -> Result<(), CodecError> {
         encoding.append(self, bytes)
     }
@@ -302,14 +321,14 @@ impl<A: App> AnyApp for A {
             attach(self, rows);
         }
         *is_responding = true;
-        let recorded = survey.add(context.index.0, &response).and_then(|summary| {
-            *response_hash = ResponseHash { rules: survey.rules, hash: summary.identity.whole };
-            let Some(Call { format, responses, .. }) = call else { return Ok(()) };
-            encode_response::<A>(&response, (survey, &summary), *format, responses)
-        });
-        if let Err(error) = recorded {
-            panic!("its response: {error}");
-        }
+        let recorded = match call {
+            Some(Call { format, responses, .. }) => {
+                encode_response::<A>(&response, context.index, survey, *format, responses)
+            }
+            None => survey.add(context.index.0, &response),
+        };
+        let summary = recorded.unwrap_or_else(|error| panic!("its response: {error}"));
+        *response_hash = ResponseHash { rules: survey.rules, hash: summary.identity.whole };
         Ok(())
     }
 

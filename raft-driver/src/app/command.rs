@@ -68,13 +68,24 @@ impl Prepared {
         self.format = format;
         let Self { encoded, survey, .. } = self;
         survey.clear();
-        let summary = survey.add(0, value)?;
-        let encoding = format.encoding(A::ENCODING, &summary);
+        let label = if format == Format::One { &[][..] } else { &[0; Label::BYTES] };
+        let is_packed = format.always_packs(A::ENCODING);
+        let (summary, encoding) = encoded.replace(label, usual_bytes::<A::Command>(), |bytes| {
+            let summary = survey.add_and_pack(0, value, is_packed.then_some(bytes))?;
+            let encoding = format.encoding(A::ENCODING, &summary);
+            if !is_packed {
+                bytes.reserve(summary.bytes as usize + 64);
+                encoding.append(value, bytes)?;
+            }
+            Ok::<_, CodecError>((summary, encoding))
+        })?;
+        if format != Format::One {
+            encoded.relabel(
+                &Label { encoding, version: A::VERSION, shape: shape(&survey.digest) }.encode(),
+            );
+        }
         let original = Original { value, survey, summary, encoding };
-        let label = Label { encoding, version: A::VERSION, shape: shape(&survey.digest) }.encode();
-        let label = if format == Format::One { &[][..] } else { &label };
-        let append = |bytes: &mut _| encoding.append(value, bytes);
-        match encoding.decode(encoded.replace(label, summary.bytes as usize + 64, append)?) {
+        match encoding.decode(encoded.first().1) {
             Ok(decoded) => original.check::<A>(&decoded).map(Ok),
             // The format of the group is at fault, and not the command.
             Err(error) if format == Format::Two && encoding != A::ENCODING => {
@@ -199,41 +210,45 @@ pub(super) fn panic_response(index: Index) -> Bytes {
     [&[PANICKED][..], &index.0.to_le_bytes()].concat().into()
 }
 
-/// Appends a response to `buffer`. `survey` is the one that has made `summary`.
+/// Adds the response to the command at `index` to a survey, and appends it to `buffer`.
 ///
 /// # Errors
 /// Serde cannot serialize the response.
 #[inline]
 pub(super) fn encode_response<A: App>(
     value: &A::Response,
-    (survey, summary): (&Survey, &Summary),
+    index: Index,
+    survey: &mut Survey,
     format: Format,
     buffer: &mut Vec<u8>,
-) -> Result<(), CodecError> {
-    let start = buffer.len();
-    let mut encoding = format.encoding(A::ENCODING, summary);
+) -> Result<Summary, CodecError> {
+    let tag_at = buffer.len();
+    buffer.push(0);
+    let is_packed = format.always_packs(A::ENCODING);
+    let summary = survey.add_and_pack(index.0, value, is_packed.then_some(buffer))?;
+    let mut encoding = format.encoding(A::ENCODING, &summary);
     loop {
-        buffer.push(if format == Format::One { EXECUTED_IN_FORMAT_1 } else { encoding.tag() });
-        let original = Original { value, survey, summary: *summary, encoding };
-        let checked =
-            encoding.append(value, buffer).map(|()| match encoding.decode(&buffer[start + 1..]) {
-                Ok(decoded) => original.check::<A>(&decoded),
-                Err(error) => Err(original.refusal::<A>(error)),
-            });
+        buffer[tag_at] = if format == Format::One { EXECUTED_IN_FORMAT_1 } else { encoding.tag() };
+        let original = Original { value, survey, summary, encoding };
+        let appended = if is_packed { Ok(()) } else { encoding.append(value, buffer) };
+        let checked = appended.map(|()| match encoding.decode(&buffer[tag_at + 1..]) {
+            Ok(decoded) => original.check::<A>(&decoded),
+            Err(error) => Err(original.refusal::<A>(error)),
+        });
         if let Ok(Ok(())) = checked {
-            return Ok(());
+            return Ok(summary);
         }
-        buffer.truncate(start);
+        buffer.truncate(tag_at + 1);
         if format == Format::Two && encoding != A::ENCODING {
             // Only a caller of an earlier release cannot read this, which is better than none.
             encoding = A::ENCODING;
             continue;
         }
         if let Err(reason) = checked? {
-            buffer.push(UNREADABLE);
+            buffer[tag_at] = UNREADABLE;
             buffer.extend(reason.0.as_bytes());
         }
-        return Ok(());
+        return Ok(summary);
     }
 }
 
@@ -296,6 +311,11 @@ pub(super) fn check_complete<A: App>(
         return Ok(());
     }
     check_kept(bytes, &label.encoding.encode(command)?)
+}
+
+/// Guesses the size of an encoded command. The log may keep the unused room in memory.
+fn usual_bytes<T>() -> usize {
+    (3 * size_of::<T>()).clamp(80, 512)
 }
 
 /// Returns a hash of the fields in which a command has data.

@@ -13,6 +13,7 @@
 //! The id of a sum also includes the rules by which it was made, so sums of different rules never
 //! meet. Digests are stored in logs and snapshots. Any change of the hashes is a new format.
 
+mod hints;
 mod order;
 mod parts;
 mod place;
@@ -25,6 +26,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use crate::codec::CodecError;
+use hints::Hints;
 use order::Order;
 use place::{Aspect, Place, mix};
 use walk::Walk;
@@ -32,6 +34,8 @@ pub(super) use walk::{Identity, Summary};
 
 /// The range of the ids that name a format. Hashes do not fall into it.
 const FORMAT_IDS: u64 = 1 << 8;
+/// The most fields of a usual command.
+const USUAL_FIELDS: usize = 32;
 
 /// The rules by which a digest is made.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -105,7 +109,14 @@ impl Digest {
     }
 
     fn position(&self, id: u64) -> Result<usize, usize> {
-        self.fields.binary_search_by_key(&id, |(id, _)| *id)
+        if self.fields.len() > USUAL_FIELDS {
+            return self.fields.binary_search_by_key(&id, |(id, _)| *id);
+        }
+        // The steps of a linear search do not wait for each other.
+        match self.fields.iter().position(|(other, _)| *other >= id) {
+            Some(at) if self.fields[at].0 == id => Ok(at),
+            later => Err(later.unwrap_or(self.fields.len())),
+        }
     }
 }
 
@@ -115,6 +126,9 @@ pub(super) struct Survey {
     pub(super) digest: Digest,
     /// The path of each field of the digest, for messages. `None` if paths are not wanted.
     paths: Option<Vec<String>>,
+    hints: Hints,
+    /// True if only the total is wanted, and the digest stays empty.
+    omits_fields: bool,
     pub(super) rules: Rules,
     /// True if the order of all sequences is ignored.
     is_unordered: bool,
@@ -139,6 +153,12 @@ impl Survey {
     #[inline]
     pub(super) fn without_paths(rules: Rules) -> Self {
         Self { rules, ..Self::default() }
+    }
+
+    /// Returns an empty survey without a digest.
+    #[inline]
+    pub(super) fn for_total(rules: Rules) -> Self {
+        Self { omits_fields: true, ..Self::without_paths(rules) }
     }
 
     /// Returns an empty survey for responses. It ignores the order of lists, because a response
@@ -166,12 +186,12 @@ impl Survey {
     {
         let mut survey = Self::new(rules);
         let mut order = Order::default();
-        survey.add_in_order(0, state, &mut order)?;
+        survey.add_in_order(0, state, &mut order, None)?;
         if let Rules::Comparison { .. } = rules
             && order.find_lists(state)
         {
             survey = Self::new(rules);
-            survey.add_in_order(0, state, &mut order)?;
+            survey.add_in_order(0, state, &mut order, None)?;
         }
         Ok(survey.completed())
     }
@@ -183,7 +203,19 @@ impl Survey {
         number: u64,
         value: &T,
     ) -> Result<Summary, CodecError> {
-        self.add_in_order(number, value, &mut self.order())
+        self.add_and_pack(number, value, None)
+    }
+
+    /// Adds a value, and appends it to `bytes` as MessagePack in the same walk. After an error or a panic,
+    /// they may end with a part of it.
+    #[inline(always)]
+    pub(super) fn add_and_pack<T: Serialize>(
+        &mut self,
+        number: u64,
+        value: &T,
+        bytes: Option<&mut Vec<u8>>,
+    ) -> Result<Summary, CodecError> {
+        self.add_in_order(number, value, &mut self.order(), bytes)
     }
 
     /// Returns what [`add`](Self::add) would return, and adds nothing.
@@ -200,7 +232,7 @@ impl Survey {
                 self.digest.fields[at].1 = self.whole;
             }
         }
-        self
+        Self { hints: Hints::default(), ..self }
     }
 
     /// Returns the path of a field for a message.
@@ -233,11 +265,32 @@ impl Survey {
         number: u64,
         value: &T,
         order: &mut Order,
+        bytes: Option<&mut Vec<u8>>,
     ) -> Result<Summary, CodecError> {
-        let summary = Walk::add(value, number, self, order)?;
+        let summary = Walk::add(value, number, self, order, bytes)?;
         self.whole = self.whole.wrapping_add(mix(number, summary.identity.whole));
         self.bytes += summary.bytes;
         Ok(summary)
+    }
+
+    /// Adds `hash` to the sum of a field.
+    #[inline]
+    fn add_to_field(&mut self, id: u64, hash: u64, place: &Place<'_>) {
+        match self.digest.fields.get_mut(self.hints.position(id)) {
+            Some((hinted, sum)) if *hinted == id => *sum = sum.wrapping_add(hash),
+            _ if self.omits_fields => {}
+            _ => self.search_and_add(id, hash, place),
+        }
+    }
+
+    #[inline(never)]
+    fn search_and_add(&mut self, id: u64, hash: u64, place: &Place<'_>) {
+        let Some(at) = self.digest.position(id).ok().or_else(|| self.find(id, place)) else {
+            return;
+        };
+        self.hints.on_found(id, at);
+        let (_, sum) = &mut self.digest.fields[at];
+        *sum = sum.wrapping_add(hash);
     }
 
     /// Returns the position of a field, which is created if it is new, or `None` if it is beyond the
@@ -257,6 +310,8 @@ impl Survey {
             paths.reserve_exact(1);
             paths.insert(at, place.path());
             paths.truncate(fields_max);
+        } else if fields.len() == fields.capacity() {
+            fields.reserve(USUAL_FIELDS);
         }
         fields.insert(at, (id, 0));
         fields.truncate(fields_max);

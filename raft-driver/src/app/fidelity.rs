@@ -11,6 +11,9 @@ use super::App;
 use super::digest::{Rules, Summary, Survey};
 use crate::codec::{CodecError, Encoding};
 
+/// The room with which the encoding of a row begins. The tables keep only a copy.
+const USUAL_ROW_BYTES: usize = 512;
+
 /// A value that is being encoded.
 pub(super) struct Original<'a, T> {
     pub(super) value: &'a T,
@@ -42,11 +45,10 @@ pub(crate) fn encode_row<T: Serialize + DeserializeOwned>(
     value: &T,
     gap: usize,
 ) -> Result<(Vec<u8>, u64), CodecError> {
-    let mut survey = Survey::without_paths(Rules::Fields);
-    let summary = survey.add(0, value)?;
-    let mut row = Vec::with_capacity(gap + summary.bytes as usize + 64);
+    let mut survey = Survey::for_total(Rules::Fields);
+    let mut row = Vec::with_capacity(USUAL_ROW_BYTES);
     row.resize(gap, 0);
-    Encoding::MessagePack.append(value, &mut row)?;
+    let summary = survey.add_and_pack(0, value, Some(&mut row))?;
     let decoded: T = Encoding::MessagePack.decode(&row[gap..])?;
     if survey.summarize(&decoded)?.identity != summary.identity {
         return Err(CodecError(changed(&fields_of(value)?, &fields_of(&decoded)?)));

@@ -82,6 +82,12 @@ impl Format {
         }
     }
 
+    /// Returns whether each value is in MessagePack, so that the walk that hashes a value can encode it.
+    #[inline]
+    pub(super) fn always_packs(self, own: Encoding) -> bool {
+        self >= Self::Three && own == Encoding::MessagePack
+    }
+
     /// Returns the rules by which replicas of this version are compared.
     pub(super) fn comparison(self, version: u32) -> Rules {
         match self {

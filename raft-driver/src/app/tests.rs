@@ -13,6 +13,7 @@ mod skips;
 mod standby;
 mod undo;
 mod values;
+mod walks;
 
 use std::sync::atomic::{AtomicU32, Ordering};
 

@@ -6,7 +6,7 @@
 //! | a variant | its name, or a map from its name to its contents |
 //! | `None`, `()` | nil |
 //! | `Some(value)` | the value, unless that would be nil |
-//! | `Some(None)`, `Some(Some(()))`, … | the extension [`SOME_NIL`], whose byte counts the `Some`s |
+//! | `Some(None)`, `Some(Some(()))`, … | the extension `SOME_NIL`, whose byte counts the `Some`s |
 //! | a 128-bit number | 16 bytes, big-endian |
 //!
 //! Apart from the extension, these are the bytes of `rmp-serde` with `with_struct_map`. That crate
@@ -14,18 +14,13 @@
 
 use std::any::type_name;
 use std::io::Write;
-use std::mem;
 
-use rmp::encode::{self, ByteBuf};
 use serde::ser::{self, Serialize};
 
+use super::packer::{Collection, EXTENSION_NAME, Length, Packer, somes};
 use super::stack::{Stack, too_deep};
-use super::{CodecError, Encoding, read_ahead};
+use super::{CodecError, read_ahead};
 
-/// The type of the extension. Applications may use only types from 0 on.
-pub(super) const SOME_NIL: i8 = -b'K'.cast_signed();
-/// The name under which types such as `rmpv::Value` serialize an extension of their own.
-pub(super) const EXTENSION_NAME: &str = "_ExtStruct";
 /// The size from which the buffer is passed on.
 const CHUNK_BYTES: usize = 64 << 10;
 
@@ -34,10 +29,9 @@ const GROWTH_MAX: usize = 8;
 
 type Done = Result<(), CodecError>;
 
-/// The destination of a value.
-#[derive(Default)]
-pub(super) struct Packer<'a> {
-    buffer: ByteBuf,
+/// One pass that encodes a value.
+pub(super) struct Encoder<'a> {
+    packer: Packer<'a>,
     /// Takes the buffer whenever it is full. Without it, the buffer keeps all bytes.
     sink: Option<&'a mut dyn Write>,
     /// The number of open collections whose length is not written yet.
@@ -48,37 +42,32 @@ pub(super) struct Packer<'a> {
     stack: Stack,
 }
 
-/// Appends a value to `bytes`.
-#[inline]
-pub(super) fn append<T: Serialize>(value: &T, bytes: &mut Vec<u8>) -> Done {
-    /// Gives the bytes back, also in a panic.
-    struct Loan<'a>(Packer<'static>, &'a mut Vec<u8>);
-
-    impl Drop for Loan<'_> {
-        #[inline]
-        fn drop(&mut self) {
-            mem::swap(self.0.buffer.as_mut_vec(), self.1);
+impl<'a> Encoder<'a> {
+    #[inline]
+    pub(super) fn new(buffer: &'a mut Vec<u8>) -> Self {
+        Self {
+            packer: Packer::new(buffer),
+            sink: None,
+            unsized_count: 0,
+            repeating: None,
+            repeated_bytes: 0,
+            stack: Stack::default(),
         }
     }
 
-    Loan(Packer { buffer: mem::take(bytes).into(), ..Packer::default() }, bytes).0.value(value)
-}
-
-impl<'a> Packer<'a> {
-    pub(super) fn streaming(sink: &'a mut dyn Write) -> Self {
-        Self { sink: Some(sink), ..Self::default() }
+    pub(super) fn streaming(self, sink: &'a mut dyn Write) -> Self {
+        Self { sink: Some(sink), ..self }
     }
 
-    pub(super) fn repeating(type_name: &'static str) -> Self {
-        Self { repeating: Some(type_name), ..Self::default() }
+    pub(super) fn repeating(self, type_name: &'static str) -> Self {
+        Self { repeating: Some(type_name), ..self }
     }
 
-    /// Writes a value, and returns the bytes that no sink has taken.
+    /// Writes a value to the sink, or else appends it to the buffer.
     #[inline]
-    pub(super) fn pack<T: Serialize>(mut self, value: &T) -> Result<Vec<u8>, CodecError> {
+    pub(super) fn pack<T: Serialize>(mut self, value: &T) -> Done {
         self.value(value)?;
-        self.pass_on()?;
-        Ok(self.buffer.into_vec())
+        self.pass_on()
     }
 
     #[inline]
@@ -86,64 +75,35 @@ impl<'a> Packer<'a> {
         if self.stack.is_spent() {
             return Err(too_deep(""));
         }
-        value.serialize(Value { packer: self, type_name: type_name::<T>(), somes: 0 })?;
-        if self.buffer.as_slice().len() >= CHUNK_BYTES && self.unsized_count == 0 {
+        value.serialize(Value { encoder: self, type_name: type_name::<T>(), somes: 0 })?;
+        if self.sink.is_some()
+            && self.packer.buffer().len() >= CHUNK_BYTES
+            && self.unsized_count == 0
+        {
             self.pass_on()?;
         }
         Ok(())
     }
 
-    #[inline]
     fn pass_on(&mut self) -> Done {
         if let Some(sink) = &mut self.sink {
-            sink.write_all(self.buffer.as_slice()).map_err(CodecError::encoding)?;
-            self.buffer.as_mut_vec().clear();
+            sink.write_all(self.packer.buffer()).map_err(CodecError::encoding)?;
+            self.packer.buffer().clear();
         }
         Ok(())
     }
-
-    #[inline]
-    fn text(&mut self, text: &str) -> Done {
-        length(text.len())?;
-        written(encode::write_str(&mut self.buffer, text))
-    }
-
-    /// Begins the map from the name of a variant to its contents.
-    fn variant(&mut self, name: &str) -> Done {
-        Collection::Map.begin(&mut self.buffer, 1)?;
-        self.text(name)
-    }
 }
 
-#[inline]
-fn written<T>(result: Result<T, impl std::fmt::Display>) -> Done {
-    result.map(drop).map_err(CodecError::encoding)
-}
-
-#[inline]
-fn length(len: usize) -> Result<u32, CodecError> {
-    u32::try_from(len).map_err(|_| CodecError::encoding("a length in it exceeds 32 bits"))
-}
-
-#[derive(Clone, Copy)]
-enum Collection {
-    Array,
-    Map,
-}
-
-impl Collection {
-    #[inline]
-    fn begin(self, buffer: &mut ByteBuf, len: usize) -> Done {
-        match self {
-            Self::Array => written(encode::write_array_len(buffer, length(len)?)),
-            Self::Map => written(encode::write_map_len(buffer, length(len)?)),
-        }
-    }
+/// Returns the input of [`Packer::extension`].
+pub(crate) fn extension_pair<T: Serialize + ?Sized>(pair: &T) -> Result<Vec<u8>, CodecError> {
+    let mut bytes = Vec::new();
+    Encoder::new(&mut bytes).value(pair)?;
+    Ok(bytes)
 }
 
 /// The serializer of one value.
 struct Value<'a, 'b> {
-    packer: &'a mut Packer<'b>,
+    encoder: &'a mut Encoder<'b>,
     type_name: &'static str,
     /// The number of `Some`s directly around the value.
     somes: u8,
@@ -152,13 +112,10 @@ struct Value<'a, 'b> {
 impl<'a, 'b> Value<'a, 'b> {
     #[inline]
     fn begin(self, kind: Collection, len: Option<usize>) -> Result<Parts<'a, 'b>, CodecError> {
-        let packer = self.packer;
-        match len {
-            Some(len) => kind.begin(&mut packer.buffer, len)?,
-            None => packer.unsized_count += 1,
-        }
-        let start = packer.buffer.as_slice().len();
-        Ok(Parts { packer, kind, len, count: 0, start, first_end: start, repeats: false })
+        let encoder = self.encoder;
+        encoder.unsized_count += usize::from(len.is_none());
+        let len = encoder.packer.begin(kind, len)?;
+        Ok(Parts { encoder, kind, len, count: 0, first_end: 0, repeats: false })
     }
 }
 
@@ -166,7 +123,8 @@ macro_rules! numbers {
     ($($method:ident: $type:ty => $write:ident),*) => {$(
         #[inline]
         fn $method(self, value: $type) -> Done {
-            written(encode::$write(&mut self.packer.buffer, value.into()))
+            self.encoder.packer.$write(value.into());
+            Ok(())
         }
     )*};
 }
@@ -182,33 +140,28 @@ impl<'a, 'b> ser::Serializer for Value<'a, 'b> {
     type SerializeStruct = Parts<'a, 'b>;
     type SerializeStructVariant = Parts<'a, 'b>;
 
-    numbers!(serialize_u8: u8 => write_uint, serialize_u16: u16 => write_uint);
-    numbers!(serialize_u32: u32 => write_uint, serialize_u64: u64 => write_uint);
-    numbers!(serialize_i8: i8 => write_sint, serialize_i16: i16 => write_sint);
-    numbers!(serialize_i32: i32 => write_sint, serialize_i64: i64 => write_sint);
-    numbers!(serialize_f32: f32 => write_f32, serialize_f64: f64 => write_f64);
-    numbers!(serialize_bool: bool => write_bool);
-
-    fn serialize_u128(self, value: u128) -> Done {
-        self.serialize_bytes(&value.to_be_bytes())
-    }
+    numbers!(serialize_u8: u8 => natural, serialize_u16: u16 => natural);
+    numbers!(serialize_u32: u32 => natural, serialize_u64: u64 => natural);
+    numbers!(serialize_i8: i8 => integer, serialize_i16: i16 => integer);
+    numbers!(serialize_i32: i32 => integer, serialize_i64: i64 => integer);
+    numbers!(serialize_f32: f32 => f32, serialize_f64: f64 => f64);
+    numbers!(serialize_bool: bool => bool, serialize_u128: u128 => wide);
 
     fn serialize_i128(self, value: i128) -> Done {
-        self.serialize_bytes(&value.to_be_bytes())
+        self.serialize_u128(value.cast_unsigned())
     }
 
     fn serialize_char(self, value: char) -> Done {
-        self.packer.text(value.encode_utf8(&mut [0; 4]))
+        self.encoder.packer.text(value.encode_utf8(&mut [0; 4]))
     }
 
     #[inline]
     fn serialize_str(self, value: &str) -> Done {
-        self.packer.text(value)
+        self.encoder.packer.text(value)
     }
 
     fn serialize_bytes(self, value: &[u8]) -> Done {
-        length(value.len())?;
-        written(encode::write_bin(&mut self.packer.buffer, value))
+        self.encoder.packer.bytes(value)
     }
 
     fn serialize_none(self) -> Done {
@@ -216,26 +169,20 @@ impl<'a, 'b> ser::Serializer for Value<'a, 'b> {
     }
 
     fn serialize_some<T: Serialize + ?Sized>(self, value: &T) -> Done {
-        let too_deep = || CodecError::encoding("it has more than 255 nested options");
-        value.serialize(Self { somes: self.somes.checked_add(1).ok_or_else(too_deep)?, ..self })
+        value.serialize(Self { somes: somes(u64::from(self.somes) + 1)?, ..self })
     }
 
     fn serialize_unit(self) -> Done {
-        let buffer = &mut self.packer.buffer;
-        if self.somes == 0 {
-            return written(encode::write_nil(buffer));
-        }
-        written(encode::write_ext_meta(buffer, 1, SOME_NIL))?;
-        buffer.as_mut_vec().push(self.somes);
+        self.encoder.packer.nil(self.somes);
         Ok(())
     }
 
     fn serialize_unit_struct(self, _: &'static str) -> Done {
-        Collection::Array.begin(&mut self.packer.buffer, 0)
+        self.serialize_tuple(0).map(drop)
     }
 
     fn serialize_unit_variant(self, _: &'static str, _: u32, variant: &'static str) -> Done {
-        self.packer.text(variant)
+        self.encoder.packer.text(variant)
     }
 
     fn serialize_newtype_struct<T: Serialize + ?Sized>(
@@ -244,7 +191,7 @@ impl<'a, 'b> ser::Serializer for Value<'a, 'b> {
         value: &T,
     ) -> Done {
         if name == EXTENSION_NAME {
-            return extension(&mut self.packer.buffer, &Packer::default().pack(&value)?);
+            return self.encoder.packer.extension(&extension_pair(value)?);
         }
         value.serialize(Self { type_name: type_name::<T>(), ..self })
     }
@@ -256,12 +203,12 @@ impl<'a, 'b> ser::Serializer for Value<'a, 'b> {
         variant: &'static str,
         value: &T,
     ) -> Done {
-        self.packer.variant(variant)?;
-        self.packer.value(value)
+        self.encoder.packer.variant(variant)?;
+        self.encoder.value(value)
     }
 
     fn serialize_seq(self, len: Option<usize>) -> Result<Parts<'a, 'b>, CodecError> {
-        let repeats = self.packer.repeating == Some(self.type_name);
+        let repeats = self.encoder.repeating == Some(self.type_name);
         let parts = self.begin(Collection::Array, len.filter(|_| !repeats))?;
         Ok(Parts { repeats, ..parts })
     }
@@ -285,7 +232,7 @@ impl<'a, 'b> ser::Serializer for Value<'a, 'b> {
         variant: &'static str,
         len: usize,
     ) -> Result<Parts<'a, 'b>, CodecError> {
-        self.packer.variant(variant)?;
+        self.encoder.packer.variant(variant)?;
         self.serialize_tuple(len)
     }
 
@@ -312,27 +259,17 @@ impl<'a, 'b> ser::Serializer for Value<'a, 'b> {
         variant: &'static str,
         len: usize,
     ) -> Result<Parts<'a, 'b>, CodecError> {
-        self.packer.variant(variant)?;
+        self.encoder.packer.variant(variant)?;
         self.serialize_map(Some(len))
     }
 }
 
-/// Writes an extension, whose type and data are given as an encoded pair.
-fn extension(buffer: &mut ByteBuf, pair: &[u8]) -> Done {
-    let (kind, data): (i8, bytes::Bytes) = Encoding::MessagePack.decode(pair)?;
-    written(encode::write_ext_meta(buffer, length(data.len())?, kind))?;
-    buffer.as_mut_vec().extend_from_slice(&data);
-    Ok(())
-}
-
 /// The serializer of the elements of an array, or the entries of a map.
 struct Parts<'a, 'b> {
-    packer: &'a mut Packer<'b>,
+    encoder: &'a mut Encoder<'b>,
     kind: Collection,
-    /// The length that was written. Without one, it is inserted at `start` in the end.
-    len: Option<usize>,
+    len: Length,
     count: usize,
-    start: usize,
     first_end: usize,
     /// True if the first element is repeated.
     repeats: bool,
@@ -341,39 +278,34 @@ struct Parts<'a, 'b> {
 impl Parts<'_, '_> {
     #[inline]
     fn add<T: Serialize + ?Sized>(&mut self, value: &T) -> Done {
-        self.packer.value(value)?;
+        self.encoder.value(value)?;
         self.count += 1;
         if self.count == 1 {
-            self.first_end = self.packer.buffer.as_slice().len();
+            self.first_end = self.encoder.packer.buffer().len();
         }
         Ok(())
     }
 
     fn finish(mut self) -> Done {
-        let buffer = self.packer.buffer.as_mut_vec();
-        if self.repeats && self.count > 1 {
-            let original_bytes = buffer.len() - self.packer.repeated_bytes;
-            self.packer.repeated_bytes += self.first_end - self.start;
-            if self.packer.repeated_bytes > GROWTH_MAX * original_bytes + CHUNK_BYTES {
-                return Err(CodecError::encoding("its repetitions are too large"));
-            }
-            buffer.extend_from_within(self.start..self.first_end);
-            self.count += 1;
-        }
-        match self.len {
-            Some(len) if len == self.count => Ok(()),
-            Some(len) => Err(CodecError::encoding(format!(
-                "a collection announces {len} elements, but has {}",
-                self.count
-            ))),
-            None => {
-                let mut head = ByteBuf::new();
-                self.kind.begin(&mut head, self.count)?;
-                buffer.splice(self.start..self.start, head.into_vec());
-                self.packer.unsized_count -= 1;
-                Ok(())
+        if let Length::DueAt(start) = self.len {
+            self.encoder.unsized_count -= 1;
+            if self.repeats && self.count > 1 {
+                self.repeat_first(start)?;
             }
         }
+        self.encoder.packer.end(self.kind, self.len, self.count)
+    }
+
+    fn repeat_first(&mut self, start: usize) -> Done {
+        let Encoder { packer, repeated_bytes, .. } = self.encoder;
+        let original_bytes = packer.buffer().len() - *repeated_bytes;
+        *repeated_bytes += self.first_end - start;
+        if *repeated_bytes > GROWTH_MAX * original_bytes + CHUNK_BYTES {
+            return Err(CodecError::encoding("its repetitions are too large"));
+        }
+        packer.buffer().extend_from_within(start..self.first_end);
+        self.count += 1;
+        Ok(())
     }
 }
 
@@ -406,7 +338,7 @@ macro_rules! structs {
 
             #[inline]
             fn serialize_field<T: Serialize + ?Sized>(&mut self, name: &'static str, value: &T) -> Done {
-                self.packer.text(name)?;
+                self.encoder.packer.text(name)?;
                 self.add(value)
             }
 
@@ -424,7 +356,7 @@ impl ser::SerializeMap for Parts<'_, '_> {
     type Error = CodecError;
 
     fn serialize_key<T: Serialize + ?Sized>(&mut self, key: &T) -> Done {
-        self.packer.value(key)
+        self.encoder.value(key)
     }
 
     fn serialize_value<T: Serialize + ?Sized>(&mut self, value: &T) -> Done {

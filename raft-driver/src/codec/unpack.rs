@@ -3,6 +3,8 @@
 //! Stored data was also written and read by `rmp-serde`, so this reader calls the same methods of a
 //! visitor as that crate does.
 
+mod shortcuts;
+
 use std::io::{self, BufRead, BufReader, Read};
 
 use rmp::Marker;
@@ -11,11 +13,13 @@ use serde::de::{self, DeserializeSeed, Deserializer, IntoDeserializer, Unexpecte
 use serde::forward_to_deserialize_any;
 
 use super::CodecError;
-use super::pack::{EXTENSION_NAME, SOME_NIL};
+use super::packer::{EXTENSION_NAME, SOME_NIL};
 use super::stack::Stack;
 
 /// The deepest nesting of arrays and maps.
 const DEPTH_MAX: u16 = 1024;
+
+type Names = &'static [&'static str];
 
 /// The bytes of a value.
 pub(super) enum Source<'de> {
@@ -59,6 +63,8 @@ pub(super) struct Unpacker<'de> {
     source: Source<'de>,
     /// The head of the next value, if it was read already.
     peeked: Option<Head>,
+    /// The names of the fields that probably come next. A text that equals one needs no check of its UTF-8.
+    expected: Names,
     depth: u16,
     stack: Stack,
 }
@@ -110,7 +116,7 @@ impl Data<'_, '_> {
 impl<'de> Unpacker<'de> {
     #[inline]
     pub(super) fn new(source: Source<'de>) -> Self {
-        Self { source, peeked: None, depth: 0, stack: Stack::default() }
+        Self { source, peeked: None, expected: &[], depth: 0, stack: Stack::default() }
     }
 
     /// Returns whether the source has no more bytes.
@@ -251,7 +257,7 @@ impl<'de> Unpacker<'de> {
         if self.depth >= DEPTH_MAX || self.stack.is_spent() {
             return Err(CodecError::decoding(format!("it is nested {} levels deep", self.depth)));
         }
-        let mut parts = Parts { unpacker: self, left: len };
+        let mut parts = Parts { unpacker: self, left: len, names: &[] };
         let value = visit(&mut parts);
         let left = parts.left;
         self.depth -= 1;
@@ -259,6 +265,14 @@ impl<'de> Unpacker<'de> {
             (value, 0) => Ok(value),
             _ => Err(de::Error::invalid_length(len as usize, &"fewer elements")),
         }
+    }
+
+    /// Visits a map, whose keys are probably these names.
+    fn entries<V: Visitor<'de>>(&mut self, len: u32, names: Names, visitor: V) -> Visited<'de, V> {
+        self.parts(len, |parts| {
+            parts.names = names;
+            visitor.visit_map(parts)
+        })
     }
 
     /// Reads a 128-bit number, which an earlier release of the service may have had as a smaller one.
@@ -292,12 +306,7 @@ macro_rules! scalars {
     ($($method:ident),*) => {$(
         #[inline]
         fn $method<V: Visitor<'de>>(self, visitor: V) -> Visited<'de, V> {
-            let head = self.head()?;
-            if let Head::Scalar(marker) = head {
-                return self.scalar(marker, visitor);
-            }
-            self.peeked = Some(head);
-            self.deserialize_any(visitor)
+            self.natural_or_any(visitor)
         }
     )*};
 }
@@ -322,7 +331,7 @@ impl<'de> Deserializer<'de> for &mut Unpacker<'de> {
                 Data::Passing(bytes) => visitor.visit_bytes(bytes),
             },
             Head::Array(len) => self.parts(len, |parts| visitor.visit_seq(parts)),
-            Head::Map(len) => self.parts(len, |parts| visitor.visit_map(parts)),
+            Head::Map(len) => self.entries(len, &[], visitor),
             Head::Extension(kind, len) => {
                 let data = self.data(len)?;
                 let pair = [ExtensionPart::Kind(kind), ExtensionPart::Data(data.bytes())];
@@ -333,6 +342,12 @@ impl<'de> Deserializer<'de> for &mut Unpacker<'de> {
 
     #[inline]
     fn deserialize_option<V: Visitor<'de>>(self, visitor: V) -> Visited<'de, V> {
+        if self.skip_nil() {
+            return visitor.visit_none();
+        }
+        if self.is_at_plain_value() {
+            return visitor.visit_some(self);
+        }
         match self.peek()? {
             Head::Nil(0) => {
                 self.peeked = None;
@@ -369,6 +384,27 @@ impl<'de> Deserializer<'de> for &mut Unpacker<'de> {
         visitor.visit_seq(SeqDeserializer::new(self.data(len)?.bytes().iter().copied()))
     }
 
+    #[inline]
+    fn deserialize_struct<V: Visitor<'de>>(
+        self,
+        _: &str,
+        names: Names,
+        visitor: V,
+    ) -> Visited<'de, V> {
+        match self.short_map() {
+            Some(len) => self.entries(len, names, visitor),
+            None => self.deserialize_seq(visitor),
+        }
+    }
+
+    #[inline]
+    fn deserialize_identifier<V: Visitor<'de>>(self, visitor: V) -> Visited<'de, V> {
+        match self.expected_name() {
+            Some(name) => visitor.visit_borrowed_str(name),
+            None => self.deserialize_any(visitor),
+        }
+    }
+
     fn deserialize_enum<V: Visitor<'de>>(self, _: &str, _: &[&str], visitor: V) -> Visited<'de, V> {
         let has_contents = matches!(self.peek()?, Head::Map(1));
         if has_contents {
@@ -386,10 +422,9 @@ impl<'de> Deserializer<'de> for &mut Unpacker<'de> {
     }
 
     sequences!(deserialize_tuple(usize), deserialize_tuple_struct(&str, usize));
-    sequences!(deserialize_struct(&str, &[&str]));
-    scalars!(deserialize_u8, deserialize_u16, deserialize_u32, deserialize_u64, deserialize_bool);
+    scalars!(deserialize_u8, deserialize_u16, deserialize_u32, deserialize_u64);
     scalars!(deserialize_i8, deserialize_i16, deserialize_i32, deserialize_i64);
-    forward_to_deserialize_any!(f32 f64 char str string bytes byte_buf unit map identifier ignored_any);
+    forward_to_deserialize_any!(bool f32 f64 char str string bytes byte_buf unit map ignored_any);
 }
 
 /// Replaces `bytes` by the next `len` bytes of a stream, or by fewer at its end.
@@ -416,6 +451,7 @@ fn text(bytes: &[u8]) -> Result<&str, CodecError> {
 struct Parts<'a, 'de> {
     unpacker: &'a mut Unpacker<'de>,
     left: u32,
+    names: Names,
 }
 
 impl<'de> de::SeqAccess<'de> for Parts<'_, 'de> {
@@ -444,6 +480,8 @@ impl<'de> de::MapAccess<'de> for Parts<'_, 'de> {
         &mut self,
         seed: K,
     ) -> Result<Option<K::Value>, CodecError> {
+        self.unpacker.expected = self.names;
+        self.names.split_off_first();
         de::SeqAccess::next_element_seed(self, seed)
     }
 
@@ -503,8 +541,8 @@ impl<'de> de::VariantAccess<'de> for Variant<'_, 'de> {
         self.contents()?.deserialize_seq(visitor)
     }
 
-    fn struct_variant<V: Visitor<'de>>(self, _: &[&str], visitor: V) -> Visited<'de, V> {
-        self.contents()?.deserialize_seq(visitor)
+    fn struct_variant<V: Visitor<'de>>(self, names: Names, visitor: V) -> Visited<'de, V> {
+        self.contents()?.deserialize_struct("", names, visitor)
     }
 }
 

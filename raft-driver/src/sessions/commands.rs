@@ -33,21 +33,21 @@ impl Commands {
     /// Returns one command, whose entry begins with `label`.
     pub fn one(label: &[u8], command: &[u8]) -> Self {
         let mut commands = Self::default();
-        let Ok(_) = commands.replace(label, command.len(), |bytes| {
+        let Ok(()) = commands.replace(label, command.len(), |bytes| {
             bytes.extend_from_slice(command);
             Ok::<_, Infallible>(())
         });
         commands
     }
 
-    /// Replaces all commands by one of about `size_bytes`, which `append` writes. Returns its bytes.
+    /// Replaces all commands by one of about `size_bytes`, which `append` writes. Returns its result.
     #[inline]
-    pub(crate) fn replace<E>(
+    pub(crate) fn replace<T, E>(
         &mut self,
         label: &[u8],
         size_bytes: usize,
-        append: impl FnOnce(&mut Vec<u8>) -> Result<(), E>,
-    ) -> Result<&[u8], E> {
+        append: impl FnOnce(&mut Vec<u8>) -> Result<T, E>,
+    ) -> Result<T, E> {
         self.clear();
         let record = &mut self.records;
         let start = LENGTHS_BYTES + label.len() + Head::BYTES;
@@ -55,13 +55,20 @@ impl Commands {
         record.extend_from_slice(&[0, 0, 0, 0, label.len().try_into().expect("a label is short")]);
         record.extend_from_slice(label);
         record.extend_from_slice(&[0; Head::BYTES]);
-        append(record)?;
+        let appended = append(record)?;
         // No limit allows a larger entry, so it is refused whatever its end is.
         record.truncate(u32::MAX as usize);
         let length = (record.len() - LENGTHS_BYTES) as u32;
         record[..4].copy_from_slice(&length.to_le_bytes());
         self.len = 1;
-        Ok(&record[start..])
+        Ok(appended)
+    }
+
+    /// Replaces the label of the only command by another of the same length.
+    #[inline]
+    pub(crate) fn relabel(&mut self, label: &[u8]) {
+        let (entry, head) = record_at(&self.records, 0);
+        self.records[entry.start..head].copy_from_slice(label);
     }
 
     /// Puts bytes before the label of the only command.

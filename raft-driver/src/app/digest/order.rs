@@ -52,6 +52,14 @@ impl Order {
         if self.is_ignored {
             return Meaning::Set;
         }
+        // The compiler decides the most common case.
+        if type_name.starts_with("alloc::vec::Vec<") {
+            return Meaning::List;
+        }
+        self.meaning_by_path(rules, type_name)
+    }
+
+    fn meaning_by_path(&self, rules: Rules, type_name: &str) -> Meaning {
         let path = collection(type_name);
         let name = path.rsplit(':').next().unwrap_or(path);
         if matches!(name, "[" | "Vec" | "VecDeque" | "LinkedList" | "Vector" | "GenericVector") {

@@ -10,6 +10,7 @@ use super::place::{Aspect, Place, hash_name, mix};
 use super::serializer::{Visited, Visitor};
 use super::walk::{Kind, Shape, Walk, Whole};
 use crate::codec::CodecError;
+use crate::codec::packer::{Collection, Length};
 
 type Done = Result<(), CodecError>;
 
@@ -27,23 +28,29 @@ impl Sum {
     }
 }
 
-pub(super) struct Sequence<'a, 'w> {
-    whole: Visitor<'a, 'w>,
+pub(super) struct Sequence<'a, 'w, const HAS_SUMS: bool> {
+    whole: Visitor<'a, 'w, HAS_SUMS>,
+    len: Length,
     meaning: Meaning,
     count: u64,
     first: u64,
     sum: Sum,
 }
 
-impl<'a, 'w> Sequence<'a, 'w> {
+impl<'a, 'w, const HAS_SUMS: bool> Sequence<'a, 'w, HAS_SUMS> {
     #[inline]
-    pub(super) fn new(whole: Visitor<'a, 'w>) -> Self {
+    pub(super) fn new(
+        whole: Visitor<'a, 'w, HAS_SUMS>,
+        len: Option<usize>,
+    ) -> Result<Self, CodecError> {
+        whole.walk.descend(whole.place)?;
+        let len = whole.walk.begin(Collection::Array, len)?;
         let meaning = whole.walk.order.meaning(whole.walk.rules, whole.type_name);
-        Self { whole, meaning, count: 0, first: 0, sum: Sum::default() }
+        Ok(Self { whole, len, meaning, count: 0, first: 0, sum: Sum::default() })
     }
 }
 
-impl ser::SerializeSeq for Sequence<'_, '_> {
+impl<const HAS_SUMS: bool> ser::SerializeSeq for Sequence<'_, '_, HAS_SUMS> {
     type Ok = Whole;
     type Error = CodecError;
 
@@ -60,7 +67,8 @@ impl ser::SerializeSeq for Sequence<'_, '_> {
             }
             (Meaning::Set | Meaning::Unknown, _) => (0, 0, 0),
         };
-        let element = walk.visit(&place.element(rule, key), value)?;
+        let place = if HAS_SUMS { place.element(rule, key) } else { place.unhashed("*") };
+        let element = walk.visit(&place, value)?;
         self.sum.add(position, element);
         if self.count == 1 {
             self.first = element;
@@ -68,8 +76,8 @@ impl ser::SerializeSeq for Sequence<'_, '_> {
         Ok(())
     }
 
-    #[inline]
     fn end(mut self) -> Visited {
+        self.whole.end(Collection::Array, self.len, self.count)?;
         let order = &mut *self.whole.walk.order;
         if self.meaning == Meaning::Unknown && self.count > 1 {
             order.note_untested(self.whole.type_name);
@@ -85,8 +93,10 @@ impl ser::SerializeSeq for Sequence<'_, '_> {
 
 /// The entries of a map. A struct with `flatten` is a map of unknown length, in which the names of
 /// fields are keys of the type `str`.
-pub(super) struct Entries<'a, 'w> {
-    whole: Visitor<'a, 'w>,
+pub(super) struct Entries<'a, 'w, const HAS_SUMS: bool> {
+    whole: Visitor<'a, 'w, HAS_SUMS>,
+    len: Length,
+    count: u64,
     has_length: bool,
     /// The sum over the last key, and its hash as a whole.
     key: [u64; 2],
@@ -95,18 +105,32 @@ pub(super) struct Entries<'a, 'w> {
     sum: Sum,
 }
 
-impl<'a, 'w> Entries<'a, 'w> {
-    pub(super) fn new(mut whole: Visitor<'a, 'w>, len: Option<usize>) -> Self {
+impl<'a, 'w, const HAS_SUMS: bool> Entries<'a, 'w, HAS_SUMS> {
+    pub(super) fn new(
+        mut whole: Visitor<'a, 'w, HAS_SUMS>,
+        len: Option<usize>,
+    ) -> Result<Self, CodecError> {
         let has_length = len.is_some();
         if has_length || matches!(whole.walk.rules, Rules::Comparison { .. }) {
             whole.add(Aspect::Keys, 0);
         }
         let sum = Sum::default();
-        Self { whole, has_length, key: [0; 2], is_key_a_name: false, kind: Kind::Neutral, sum }
+        whole.walk.descend(whole.place)?;
+        let len = whole.walk.begin(Collection::Map, len)?;
+        Ok(Self {
+            whole,
+            len,
+            count: 0,
+            has_length,
+            key: [0; 2],
+            is_key_a_name: false,
+            kind: Kind::Neutral,
+            sum,
+        })
     }
 }
 
-impl ser::SerializeMap for Entries<'_, '_> {
+impl<const HAS_SUMS: bool> ser::SerializeMap for Entries<'_, '_, HAS_SUMS> {
     type Ok = Whole;
     type Error = CodecError;
 
@@ -119,6 +143,7 @@ impl ser::SerializeMap for Entries<'_, '_> {
     }
 
     fn serialize_value<T: Serialize + ?Sized>(&mut self, value: &T) -> Done {
+        self.count += 1;
         let [key_sum, key] = self.key;
         let place = if self.is_key_a_name {
             self.whole.place.named("?", key_sum)
@@ -131,86 +156,87 @@ impl ser::SerializeMap for Entries<'_, '_> {
         Ok(())
     }
 
-    fn end(self) -> Visited {
+    fn end(mut self) -> Visited {
+        self.whole.end(Collection::Map, self.len, self.count)?;
         Ok(Whole { hash: mix(Kind::Map as u64, self.sum.0), kind: self.kind })
     }
 }
 
 /// The fields of a tuple or a struct, which may be a variant.
-pub(super) struct Fields<'a, 'w> {
-    whole: Visitor<'a, 'w>,
-    /// The name of the variant and its hash.
-    variant: Option<(&'static str, u64)>,
+pub(super) struct Fields<'a, 'w, const HAS_SUMS: bool> {
+    walk: &'a mut Walk<'w, HAS_SUMS>,
+    /// The place of the value, or of its variant.
+    place: Place<'a>,
+    /// The hash of the name of the variant, or else the kind.
+    label: u64,
     kind: Kind,
+    collection: Collection,
+    len: usize,
     count: u64,
     sum: Sum,
 }
 
-impl<'a, 'w> Fields<'a, 'w> {
+impl<'a, 'w, const HAS_SUMS: bool> Fields<'a, 'w, HAS_SUMS> {
+    /// Begins `len` fields. A variant is given as its name and the hash of that name.
     #[inline]
     pub(super) fn new(
-        whole: Visitor<'a, 'w>,
+        Visitor { walk, place, .. }: Visitor<'a, 'w, HAS_SUMS>,
         variant: Option<(&'static str, u64)>,
-        kind: Kind,
-    ) -> Self {
-        Self { whole, variant, kind, count: 0, sum: Sum::default() }
+        collection: Collection,
+        len: usize,
+    ) -> Result<Self, CodecError> {
+        walk.descend(place)?;
+        walk.begin(collection, Some(len))?;
+        let kind = match (variant, collection) {
+            (Some(_), _) => Kind::Text,
+            (None, Collection::Array) => Kind::Sequence,
+            (None, Collection::Map) => Kind::Neutral,
+        };
+        let place = variant.map_or(*place, |(name, hash)| place.named(name, hash));
+        let label = variant.map_or(kind as u64, |(_, hash)| hash);
+        Ok(Self { walk, place, label, kind, collection, len, count: 0, sum: Sum::default() })
     }
 
     #[inline]
-    pub(super) fn finish(self) -> Whole {
-        let label = self.variant.map_or(self.kind as u64, |(_, hash)| hash);
-        Whole { hash: mix(!label, self.sum.0), kind: self.kind }
-    }
-
-    /// Calls `visit` with the place of a field.
-    #[inline]
-    fn at<R>(
-        &mut self,
-        name: &'static str,
-        hash: u64,
-        visit: impl FnOnce(&mut Walk<'w>, &Place<'_>) -> R,
-    ) -> R {
-        let Visitor { walk, place, .. } = &mut self.whole;
-        match self.variant {
-            Some((variant, its_hash)) => {
-                visit(walk, &place.named(variant, its_hash).named(name, hash))
-            }
-            None => visit(walk, &place.named(name, hash)),
-        }
+    fn finish(&mut self) -> Visited {
+        let len = Length::Written(self.len);
+        self.walk.try_pack(|packer| packer.end(self.collection, len, self.count as usize))?;
+        Ok(Whole { hash: mix(!self.label, self.sum.0), kind: self.kind })
     }
 
     #[inline]
     fn field<T: Serialize + ?Sized>(&mut self, name: &'static str, hash: u64, value: &T) -> Done {
-        let value = self.at(name, hash, |walk, place| walk.visit(place, value))?;
-        self.sum.add(hash, value);
+        let Self { walk, place, .. } = self;
+        let place = if HAS_SUMS { place.named(name, hash) } else { place.unhashed(name) };
+        self.sum.add(hash, walk.visit(&place, value)?);
+        self.count += 1;
         Ok(())
     }
 
     /// Records a field that `skip_serializing_if` leaves out as empty.
     fn skipped(&mut self, name: &'static str) {
-        self.at(name, hash_name(name), |walk, place| {
-            for aspect in [Aspect::Presence, Aspect::Length, Aspect::Keys] {
-                walk.add_aspect(place, aspect, 0);
-            }
-            walk.add_kind(place, Kind::Neutral);
-            walk.add_detail(place, Aspect::Skipped, 1);
-        });
+        let place = &self.place.named(name, hash_name(name));
+        for aspect in [Aspect::Presence, Aspect::Length, Aspect::Keys] {
+            self.walk.add_aspect(place, aspect, 0);
+        }
+        self.walk.add_kind(place, Kind::Neutral);
+        self.walk.add_detail(place, Aspect::Skipped, 1);
     }
 }
 
 macro_rules! tuples {
     ($($name:ident::$method:ident),*) => {$(
-        impl ser::$name for Fields<'_, '_> {
+        impl<const HAS_SUMS: bool> ser::$name for Fields<'_, '_, HAS_SUMS> {
             type Ok = Whole;
             type Error = CodecError;
 
             fn $method<T: Serialize + ?Sized>(&mut self, value: &T) -> Done {
-                self.count += 1;
-                self.field("_", self.count, value)
+                self.field("_", self.count + 1, value)
             }
 
-            fn end(self) -> Visited {
-                Ok(self.finish())
+            #[inline]
+            fn end(mut self) -> Visited {
+                self.finish()
             }
         }
     )*};
@@ -224,12 +250,14 @@ tuples!(
 
 macro_rules! structs {
     ($($name:ident),*) => {$(
-        impl ser::$name for Fields<'_, '_> {
+        impl<const HAS_SUMS: bool> ser::$name for Fields<'_, '_, HAS_SUMS> {
             type Ok = Whole;
             type Error = CodecError;
 
-            #[inline]
+            // The name is a constant only in the caller.
+            #[cfg_attr(not(debug_assertions), inline(always))]
             fn serialize_field<T: Serialize + ?Sized>(&mut self, name: &'static str, value: &T) -> Done {
+                self.walk.try_pack(|packer| packer.text(name))?;
                 self.field(name, hash_name(name), value)
             }
 
@@ -238,8 +266,9 @@ macro_rules! structs {
                 Ok(())
             }
 
-            fn end(self) -> Visited {
-                Ok(self.finish())
+            #[inline]
+            fn end(mut self) -> Visited {
+                self.finish()
             }
         }
     )*};

@@ -59,6 +59,12 @@ impl<'a> Place<'a> {
         Self { field: mix(self.field, rule), exact: mix(self.exact, key), parent, name: "*" }
     }
 
+    /// Returns the place of a part in a walk without sums, which needs only its path.
+    #[inline]
+    pub(super) fn unhashed(&'a self, name: &'static str) -> Self {
+        Self { field: 0, exact: 0, parent: Some(self), name }
+    }
+
     pub(super) fn path(&self) -> String {
         let places = std::iter::successors(Some(self), |place| place.parent);
         let mut names =
@@ -79,7 +85,8 @@ pub(super) fn mix(first: u64, second: u64) -> u64 {
 }
 
 /// Returns the hash of a name, which equals that of the same text as the key of a map.
-#[inline]
+// The compiler computes the hash of a constant name.
+#[cfg_attr(not(debug_assertions), inline(always))]
 pub(super) fn hash_name(name: &str) -> u64 {
     mix(Aspect::Scalar as u64, xxh3_64(name.as_bytes()))
 }

@@ -1,4 +1,6 @@
-//! One pass over a value, and its results.
+//! One pass over a value, which hashes it and may also encode it.
+//!
+//! The hashes do not depend on whether the walk encodes, and the bytes are those of a plain encoding.
 
 use std::any::type_name;
 
@@ -9,6 +11,7 @@ use super::place::{Aspect, Place, mix};
 use super::serializer::Visitor;
 use super::{Rules, Survey};
 use crate::codec::CodecError;
+use crate::codec::packer::{Collection, Length, Packer};
 use crate::codec::stack::{Stack, too_deep};
 
 /// The hashes that tell two values of one release apart, if they differ in serde's data model.
@@ -62,20 +65,23 @@ pub(super) struct Whole {
     pub(super) kind: Kind,
 }
 
-pub(super) struct Walk<'a> {
+/// A pass over a value. One without sums only makes the summary, and is compiled without all other work.
+pub(super) struct Walk<'a, const HAS_SUMS: bool> {
     pub(super) rules: Rules,
     pub(super) order: &'a mut Order,
     pub(super) summary: Summary,
-    /// The destination of the sums. Without one, only the summary is made.
+    /// The destination of the sums.
     survey: Option<&'a mut Survey>,
-    /// The position of the field that was used last.
-    cursor: usize,
+    /// True if there is a survey, and its rules are those of a comparison.
+    is_compared: bool,
+    /// The destination of the bytes. Without one, the value is only hashed.
+    pub(super) packer: Option<Packer<'a>>,
     /// The sum over the key of a map, while one is visited.
     key: Option<u64>,
     stack: Stack,
 }
 
-impl<'a> Walk<'a> {
+impl<'a> Walk<'a, true> {
     /// Adds a value to a survey.
     #[inline(always)]
     pub(super) fn add<T: Serialize>(
@@ -83,11 +89,17 @@ impl<'a> Walk<'a> {
         number: u64,
         survey: &'a mut Survey,
         order: &'a mut Order,
+        bytes: Option<&'a mut Vec<u8>>,
     ) -> Result<Summary, CodecError> {
-        let walk = Self::new(survey.rules, order);
-        Self { survey: Some(survey), ..walk }.run(value, number)
+        let mut walk = Self::new(survey.rules, order);
+        walk.is_compared = matches!(survey.rules, Rules::Comparison { .. });
+        walk.survey = Some(survey);
+        walk.packer = bytes.map(Packer::new);
+        walk.run(value, number)
     }
+}
 
+impl<'a> Walk<'a, false> {
     #[inline(always)]
     pub(super) fn summarize<T: Serialize>(
         value: &T,
@@ -96,7 +108,9 @@ impl<'a> Walk<'a> {
     ) -> Result<Summary, CodecError> {
         Self::new(rules, order).run(value, 0)
     }
+}
 
+impl<'a, const HAS_SUMS: bool> Walk<'a, HAS_SUMS> {
     #[inline]
     fn new(rules: Rules, order: &'a mut Order) -> Self {
         Self {
@@ -104,47 +118,81 @@ impl<'a> Walk<'a> {
             order,
             summary: Summary::default(),
             survey: None,
-            cursor: 0,
+            is_compared: false,
+            packer: None,
             key: None,
             stack: Stack::default(),
         }
     }
 
     #[inline(always)]
-    fn run<T: Serialize>(mut self, value: &T, number: u64) -> Result<Summary, CodecError> {
-        self.summary.identity.whole = self.visit_inline(&Place::root(self.rules, number), value)?;
+    fn run<T: Serialize>(&mut self, value: &T, number: u64) -> Result<Summary, CodecError> {
+        self.summary.identity.whole = self.visit(&Place::root(self.rules, number), value)?;
         Ok(self.summary)
     }
 
-    /// Visits a part, and returns its hash as a whole.
+    /// Fails if the stack has no room for the parts of the value at this place.
     #[inline]
+    pub(super) fn descend(&self, place: &Place<'_>) -> Result<(), CodecError> {
+        if self.stack.is_spent() { Err(too_deep_at(place)) } else { Ok(()) }
+    }
+
+    /// Visits a part, and returns its hash as a whole. Its parent must have called [`descend`](Self::descend).
+    // Without optimisation, each copy would take stack space at each level of a nested value.
+    #[cfg_attr(not(debug_assertions), inline(always))]
     pub(super) fn visit<T: Serialize + ?Sized>(
         &mut self,
         place: &Place<'_>,
         value: &T,
     ) -> Result<u64, CodecError> {
-        if self.stack.is_spent() {
-            return Err(too_deep(&place.path()));
-        }
-        self.visit_inline(place, value)
-    }
-
-    // Without optimisation, each copy would take stack space at each level of a nested value.
-    #[cfg_attr(not(debug_assertions), inline(always))]
-    fn visit_inline<T: Serialize + ?Sized>(
-        &mut self,
-        place: &Place<'_>,
-        value: &T,
-    ) -> Result<u64, CodecError> {
         let Whole { hash, kind } = value.serialize(Visitor::new(self, place, type_name::<T>()))?;
-        if self.survey.is_some() && matches!(self.rules, Rules::Comparison { .. }) {
-            self.add_to_structure(
-                place,
-                if kind == Kind::Bytes { Shape::Bytes } else { Shape::Part },
-            );
-            self.add_kind(place, kind);
+        if HAS_SUMS && self.is_compared {
+            self.add_part(place, kind);
         }
         Ok(hash)
+    }
+
+    #[inline]
+    fn add_part(&mut self, place: &Place<'_>, kind: Kind) {
+        self.add_to_structure(place, if kind == Kind::Bytes { Shape::Bytes } else { Shape::Part });
+        self.add_kind(place, kind);
+    }
+
+    #[inline(always)]
+    fn survey(&mut self) -> Option<&mut Survey> {
+        if HAS_SUMS { self.survey.as_deref_mut() } else { None }
+    }
+
+    /// Writes an item, if this walk encodes.
+    #[inline]
+    pub(super) fn pack(&mut self, write: impl FnOnce(&mut Packer<'a>)) {
+        if HAS_SUMS && let Some(packer) = &mut self.packer {
+            write(packer);
+        }
+    }
+
+    #[inline]
+    pub(super) fn try_pack(
+        &mut self,
+        write: impl FnOnce(&mut Packer<'a>) -> Result<(), CodecError>,
+    ) -> Result<(), CodecError> {
+        match &mut self.packer {
+            Some(packer) if HAS_SUMS => write(packer),
+            _ => Ok(()),
+        }
+    }
+
+    /// Begins to write a collection, if this walk encodes.
+    #[inline]
+    pub(super) fn begin(
+        &mut self,
+        kind: Collection,
+        len: Option<usize>,
+    ) -> Result<Length, CodecError> {
+        match &mut self.packer {
+            Some(packer) if HAS_SUMS => packer.begin(kind, len),
+            _ => Ok(Length::Written(0)),
+        }
     }
 
     /// Visits the key of a map. Returns the sum over its fields, and its hash as a whole.
@@ -164,14 +212,14 @@ impl<'a> Walk<'a> {
     }
 
     pub(super) fn note_timers(&mut self) {
-        if let Some(survey) = &mut self.survey {
+        if let Some(survey) = self.survey() {
             survey.timers = survey.timers.saturating_add(1);
         }
     }
 
     #[inline]
     pub(super) fn add_to_structure(&mut self, place: &Place<'_>, shape: Shape) {
-        if let Some(survey) = &mut self.survey {
+        if let Some(survey) = self.survey() {
             survey.structure = survey.structure.wrapping_add(mix(place.field, shape as u64));
         }
     }
@@ -217,19 +265,17 @@ impl<'a> Walk<'a> {
     /// Adds `hash` to a field, and creates the field if it is new.
     #[inline]
     pub(super) fn add_to_field(&mut self, id: u64, hash: u64, place: &Place<'_>) {
-        let Some(survey) = &mut self.survey else { return };
+        let (true, Some(survey)) = (HAS_SUMS, &mut self.survey) else { return };
         if let Some(key) = &mut self.key {
             *key = key.wrapping_add(hash);
             return;
         }
         survey.total = survey.total.wrapping_add(hash);
-        // The aspects of one place are neighbours.
-        let is_at = |at: &usize| survey.digest.fields.get(*at).is_some_and(|(it, _)| *it == id);
-        let near =
-            [self.cursor, self.cursor + 1, self.cursor.wrapping_sub(1)].into_iter().find(is_at);
-        let Some(at) = near.or_else(|| survey.find(id, place)) else { return };
-        self.cursor = at;
-        let (_, sum) = &mut survey.digest.fields[at];
-        *sum = sum.wrapping_add(hash);
+        survey.add_to_field(id, hash, place);
     }
+}
+
+#[cold]
+fn too_deep_at(place: &Place<'_>) -> CodecError {
+    too_deep(&place.path())
 }

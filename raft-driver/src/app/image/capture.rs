@@ -49,9 +49,16 @@ impl Capture {
 
     pub(in crate::app) fn encode(self, state: &dyn AnyApp) -> Result<Encoded, CodecError> {
         let host = self.host.clone();
-        let (mut bytes, written) = self.head(state)?;
-        let state_start = bytes.len();
-        state.append_to(written.encoding, &mut bytes)?;
+        let is_packed = self.group.format.values().always_packs(state.app_type().encoding);
+        let mut bytes = Vec::new();
+        let (head, written) = self.head(state, is_packed.then_some(&mut bytes))?;
+        let state_start = head.len();
+        // The head depends on the walk. Moving the state behind it is much quicker than a second walk.
+        bytes.reserve_exact(head.len());
+        bytes.splice(..0, head);
+        if !is_packed {
+            state.append_to(written.encoding, &mut bytes)?;
+        }
         let written = Arc::new(written);
         Ok(Encoded { bytes: bytes.into(), state_start, written, host, check: OnceLock::new() })
     }
@@ -64,7 +71,7 @@ impl Capture {
     ) -> Box<dyn Read + Send> {
         let threads = Arc::clone(host);
         stream::produced(Arc::clone(host), move |into| {
-            let (head, written) = self.head(&*copy)?;
+            let (head, written) = self.head(&*copy, None)?;
             let encoding = written.encoding;
             let encoded = stream::produced(threads, move |into| {
                 into.write_all(&head).map_err(CodecError::encoding)?;
@@ -74,13 +81,20 @@ impl Capture {
         })
     }
 
-    /// Returns the bytes before the state.
-    fn head(self, state: &dyn AnyApp) -> Result<(Vec<u8>, Written), CodecError> {
+    /// Returns the bytes before the state. Also appends the state to `packed`, as MessagePack.
+    fn head(
+        self,
+        state: &dyn AnyApp,
+        packed: Option<&mut Vec<u8>>,
+    ) -> Result<(Vec<u8>, Written), CodecError> {
         let Self { sessions, group, first, .. } = self;
         let format = group.format.values();
         let tag = tag_of(group.format);
         let mut survey = Survey::new(format.fields());
-        let summary = state.add_to(&mut survey)?;
+        let summary = match packed {
+            Some(bytes) => state.add_and_pack(&mut survey, bytes)?,
+            None => state.add_to(&mut survey)?,
+        };
         let app = state.app_type();
         let encoding = format.encoding(app.encoding, &summary);
         let head = if format == Format::One {

@@ -137,8 +137,8 @@ fn one_capture_serves_the_snapshot_and_the_savepoint_and_is_checked_later() {
     let (mut log, mut node) = large();
     count(&mut node, &mut log, 5, 1);
     let mut snapshot = None;
-    assert_eq!(work_of(|| snapshot = node.0.snapshot().ok()), (2, 0));
-    assert_eq!(node.0.view().look(Replica::capture_wait), Duration::from_secs(2));
+    assert_eq!(work_of(|| snapshot = node.0.snapshot().ok()), (1, 0));
+    assert_eq!(node.0.view().look(Replica::capture_wait), Duration::from_secs(1));
     count(&mut node, &mut log, 3, 1);
     assert_eq!(repeated_by_panic(&mut node, &mut log), 8, "it is not checked yet");
 
@@ -164,7 +164,7 @@ fn a_capture_that_fails_its_check_is_no_savepoint() {
 #[test]
 fn without_snapshots_commands_wait_for_the_check_only_when_it_is_overdue() {
     let (mut log, mut node) = large();
-    assert_eq!(work_of(|| count(&mut node, &mut log, 5, 1_000_000)), (2, 0));
+    assert_eq!(work_of(|| count(&mut node, &mut log, 5, 1_000_000)), (1, 0));
     assert_eq!(work_of(|| count(&mut node, &mut log, 1, 1_000_000)), (1, 1));
     assert_eq!(repeated_by_panic(&mut node, &mut log), 3);
 }
@@ -176,7 +176,7 @@ fn a_state_that_has_grown_allows_more_commands_before_a_capture() {
     log.check();
     node.follow(&log);
     assert_eq!(work_of(|| count(&mut node, &mut log, 8, 1_000_000)), (0, 0));
-    assert_eq!(work_of(|| count(&mut node, &mut log, 1, 1_000_000)), (2, 0));
+    assert_eq!(work_of(|| count(&mut node, &mut log, 1, 1_000_000)), (1, 0));
 }
 
 #[test]

@@ -114,6 +114,11 @@ fn the_bytes_are_those_of_format_2_unless_an_option_holds_nothing() {
 }
 
 #[test]
+fn one_walk_gives_the_bytes_and_the_hashes_of_two() {
+    for_each_type(|_, choices, _| walks::assert_same_in_one_walk(&Any::from_choices(choices)));
+}
+
+#[test]
 fn values_have_equal_digests_exactly_if_they_are_equal() {
     for_each_type(|layers, choices, random| {
         let fingerprint = |choices: &[u8]| {

@@ -1,0 +1,120 @@
+//! Reads the most common items straight from a slice.
+//!
+//! A shortcut either has the effect of the general path, or consumes nothing.
+
+use serde::de::{Deserializer, Visitor};
+
+use super::{Source, Unpacker, Visited};
+use crate::codec::markers::{MAP_16, NIL, SHORT_ARRAY, SHORT_MAP, SHORT_TEXT, U8, U16, U32, U64};
+
+impl<'de> Unpacker<'de> {
+    /// Visits the next value, which is probably a number without a sign.
+    #[inline]
+    pub(super) fn natural_or_any<V: Visitor<'de>>(&mut self, visitor: V) -> Visited<'de, V> {
+        let Some(slice) = self.slice() else { return self.deserialize_any(visitor) };
+        if let Some([value]) = take(slice, 0, |marker| marker < SHORT_MAP) {
+            visitor.visit_u8(value)
+        } else if let Some(bytes) = take(slice, 1, |marker| marker == U16) {
+            visitor.visit_u16(u16::from_be_bytes(bytes))
+        } else if let Some(bytes) = take(slice, 1, |marker| marker == U32) {
+            visitor.visit_u32(u32::from_be_bytes(bytes))
+        } else if let Some(bytes) = take(slice, 1, |marker| marker == U64) {
+            visitor.visit_u64(u64::from_be_bytes(bytes))
+        } else if let Some([value]) = take(slice, 1, |marker| marker == U8) {
+            visitor.visit_u8(value)
+        } else {
+            self.deserialize_any(visitor)
+        }
+    }
+
+    /// Reads the head of a map that is short enough for a struct, and returns its length.
+    #[inline]
+    pub(super) fn short_map(&mut self) -> Option<u32> {
+        let slice = self.slice()?;
+        match take(slice, 0, |marker| (SHORT_MAP..SHORT_ARRAY).contains(&marker)) {
+            Some([marker]) => Some((marker - SHORT_MAP).into()),
+            None => Some(u16::from_be_bytes(take(slice, 1, |marker| marker == MAP_16)?).into()),
+        }
+    }
+
+    /// Reads the next value if it is one of the expected names.
+    #[inline]
+    pub(super) fn expected_name(&mut self) -> Option<&'static str> {
+        let expected = self.expected;
+        let slice = self.slice()?;
+        let [marker @ SHORT_TEXT..NIL, rest @ ..] = slice else { return None };
+        let (text, rest) = rest.split_at_checked((marker - SHORT_TEXT).into())?;
+        let name = expected.iter().find(|name| are_equal(name.as_bytes(), text))?;
+        *slice = rest;
+        Some(name)
+    }
+
+    #[inline]
+    pub(super) fn skip_nil(&mut self) -> bool {
+        self.slice().and_then(|slice| take::<1>(slice, 0, |marker| marker == NIL)).is_some()
+    }
+
+    /// Returns true only if the next value is neither nil nor a `Some` around nil.
+    #[inline]
+    pub(super) fn is_at_plain_value(&mut self) -> bool {
+        matches!(self.slice(), Some([..NIL | U8..=U64 | MAP_16, ..]))
+    }
+
+    /// Returns the bytes from the next value on, unless they are in a stream, or its head was read.
+    #[inline]
+    fn slice(&mut self) -> Option<&mut &'de [u8]> {
+        match (&mut self.source, &self.peeked) {
+            (Source::Slice(slice), None) => Some(slice),
+            _ => None,
+        }
+    }
+}
+
+/// Consumes an item if its marker fits, and returns its bytes from `start` on.
+#[inline]
+fn take<const N: usize>(
+    slice: &mut &[u8],
+    start: usize,
+    fits: impl FnOnce(u8) -> bool,
+) -> Option<[u8; N]> {
+    if !fits(*slice.first()?) {
+        return None;
+    }
+    let (bytes, rest) = slice[start..].split_first_chunk()?;
+    *slice = rest;
+    Some(*bytes)
+}
+
+/// Compares two short texts by their overlapping ends, which is quicker than a call of `memcmp`.
+#[inline]
+fn are_equal(one: &[u8], other: &[u8]) -> bool {
+    #[inline]
+    fn have_equal_ends<const N: usize>(one: &[u8], other: &[u8]) -> bool {
+        one.first_chunk::<N>() == other.first_chunk() && one.last_chunk::<N>() == other.last_chunk()
+    }
+    match one.len() {
+        len if len != other.len() => false,
+        4..8 => have_equal_ends::<4>(one, other),
+        8..=16 => have_equal_ends::<8>(one, other),
+        _ => one == other,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn names_differ_in_any_byte_and_in_their_length() {
+        for len in 0..32 {
+            let name = vec![b'a'; len];
+            assert!(are_equal(&name, &name));
+            assert!(!are_equal(&name, &vec![b'a'; len + 1]));
+            for at in 0..len {
+                let mut other = name.clone();
+                other[at] = b'b';
+                assert!(!are_equal(&name, &other), "byte {at} of {len}");
+            }
+        }
+    }
+}
