@@ -19,13 +19,14 @@
 //! cannot be read from a node that is writing them; begin with [a backup](Source::start_from) then.
 
 pub(crate) mod files;
+mod source;
 
 use std::collections::VecDeque;
 use std::fmt;
 use std::ops::RangeInclusive;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
-use kontiki_core::{Entry, GroupId, Index, LogPosition};
+use kontiki_core::{Entry, Index, LogPosition};
 pub use kontiki_driver::protocol::Executed;
 use kontiki_driver::protocol::{Phase, Replica, SourceReader, Use};
 use kontiki_driver::{App, Runner, StateMachine};
@@ -35,6 +36,12 @@ use kontiki_storage::internal::{Retained, RetainedError};
 use crate::error::error_from;
 use crate::start::import::{ImportError, save_at};
 use files::{Files, Saved, tables_error};
+pub use source::Source;
+
+/// The advice for a state before the range.
+const EARLIER: &str = "pass a backup to Source::start_from, or read another node";
+const RETENTION: &str = "to keep the entries after a backup from now on, raise Builder::log_retention and \
+                         log_retention_bytes";
 
 /// The state of a group at one index, which can move through the retained entries. All methods block.
 ///
@@ -44,20 +51,12 @@ use files::{Files, Saved, tables_error};
 pub struct Replay<A> {
     first_state: Box<dyn Fn() -> A + Send>,
     retained: Retained,
-    /// `None` if the log begins with the founding of the group.
-    start: Option<Saved>,
+    /// The saved states that this release can read, oldest first. `None` stands for the founding of the group.
+    starts: Vec<Option<Saved>>,
     range: RangeInclusive<Index>,
     machine: Runner<A>,
     /// The entries after the applied one that were read already.
     next: VecDeque<Entry>,
-}
-
-/// The files of a [`Replay`]. A path converts into it.
-#[derive(Clone, Debug)]
-pub struct Source {
-    path: PathBuf,
-    group: GroupId,
-    backup: Option<PathBuf>,
 }
 
 /// The reason why a [`Replay`] cannot answer.
@@ -70,7 +69,7 @@ pub enum ReplayError {
     /// The index is outside the [range](Replay::range).
     #[error(
         "the state at entry {index} is not available, only those at entries {} to {}; for an earlier \
-         one, start from a backup", range.start(), range.end()
+         one, {EARLIER}; {RETENTION}", range.start(), range.end()
     )]
     NotRetained {
         /// The index.
@@ -80,7 +79,8 @@ pub enum ReplayError {
     },
     /// The condition of [`find`](Replay::find) holds at this index, and after all later entries.
     #[error(
-        "the condition holds from entry {0} on, where the search began; start from an earlier backup"
+        "the condition holds from entry {0} on, where the search began; seek to the start of the range, \
+         or {EARLIER}; {RETENTION}"
     )]
     HoldsAlready(Index),
     /// This program cannot decode or execute the history, or does not get the state that the nodes had.
@@ -93,73 +93,11 @@ pub enum ReplayError {
 
 error_from!(ReplayError);
 
-impl Source {
-    /// Names the data directory of a node or a host. A backup works too, but has only a single state.
-    pub fn new(path: impl Into<PathBuf>) -> Self {
-        Self { path: path.into(), group: GroupId::ROOT, backup: None }
-    }
-
-    /// Chooses a group of a host, instead of its root.
-    #[must_use]
-    pub fn group(self, group: GroupId) -> Self {
-        Self { group, ..self }
-    }
-
-    /// Begins with the state in a backup of the same group, instead of the state in the directory. The
-    /// directory must still have the entries that follow the backup.
-    #[must_use]
-    pub fn start_from(self, backup: impl Into<PathBuf>) -> Self {
-        Self { backup: Some(backup.into()), ..self }
-    }
-
-    /// Returns the state to begin with. Tables come last, because they are the newest.
-    fn start(&self, files: &Files) -> Result<Option<Saved>, ReplayError> {
-        let retained = files.group(self.group)?;
-        if let Some(backup) = &self.backup {
-            return self.start_in(backup, retained);
-        }
-        let snapshot = files.snapshot(self.group)?;
-        if snapshot.as_ref().is_some_and(|snapshot| snapshot.is_continued_by(retained)) {
-            return Ok(snapshot);
-        }
-        if retained.log.base().index == Index::ZERO {
-            return Ok(None);
-        }
-        let newest = snapshot.into_iter().chain(files.tables(self.group)?).max_by_key(Saved::index);
-        newest.map(Some).ok_or_else(|| {
-            ReplayError::Unreadable(format!(
-                "{} has no state from which its log continues; start from a backup",
-                self.path.display()
-            ))
-        })
-    }
-
-    fn start_in(&self, backup: &Path, retained: &Retained) -> Result<Option<Saved>, ReplayError> {
-        let files = Files::open(backup)?;
-        // The backup of a single group does not name it.
-        let group = if files.is_of_host() { self.group } else { GroupId::ROOT };
-        let (base, last) = (retained.log.base().index, retained.log.last_index());
-        match files.snapshot(group)? {
-            Some(state) if (base..=last).contains(&state.index()) => Ok(Some(state)),
-            other => Err(ReplayError::Unreadable(format!(
-                "{} ends at entry {}, but the log in {} continues only a state from entry {base} to \
-                 {last}; use such a backup, or replay this one alone",
-                backup.display(),
-                other.map_or(Index::ZERO, |state| state.index()),
-                self.path.display()
-            ))),
-        }
-    }
-}
-
-impl<P: AsRef<Path>> From<P> for Source {
-    fn from(path: P) -> Self {
-        Self::new(path.as_ref())
-    }
-}
-
 impl<A: App> Replay<A> {
-    /// Begins with the last snapshot of the node, or else with its tables. `first_state` returns the state that you pass to
+    /// Begins with the oldest saved state of the node from which this release arrives at the newest one. After
+    /// replicas have diverged, or with a later release, the [range](Self::range) may begin before that state.
+    ///
+    /// `first_state` returns the state that you pass to
     /// [`Builder::start`](crate::Builder::start), for example `Shop::default`.
     ///
     /// # Errors
@@ -181,15 +119,15 @@ impl<A: App> Replay<A> {
         let last = if is_continued { retained.log.last_index() } else { machine.applied() };
         let first_state = Box::new(first_state);
         let range = machine.applied()..=last;
+        let earlier = source.starts_before(machine.applied(), &retained)?;
+        let starts = vec![start];
         let mut replay =
-            Self { first_state, retained, start, range, machine, next: VecDeque::new() };
-        while replay.machine.view().look(Replica::phase) == Phase::New {
-            let unfounded =
-                "the log has no state of an App; it is empty, or that of another state machine";
-            let entry = replay.next_entry()?.ok_or_else(|| ReplayError::state(unfounded))?;
-            replay.apply(&[entry])?;
-        }
+            Self { first_state, retained, starts, range, machine, next: VecDeque::new() };
+        replay.pass_founding()?;
         replay.range = replay.index()..=last;
+        if is_continued && !earlier.is_empty() {
+            replay.extend_back(earlier)?;
+        }
         if source.backup.is_some() {
             replay.confirm()?;
         }
@@ -237,7 +175,7 @@ impl<A: App> Replay<A> {
         Ok(None)
     }
 
-    /// Moves to the state after the entry at `index`. Going back replays from the start of the range.
+    /// Moves to the state after the entry at `index`. The replay continues from the nearest saved state.
     ///
     /// # Errors
     /// See [`ReplayError`].
@@ -245,9 +183,14 @@ impl<A: App> Replay<A> {
         if !self.range.contains(&index) {
             return Err(ReplayError::NotRetained { index, range: self.range() });
         }
-        if index < self.index() {
-            self.machine = load((self.first_state)(), self.start.as_ref(), &self.retained)?;
+        let nearest = self.starts.iter().flatten().rfind(|start| start.index() <= index);
+        if index < self.index() || nearest.is_some_and(|start| start.index() >= self.index()) {
+            self.machine = load((self.first_state)(), nearest, &self.retained)?;
         }
+        self.advance(index)
+    }
+
+    fn advance(&mut self, index: Index) -> Result<(), ReplayError> {
         self.next.clear();
         while self.index() < index {
             self.apply(&entries(&self.retained, self.index().next(), index)?)?;
@@ -285,6 +228,43 @@ impl<A: App> Replay<A> {
         // With the newest term, the restored group's fencing tokens exceed all that the old one has issued.
         let last = LogPosition { term: self.retained.term, index: self.index() };
         save_at(path.as_ref(), &self.machine, last).map_err(ReplayError::Save)
+    }
+
+    /// Applies entries until the group has a state.
+    fn pass_founding(&mut self) -> Result<(), ReplayError> {
+        while self.machine.view().look(Replica::phase) == Phase::New {
+            let unfounded =
+                "the log has no state of an App; it is empty, or that of another state machine";
+            let entry = self.next_entry()?.ok_or_else(|| ReplayError::state(unfounded))?;
+            self.apply(&[entry])?;
+        }
+        Ok(())
+    }
+
+    /// Adds earlier states to the range, and moves to the oldest one that leads to the present state. A past
+    /// that this release cannot repeat must not hide the entries after it.
+    fn extend_back(&mut self, earlier: Vec<Option<Saved>>) -> Result<(), ReplayError> {
+        let mut first = self.index();
+        for start in earlier.into_iter().rev() {
+            let (next, last) = self.range().into_inner();
+            self.range = Index::ZERO..=last;
+            let loaded =
+                load((self.first_state)(), start.as_ref(), &self.retained).and_then(|machine| {
+                    self.machine = machine;
+                    self.pass_founding()
+                });
+            if let Err(error) = loaded {
+                tracing::warn!(%error, "cannot use an earlier state");
+                self.range = next..=last;
+                continue;
+            }
+            self.range = self.index()..=last;
+            self.starts.insert(0, start);
+            if first == next && self.advance(next).is_ok() {
+                first = *self.range.start();
+            }
+        }
+        self.seek(first)
     }
 
     /// A backup does not name its group. So compares it with the last check before it, and with the first
@@ -347,6 +327,7 @@ fn load<A: App>(
         }
     }
     let later = readable(retained, machine.applied().next(), retained.log.last_index());
+    machine.view().change(Replica::become_onlooker);
     machine.view().change(|replica| replica.look_for_rejections(later));
     Ok(machine)
 }

@@ -61,6 +61,8 @@ pub(crate) struct Node {
     retention: Untracked<Retention>,
     /// The entries up to this index are not retained.
     pub(crate) released: Untracked<Index>,
+    /// True while no entry expires by its age.
+    pub(crate) keeps_old_entries: Untracked<bool>,
     pub(crate) commit: Index,
     /// The applied index of the state machine at the start. These entries are committed, even if a
     /// damaged log no longer has them.
@@ -162,6 +164,7 @@ impl Node {
             commit_pace: Untracked::default(),
             retention: Untracked(retention),
             released: Untracked(Index::ZERO),
+            keeps_old_entries: Untracked(false),
             snapshot: saved.snapshot.max(base),
             repair_target: saved.repair_target,
             knowledge: Box::default(),

@@ -139,6 +139,18 @@ pub trait SnapshotStore: Send + Sync + 'static {
     /// Returns an error if the disk fails.
     fn retain(&self, last: LogPosition) -> Result<(), SnapshotStoreError>;
 
+    /// Works like [`retain`](Self::retain), but may keep for a replay the oldest snapshot at or after each
+    /// index in `from`. The node never uses those snapshots again, and `retain` removes them.
+    #[doc(hidden)]
+    fn retain_with_past(
+        &self,
+        last: LogPosition,
+        from: &[Index],
+    ) -> Result<(), SnapshotStoreError> {
+        let _ = from;
+        self.retain(last)
+    }
+
     /// Returns the free space on the disk of the log, in bytes. A leader keeps all new entries during a
     /// transfer, and gives the transfer up before they fill that space.
     ///

@@ -189,6 +189,12 @@ impl Raft {
         self.node.released.0 = index;
     }
 
+    /// Sets whether snapshots leave entries in the log whatever their age. The limit in bytes still holds.
+    #[doc(hidden)]
+    pub fn keep_old_entries(&mut self, keeps: bool) {
+        self.node.keeps_old_entries.0 = keeps;
+    }
+
     /// Returns whether this leader keeps entries for a peer that gets a snapshot, or catches up after one.
     #[doc(hidden)]
     pub fn keeps_log_for_peers(&self) -> bool {

@@ -87,6 +87,7 @@
 //!   0000000000000002-00000000000003e9.wal   segment 2, first index 1001
 //!   next.tmp                                preallocated, zero-filled space for the next segment
 //!   00000000000003e8-0000000000000002.snap  a snapshot up to index 1000, term 2
+//!   *.past                                  earlier snapshots, from which a replay begins
 //!   *.snap.tmp  *.part                      snapshots being built and being received
 //!   *.damaged                               quarantined files; needed until the repair is complete
 //!   *.undo                                  describes the logs before an incomplete repair

@@ -23,7 +23,7 @@ use crate::logs::single::map::Map;
 use crate::logs::single::reader;
 use crate::repair::shared::replay::SharedReplay;
 use crate::repair::single::replay::{Failure, Replay};
-use crate::snapshots::Snapshots;
+use crate::snapshots::{SnapshotFile, Snapshots};
 use crate::wal::create::holds_batches;
 
 /// The number of times that a log is read. It can look damaged while its writer is active.
@@ -52,8 +52,8 @@ pub struct Retained {
 
 #[derive(Clone)]
 enum Files {
-    Single(Arc<Mutex<Map>>, Arc<dyn SnapshotStore>),
-    Shared(GroupReader, Arc<dyn SnapshotStore>),
+    Single(Arc<Mutex<Map>>, Snapshots),
+    Shared(GroupReader, Snapshots),
     Backup(Arc<dyn SnapshotSource>),
 }
 
@@ -113,6 +113,17 @@ impl Retained {
         match &self.files {
             Files::Single(_, snapshots) | Files::Shared(_, snapshots) => snapshots.newest(),
             Files::Backup(state) => Ok(Some(Arc::clone(state))),
+        }
+    }
+
+    /// Opens the snapshots that end before `last`, oldest first.
+    ///
+    /// # Errors
+    /// The directory cannot be listed.
+    pub fn snapshots_before(&self, last: Index) -> Result<Vec<SnapshotFile>, DiskError> {
+        match &self.files {
+            Files::Single(_, snapshots) | Files::Shared(_, snapshots) => snapshots.before(last),
+            Files::Backup(_) => Ok(Vec::new()),
         }
     }
 
@@ -222,7 +233,7 @@ impl Attempt {
         let batch = state.batch;
         let root = ReplicaId { group: GroupId::ROOT, member: meta.identity.node_id };
         let snapshots = Snapshots::new(Arc::clone(disk), dir, meta.first_cluster_id);
-        let files = Files::Single(Arc::new(Mutex::new(map)), Arc::new(snapshots));
+        let files = Files::Single(Arc::new(Mutex::new(map)), snapshots);
         let retained = Retained { damage, ..Retained::of_replica(meta, root, state, files) };
         Ok(Self { groups: [(GroupId::ROOT, retained)].into(), batch, is_damage_at_end })
     }
@@ -240,7 +251,7 @@ impl Attempt {
                 state.log.truncate(index.prev());
                 Damage::new(dir, 0, format!("entry {index} of group {group} is lost"))
             });
-            let own = Files::Shared(files.reader(replica), files.snapshots(replica));
+            let own = Files::Shared(files.reader(replica), files.snapshot_dirs().of(replica));
             let retained = Retained::of_replica(meta, replica, state, own);
             groups.insert(group, Retained { damage, ..retained });
         }

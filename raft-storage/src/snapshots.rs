@@ -3,6 +3,7 @@
 //!
 //! ```text
 //!   00000000000003e8-0000000000000002.snap        up to index 1000, term 2 (hexadecimal)
+//!   0000000000000064-0000000000000001.past        replaced, and kept for a replay
 //!   00000000000007d0-0000000000000002.snap.tmp    being built
 //!   00000000000007d0-0000000000000002-5eed.part   being received in transfer 0x5eed
 //!
@@ -33,6 +34,7 @@
 mod directory;
 pub(crate) mod format;
 pub(crate) mod groups;
+mod past;
 mod sink;
 mod source;
 
@@ -40,7 +42,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use kontiki_core::{
-    LogPosition, Snapshot, SnapshotOffer, SnapshotSink, SnapshotSource, SnapshotStore,
+    Index, LogPosition, Snapshot, SnapshotOffer, SnapshotSink, SnapshotSource, SnapshotStore,
     SnapshotStoreError,
 };
 
@@ -166,9 +168,11 @@ impl Snapshots {
     }
 
     /// Removes all snapshots except the one marked at `last`, and all unfinished ones except
-    /// incoming snapshots that are newer.
-    pub(crate) fn keep_only(&self, last: LogPosition) -> Result<(), DiskError> {
+    /// incoming snapshots that are newer. The past of the marked file stays, from the log's `base` on.
+    pub(crate) fn keep_only(&self, last: LogPosition, base: Index) -> Result<(), DiskError> {
+        let past = self.resume_past(last, base)?;
         self.directory.remove(|name| match name {
+            Name::Past(other) => !past.contains(other),
             Name::Complete(other) => *other != last,
             Name::Building(_) => true,
             Name::Receiving(other, _) => other.index <= last.index,
@@ -223,7 +227,17 @@ impl SnapshotStore for Snapshots {
     }
 
     fn retain(&self, last: LogPosition) -> Result<(), SnapshotStoreError> {
+        self.retain_with_past(last, &[])
+    }
+
+    fn retain_with_past(
+        &self,
+        last: LogPosition,
+        from: &[Index],
+    ) -> Result<(), SnapshotStoreError> {
+        let past = self.keep_past(last, from)?;
         Ok(self.directory.remove(|name| match name {
+            Name::Past(other) => other.index < last.index && !past.contains(other),
             Name::Complete(other) => other.index < last.index,
             Name::Building(_) => true,
             Name::Receiving(other, _) => other.index <= last.index,

@@ -36,7 +36,7 @@ impl Deployment {
     }
 }
 
-/// The treatment of the entries before a change of the format or the version.
+/// The treatment of the entries up to the founding of a group, or its conversion from format 1.
 #[derive(Clone, Copy, PartialEq, Eq)]
 #[cfg_attr(not(all(feature = "wal", feature = "grpc-plaintext")), allow(dead_code))]
 pub(crate) enum OldEntries {

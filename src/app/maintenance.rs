@@ -26,6 +26,7 @@ use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use super::deployment::{Deployment, OldEntries};
 use super::service::{Facts, Service};
+use crate::engine::link::Request;
 use crate::engine::reads::Consistency;
 use crate::error::ExecuteError;
 use crate::peers::AnswerFn;
@@ -414,7 +415,7 @@ impl Service {
     }
 
     /// Takes a snapshot after each repair, each skip, and each change of the format or the version, so that
-    /// the next start need not execute the entries before it.
+    /// the next start need not execute the entries before it. Those entries stay for a replay.
     async fn compact(&self) {
         let mut pause = RETRY_AFTER;
         loop {
@@ -425,8 +426,10 @@ impl Service {
                 })
                 .await;
             self.link.release_log(released).await;
+            let changed_at = self.facts.borrow().overview.changed_at;
             // Ignore the error: it is logged, and the entries are still not covered then.
-            let _ = self.link.snapshot().await;
+            let _ =
+                self.link.snapshot_by(|caller| Request::ExtraSnapshot(changed_at, caller)).await;
             sleep(pause).await;
             pause = (2 * pause).min(SNAPSHOT_PAUSE_MAX);
         }
@@ -439,7 +442,10 @@ impl Service {
         // A new member must not execute a skipped command. It gets the snapshot if the first entry is gone.
         let first = facts.last_skipped.min(Index(1));
         let (covered, released) = match self.deployment {
-            Deployment::Node(OldEntries::Removed) => (status.snapshot, changed_at.max(first)),
+            Deployment::Node(OldEntries::Removed) => {
+                let unversioned = founded_at.max(facts.converted_at).max(changed_at.min(Index(1)));
+                (status.snapshot, unversioned.max(first))
+            }
             Deployment::Node(OldEntries::Retained) => (status.snapshot, Index::ZERO),
             // No release without versions can open a host, so a new group needs no file.
             Deployment::Hosted { .. } => (status.snapshot.max(founded_at), first),

@@ -27,7 +27,7 @@ use crate::error::{ExecuteError, NotExecuted};
 use crate::handle::sessions::Session;
 use crate::status::AppStatus;
 use crate::sync::SyncBoxed;
-use crate::sync::watch;
+use crate::sync::{lock, watch};
 
 /// The most queries that run on one replica at once, so that other groups find threads too.
 const QUERIES_MAX: Threshold = Threshold { usual: 8, shrunk: 1 };
@@ -66,6 +66,7 @@ pub(super) struct Facts {
     pub(super) usual_digest_time: Duration,
     pub(super) open_skips: Vec<Skip>,
     pub(super) last_skipped: Index,
+    pub(super) converted_at: Index,
     pub(super) has_warned_of_keys: bool,
     /// True once the node has caught up after its start, and was compared with the group.
     pub(super) has_joined: bool,
@@ -135,6 +136,7 @@ impl Unstarted {
         status.app = Some(AppStatus { version: app.constants().version, ..AppStatus::default() });
         let id = status.id;
         drop(status);
+        *lock(&link.changed_at) = Some(Index::ZERO);
         if let Deployment::Hosted { .. } = deployment {
             // Its host does not run it yet.
             view.change(|replica| replica.identify_on_host(id.get()));
@@ -205,6 +207,8 @@ impl Service {
                 facts.usual_digest_time = replica.usual_digest_time();
                 facts.open_skips = replica.open_skips().cloned().collect();
                 facts.last_skipped = replica.last_skipped();
+                facts.converted_at = replica.converted_at();
+                *lock(&self.link.changed_at) = Some(facts.overview.changed_at);
                 facts.has_background_work = replica.has_background_work();
                 self.warn_of_keys(facts, replica.key_bytes());
                 let Overview { active_version, repairs, rejected, state_bytes, .. } =

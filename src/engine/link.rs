@@ -89,6 +89,8 @@ pub(crate) struct Shared<R> {
     pub(crate) origin: OnceLock<u64>,
     /// Saves a state that is durable by itself, so that a snapshot can include all of it.
     pub(crate) save: OnceLock<Box<dyn Fn() -> Boxed<'static, ()> + Send + Sync>>,
+    /// The last change of an `App` that a replay may be unable to pass. `None` for other state machines.
+    pub(crate) changed_at: Mutex<Option<Index>>,
     /// Set by a host before the callers of a replica that is down get their errors.
     pub(crate) down: Mutex<Option<Box<ReplicaDown>>>,
     /// Set by a host while the group counts as removed. The replica then refuses even stale reads.
@@ -127,6 +129,9 @@ pub(crate) enum Request<R> {
     Transfer(Option<NodeId>, TransferCaller),
     Snapshot(SnapshotCaller),
     SnapshotFile(SnapshotCaller),
+    /// The two kinds of snapshots that keep the history, with [`Shared::changed_at`].
+    ExtraSnapshot(Index, SnapshotCaller),
+    ExtraSnapshotFile(Index, SnapshotCaller),
     ReleaseLog(Index),
     /// Passes no further entries to the state machine. The answer is the last one that it was given.
     HoldEntries(oneshot::Sender<Index>),
@@ -308,10 +313,17 @@ impl<R: Send + 'static> Link<R> {
     }
 
     pub(crate) async fn snapshot(&self) -> Result<Index, SnapshotError> {
+        self.snapshot_by(Request::Snapshot).await
+    }
+
+    pub(crate) async fn snapshot_by(
+        &self,
+        request: impl FnOnce(SnapshotCaller) -> Request<R>,
+    ) -> Result<Index, SnapshotError> {
         if let Some(save) = self.save.get() {
             save().await;
         }
-        let result = self.ask(Request::Snapshot, deadline(Duration::MAX)).await;
+        let result = self.ask(request, deadline(Duration::MAX)).await;
         result.unwrap_or(Err(SnapshotError::Stopped)).map_err(|error| self.explain(error))
     }
 

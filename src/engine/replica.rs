@@ -79,6 +79,8 @@ pub(crate) struct Replica<R> {
     snapshots: Arc<dyn SnapshotStore>,
     transfers: Transfers,
     space_watch: Option<kontiki_platform::JoinSet<()>>,
+    /// The last change of the `App`, as of the newest request for an extra snapshot.
+    changed_at: kontiki_core::Index,
     shutting_down: Option<ShuttingDown>,
     views: Views,
     commits: CommitTimer,

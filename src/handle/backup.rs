@@ -12,6 +12,7 @@ use tokio::time::{Instant, sleep};
 use crate::engine::link::{Link, Request};
 use crate::engine::reads::Consistency;
 use crate::error::{ReadError, SnapshotError, error_from};
+use crate::sync::lock;
 
 /// The pause after the first failed snapshot. It doubles after each further one.
 const FIRST_PAUSE: Duration = Duration::from_millis(10);
@@ -42,7 +43,8 @@ impl<R: Send + 'static> crate::handle::Handle<R> {
     ///
     /// The file is durable when the call returns. It replaces an earlier file at `path` atomically,
     /// and its directory must exist. The node first takes a snapshot, so its data directory needs
-    /// room for one. Writing has no timeout, and continues if the future is dropped.
+    /// room for one. An `App` also keeps the snapshot before it for a replay, until its log is next
+    /// compacted. Writing has no timeout, and continues if the future is dropped.
     ///
     /// # Errors
     /// See [`BackupError`]. The call needs a majority of the group.
@@ -91,7 +93,11 @@ impl<R: Send + 'static> Link<R> {
 
     async fn build_snapshot_file(&self) -> Result<Index, SnapshotError> {
         let (answer, answered) = oneshot::channel();
-        self.send(Request::SnapshotFile(answer)).await;
+        let request = match *lock(&self.changed_at) {
+            Some(changed_at) => Request::ExtraSnapshotFile(changed_at, answer),
+            None => Request::SnapshotFile(answer),
+        };
+        self.send(request).await;
         answered.await.unwrap_or(Err(SnapshotError::Stopped))
     }
 

@@ -13,6 +13,7 @@ mod durable;
 mod events;
 mod exchanged;
 mod given_ids;
+mod history;
 mod hosts;
 mod identity;
 mod in_memory;

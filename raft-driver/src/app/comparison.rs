@@ -117,6 +117,8 @@ pub(super) struct Comparison {
     /// The first [skip](super::skips) that waits for the other members.
     open_skip: Option<Index>,
     pub(super) naming: Naming,
+    /// True for a replay outside of a node, which can fetch no state.
+    pub(super) is_onlooker: bool,
 }
 
 /// The way in which findings name other members.
@@ -238,6 +240,13 @@ impl Comparison {
 
     /// Forgets all checks, because the state of `node` is the group's from `index` on.
     pub(super) fn force(&mut self, index: Index, node: u64) {
+        if self.is_onlooker {
+            // A state that differs stays wrong. For any other, the next check shows whether it is the forced one.
+            if !matches!(self.result.0, Standing::Diverged(_)) {
+                self.reset(index);
+            }
+            return;
+        }
         self.reset(index);
         self.forced = Some((node, index));
         self.update();
@@ -245,7 +254,8 @@ impl Comparison {
 
     /// Forgets all checks, because the state was replaced.
     pub(super) fn reset(&mut self, base: Index) {
-        *self = Self { node: self.node, naming: self.naming, base, ..Self::default() };
+        let Self { node, naming, is_onlooker, .. } = *self;
+        *self = Self { node, naming, is_onlooker, base, ..Self::default() };
     }
 
     /// Returns the standing, and the last check at which a majority agreed with this replica.

@@ -71,6 +71,8 @@ pub struct Replica<A: ?Sized> {
     fetched: Index,
     /// The entry that has founded the group, if this run has applied it.
     founded_at: Index,
+    /// The same for the entry that has converted the group from format 1.
+    converted_at: Index,
     /// The lock around this replica, which a standby needs.
     pub(super) view: Option<WeakView>,
     storage: Option<Box<saving::Storage>>,
@@ -269,6 +271,7 @@ impl<A: AnyApp> Replica<A> {
             replay: Replay::default(),
             fetched: Index::ZERO,
             founded_at: Index::ZERO,
+            converted_at: Index::ZERO,
             view: None,
             storage: None,
             checked: Index::ZERO,

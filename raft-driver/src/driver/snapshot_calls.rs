@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use kontiki_core::{Event, Index, Instant, Refusal, Snapshot, Ticket};
 
-use super::snapshots::Due;
+use super::snapshots::{Due, Extra};
 use super::{Driver, NoSnapshot, RequestResult, Task, Work, refuse_all};
 
 /// The callers that wait for a snapshot.
@@ -60,6 +60,10 @@ impl<W> Driver<W> {
             return refuse_all([waiter], Refusal::Overloaded, work);
         }
         if let Err(last) = self.snapshots.request(self.raft.applied_index()) {
+            if self.snapshots.is_extra(last) {
+                self.change_core(now, work, |raft, effects| raft.compact(now, effects));
+                self.follow_up(now, work);
+            }
             return self.end_when_recorded(vec![waiter], Err(NoSnapshot::NothingNew(last)), work);
         }
         self.snapshot_calls.any.push(waiter);
@@ -74,6 +78,38 @@ impl<W> Driver<W> {
         }
         self.snapshots.request_file();
         self.snapshot_calls.next_file.push(waiter);
+        self.follow_up(now, work);
+    }
+
+    /// Works like [`take_snapshot`](Self::take_snapshot), but does not shorten the history.
+    #[doc(hidden)]
+    pub fn take_extra_snapshot(&mut self, now: Instant, waiter: W, work: &mut Work<W>) {
+        self.take_extra(now, Extra::State, waiter, work);
+    }
+
+    /// Works like [`take_snapshot_file`](Self::take_snapshot_file), but does not shorten the history.
+    #[doc(hidden)]
+    pub fn take_extra_snapshot_file(&mut self, now: Instant, waiter: W, work: &mut Work<W>) {
+        self.take_extra(now, Extra::File, waiter, work);
+    }
+
+    /// Returns whether the job that retains the files from `last` on follows an extra snapshot.
+    #[doc(hidden)]
+    pub fn keeps_past_before(&self, last: Index) -> bool {
+        self.snapshots.is_extra(last) && self.snapshots.file().is_some()
+    }
+
+    fn take_extra(&mut self, now: Instant, extra: Extra, waiter: W, work: &mut Work<W>) {
+        if self.is_full() {
+            return refuse_all([waiter], Refusal::Overloaded, work);
+        }
+        if let Err(last) = self.snapshots.request_extra(extra, self.raft.applied_index()) {
+            return self.end_when_recorded(vec![waiter], Err(NoSnapshot::NothingNew(last)), work);
+        }
+        match extra {
+            Extra::State => self.snapshot_calls.any.push(waiter),
+            Extra::File => self.snapshot_calls.next_file.push(waiter),
+        }
         self.follow_up(now, work);
     }
 
@@ -93,11 +129,17 @@ impl<W> Driver<W> {
     pub(super) fn on_built(&mut self, now: Instant, snapshot: Snapshot, work: &mut Work<W>) {
         let last = snapshot.last.index;
         self.snapshots.on_built(now, &snapshot, &mut work.snapshots);
-        self.handle_event(now, Event::SnapshotTaken(snapshot), work);
+        self.record_snapshot(now, snapshot, work);
         let callers = mem::take(&mut self.snapshot_calls.any);
         self.end_when_recorded(callers, Ok(last), work);
         end(&mut self.snapshot_calls.this_file, &RequestResult::Snapshot(Ok(last)), work);
         self.follow_up(now, work);
+    }
+
+    fn record_snapshot(&mut self, now: Instant, snapshot: Snapshot, work: &mut Work<W>) {
+        self.raft.keep_old_entries(self.snapshots.is_extra(snapshot.last.index));
+        self.handle_event(now, Event::SnapshotTaken(snapshot), work);
+        self.raft.keep_old_entries(false);
     }
 
     /// Answers the callers once the log has recorded the newest snapshot. Until then, a restart
@@ -132,7 +174,7 @@ impl<W> Driver<W> {
                 let snapshot = self.raft.snapshot_at(index);
                 let taken = snapshot.as_ref().map(|it| it.last.index).ok_or(NoSnapshot::Failed);
                 if let Some(snapshot) = snapshot {
-                    self.handle_event(now, Event::SnapshotTaken(snapshot), work);
+                    self.record_snapshot(now, snapshot, work);
                 }
                 let callers = mem::take(&mut self.snapshot_calls.any);
                 self.end_when_recorded(callers, taken, work);

@@ -10,6 +10,9 @@
 //! For a durable state machine, the log is compacted without a snapshot file, and a peer gets the state as
 //! a stream. A file is built only for a backup or for a peer that takes no stream, and is removed when no
 //! peer has needed it for a while.
+//!
+//! An *extra* snapshot serves a backup or a change of an `App`, and must not shorten the history. It removes
+//! no entry for its age, and the policy does not count it, so the log is compacted when it would have been.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::error::Error;
@@ -113,7 +116,13 @@ pub(crate) struct Snapshots {
     durable_state: DurableState,
     /// The last entry of the newest snapshot that the log has recorded.
     taken: Index,
-    /// The size of the entries that were applied since.
+    /// The same without extra snapshots.
+    compacted: Index,
+    /// The last entry of the newest extra snapshot.
+    extra: Option<Index>,
+    requested_extra: Option<Extra>,
+    is_capture_extra: bool,
+    /// The size of the entries that were applied since `compacted`.
     bytes: u64,
     /// The time that they have taken, and the size of the last file. Zero unless files follow that size.
     apply_time: Duration,
@@ -144,6 +153,14 @@ enum Stage {
     Building,
 }
 
+/// The result that the caller of an extra snapshot needs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Extra {
+    /// A state from which the next start begins.
+    State,
+    File,
+}
+
 /// The work that is due.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Due {
@@ -159,6 +176,10 @@ impl Snapshots {
             policy,
             durable_state,
             taken,
+            compacted: taken,
+            extra: None,
+            requested_extra: None,
+            is_capture_extra: false,
             bytes: 0,
             apply_time: Duration::ZERO,
             file_bytes: 0,
@@ -195,16 +216,39 @@ impl Snapshots {
     /// # Errors
     /// The end of the last snapshot, if nothing was applied after it.
     pub(crate) fn request(&mut self, applied: Index) -> Result<(), Index> {
+        // The caller wants a shorter log, also if an extra snapshot serves it.
+        self.extra = None;
+        self.is_capture_extra = false;
+        if self.must_begin(applied)? {
+            self.is_overdue = true;
+            self.retry_at = None;
+        }
+        Ok(())
+    }
+
+    /// Makes an extra snapshot due. Fails like [`request`](Self::request), unless a file is needed.
+    pub(crate) fn request_extra(&mut self, extra: Extra, applied: Index) -> Result<(), Index> {
+        if extra == Extra::File || self.must_begin(applied)? {
+            self.requested_extra = self.requested_extra.max(Some(extra));
+            self.retry_at = None;
+        }
+        Ok(())
+    }
+
+    /// Returns whether only extra snapshots cover this index.
+    pub(crate) fn is_extra(&self, index: Index) -> bool {
+        self.compacted < index && index <= self.taken.max(self.extra.unwrap_or_default())
+    }
+
+    fn must_begin(&self, applied: Index) -> Result<bool, Index> {
         if self.stage != Stage::Idle {
-            return Ok(());
+            return Ok(false);
         }
         if self.durable_state.durable.map_or(applied, |durable| durable.min(applied)) <= self.taken
         {
             return Err(self.taken);
         }
-        self.is_overdue = true;
-        self.retry_at = None;
-        Ok(())
+        Ok(true)
     }
 
     /// Makes a file due, after the one in progress.
@@ -234,19 +278,29 @@ impl Snapshots {
         self.retry_at.take_if(|at| *at <= now);
         let may_build = self.stage == Stage::Idle && self.retry_at.is_none();
         let is_needed = self.is_file_requested || !self.wanted.is_empty();
-        if may_build && (is_needed || self.is_file_due(applied)) {
+        let is_regular = is_needed || self.is_file_due(applied);
+        let needs_file = |extra| extra == Extra::File || self.durable_state.durable.is_none();
+        if may_build && (is_regular || self.requested_extra.is_some_and(needs_file)) {
+            self.requested_extra = None;
+            self.is_capture_extra = !is_regular;
             self.is_file_requested = false;
             self.stage = Stage::Capturing;
-            (self.bytes, self.is_overdue) = (0, false);
-            self.apply_time = Duration::ZERO;
+            if is_regular {
+                (self.bytes, self.is_overdue) = (0, false);
+                self.apply_time = Duration::ZERO;
+            }
             return Some(Due::Capture);
         }
         let durable = self.durable_state.durable?.min(applied);
         // Building a file for a peer has failed, and the log was kept meanwhile.
         let is_overdue = self.is_overdue && durable > self.taken;
+        let extra = self.requested_extra.take_if(|extra| *extra == Extra::State);
         if !is_overdue && !self.is_due(durable) {
-            return None;
+            extra?;
+            self.extra = Some(durable);
+            return Some(Due::Compact(durable));
         }
+        self.compacted = durable;
         (self.taken, self.bytes, self.is_overdue) = (durable, 0, false);
         Some(Due::Compact(durable))
     }
@@ -269,8 +323,8 @@ impl Snapshots {
     }
 
     fn is_due(&self, covered: Index) -> bool {
-        let entries = covered.0.saturating_sub(self.taken.0);
-        entries >= self.policy.entries || (entries > 0 && self.bytes >= self.policy.bytes)
+        let entries = covered.0.saturating_sub(self.compacted.0);
+        covered > self.taken && (entries >= self.policy.entries || self.bytes >= self.policy.bytes)
     }
 
     /// Handles a captured state, of which a file is being built.
@@ -280,6 +334,9 @@ impl Snapshots {
 
     pub(crate) fn on_built(&mut self, now: Instant, snapshot: &Snapshot, jobs: &mut Jobs) {
         self.stage = Stage::Idle;
+        if std::mem::take(&mut self.is_capture_extra) {
+            self.extra = Some(snapshot.last.index);
+        }
         self.on_file(now, snapshot.last);
         for (peer, term) in std::mem::take(&mut self.wanted) {
             self.send(peer, term, Extent::File, jobs);
@@ -290,7 +347,8 @@ impl Snapshots {
     pub(crate) fn on_build_failed(&mut self, now: Instant) {
         self.stage = Stage::Idle;
         self.pause(now);
-        self.is_overdue = true;
+        self.is_overdue |= !std::mem::take(&mut self.is_capture_extra);
+        self.requested_extra = None;
         self.is_file_requested = false; // Its callers are told of the failure.
     }
 
@@ -393,6 +451,9 @@ impl Snapshots {
         let Some(mark) = &write.snapshot else { return };
         let last = mark.snapshot.last;
         self.taken = self.taken.max(last.index);
+        if self.extra != Some(last.index) {
+            self.compacted = self.compacted.max(last.index);
+        }
         let keep = if self.durable_state.file == Some(last) { last } else { mark.base };
         self.marks.push_back((write.ticket, keep));
     }

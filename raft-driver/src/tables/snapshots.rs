@@ -4,8 +4,8 @@
 use std::sync::Arc;
 
 use kontiki_core::{
-    LogPosition, ReplicaId, Snapshot, SnapshotOffer, SnapshotSink, SnapshotSource, SnapshotStore,
-    SnapshotStoreError,
+    Index, LogPosition, ReplicaId, Snapshot, SnapshotOffer, SnapshotSink, SnapshotSource,
+    SnapshotStore, SnapshotStoreError,
 };
 
 use super::database::{Database, Received, Space};
@@ -76,6 +76,11 @@ impl SnapshotStore for TableSnapshots {
     fn retain(&self, last: LogPosition) -> Result<()> {
         self.database.retain_received(self.id, last.index)?;
         self.files.retain(last)
+    }
+
+    fn retain_with_past(&self, last: LogPosition, from: &[Index]) -> Result<()> {
+        self.database.retain_received(self.id, last.index)?;
+        self.files.retain_with_past(last, from)
     }
 
     fn free_bytes(&self) -> Option<u64> {

@@ -137,7 +137,8 @@ impl SharedLog {
                     if self.kept.targets.iter().any(|(repairing, _)| *repairing == id) {
                         dirs.of(id).set_aside_after(replica.state.snapshot)?;
                     }
-                    dirs.of(id).keep_only(replica.state.snapshot)?;
+                    dirs.of(id)
+                        .keep_only(replica.state.snapshot, replica.state.log.base().index)?;
                 }
                 None => remove_snapshots(&*store.disk, &dir_of(&store.dir, id)),
             }

@@ -94,7 +94,7 @@ pub(crate) fn open(
     } else {
         UndoFile::list(disk, dir)?.iter().try_for_each(|file| remove_file(disk, &file.path))?;
     }
-    snapshots.keep_only(log.state.snapshot)?;
+    snapshots.keep_only(log.state.snapshot, log.state.log.base().index)?;
     Ok(Opened { log, store, segments: found.len() })
 }
 

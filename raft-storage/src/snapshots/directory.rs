@@ -35,11 +35,16 @@ impl Directory {
         Ok(names.iter().filter_map(|name| end_of(name)).collect())
     }
 
+    /// Returns the names of all snapshot files.
+    pub(super) fn names(&self) -> Result<Vec<Name>, DiskError> {
+        let names = list_dir_or_empty(&*self.disk, &self.dir)?;
+        Ok(names.iter().filter_map(|name| Name::parse(name)).collect())
+    }
+
     /// Removes the files selected by `is_unused`, except those that are being built.
     pub(super) fn remove(&self, is_unused: impl Fn(&Name) -> bool) -> Result<(), DiskError> {
         let mut is_changed = false;
-        let names = list_dir_or_empty(&*self.disk, &self.dir)?;
-        for name in names.iter().filter_map(|name| Name::parse(name)).filter(is_unused) {
+        for name in self.names()?.into_iter().filter(is_unused) {
             let path = self.dir.join(name.file());
             if !self.busy().contains(&path) {
                 self.disk

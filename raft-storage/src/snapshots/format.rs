@@ -25,6 +25,8 @@ const HEADER_BYTES_MAX: usize = 16 << 20;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Name {
     Complete(LogPosition),
+    /// A snapshot that only a replay reads.
+    Past(LogPosition),
     Building(LogPosition),
     /// The last entry and the transfer id.
     Receiving(LogPosition, u64),
@@ -35,6 +37,7 @@ impl Name {
         let stem = |last: &LogPosition| format!("{:016x}-{:016x}", last.index.0, last.term.0);
         match self {
             Self::Complete(last) => format!("{}.snap", stem(last)),
+            Self::Past(last) => format!("{}.past", stem(last)),
             Self::Building(last) => format!("{}.snap.tmp", stem(last)),
             Self::Receiving(last, transfer) => format!("{}-{transfer:x}.part", stem(last)),
         }
@@ -48,6 +51,7 @@ impl Name {
         let last = LogPosition { index, term: Term(numbers.next()??) };
         let found = match ending {
             "snap" => Self::Complete(last),
+            "past" => Self::Past(last),
             "snap.tmp" => Self::Building(last),
             "part" => Self::Receiving(last, numbers.next()??),
             _ => return None,
@@ -189,7 +193,7 @@ impl Trailer {
 pub(crate) fn end_of(name: &str) -> Option<LogPosition> {
     match Name::parse(name)? {
         Name::Complete(last) => Some(last),
-        Name::Building(_) | Name::Receiving(..) => None,
+        Name::Past(_) | Name::Building(_) | Name::Receiving(..) => None,
     }
 }
 

@@ -54,6 +54,18 @@ impl<R: Send + 'static> Replica<R> {
                 Request::SnapshotFile(it) => {
                     self.driver.take_snapshot_file(now, Caller::Snapshot(it), &mut self.work);
                 }
+                Request::ExtraSnapshot(changed_at, caller) => {
+                    self.changed_at = changed_at;
+                    self.driver.take_extra_snapshot(now, Caller::Snapshot(caller), &mut self.work);
+                }
+                Request::ExtraSnapshotFile(changed_at, caller) => {
+                    self.changed_at = changed_at;
+                    self.driver.take_extra_snapshot_file(
+                        now,
+                        Caller::Snapshot(caller),
+                        &mut self.work,
+                    );
+                }
                 Request::Saved(Ok(index)) => self.driver.on_durable(now, index, &mut self.work),
                 Request::ReleaseLog(index) => self.driver.release_log(index),
                 // Ignore the error: the repair ends only with the replica.
@@ -124,7 +136,10 @@ impl<R: Send + 'static> Replica<R> {
             Request::Read(_, it) => Caller::Read(it),
             Request::Change(_, it) => Caller::ChangeMembership(it),
             Request::Transfer(_, it) => Caller::TransferLeadership(it),
-            Request::Snapshot(it) | Request::SnapshotFile(it) => Caller::Snapshot(it),
+            Request::Snapshot(it)
+            | Request::SnapshotFile(it)
+            | Request::ExtraSnapshot(_, it)
+            | Request::ExtraSnapshotFile(_, it) => Caller::Snapshot(it),
             Request::ReleaseLog(_)
             | Request::HoldEntries(_)
             | Request::ReleaseEntries

@@ -3,7 +3,7 @@
 use std::panic::{self, AssertUnwindSafe};
 use std::sync::Arc;
 
-use kontiki_core::{Instant, NodeId, SnapshotSource, SnapshotStore, Term};
+use kontiki_core::{Instant, LogPosition, NodeId, SnapshotSource, SnapshotStore, Term};
 use kontiki_driver::{Captured, Input, SnapshotJob, build_snapshot, describe};
 
 use super::Replica;
@@ -43,13 +43,24 @@ impl<R: Send + 'static> Replica<R> {
                     self.transfers.cancel();
                     self.transport.cancel_snapshots();
                 }
-                SnapshotJob::Retain(last) => self.facilities.blocking.spawn(move || {
-                    if let Err(error) = store.retain(last) {
-                        tracing::warn!(%error, "cannot remove old snapshots");
-                    }
-                }),
+                SnapshotJob::Retain(last) => self.remove_before(store, last),
             }
         }
+    }
+
+    /// Removes the replaced files. After an extra snapshot, two stay for a replay: the oldest one that the log
+    /// continues, and the first one after the last change, because a replay may fail before that change.
+    fn remove_before(&self, store: Arc<dyn SnapshotStore>, last: LogPosition) {
+        let keeps_past = self.driver.keeps_past_before(last.index);
+        let base = self.driver.raft().base().index;
+        let from = [base, self.changed_at.max(base)];
+        self.facilities.blocking.spawn(move || {
+            let retained =
+                if keeps_past { store.retain_with_past(last, &from) } else { store.retain(last) };
+            if let Err(error) = retained {
+                tracing::warn!(%error, "cannot remove old snapshots");
+            }
+        });
     }
 
     fn open_newest(&mut self, store: Arc<dyn SnapshotStore>, peer: NodeId, term: Term) {

@@ -235,6 +235,7 @@ impl<R: Send + 'static> Replica<R> {
             first_id: Default::default(),
             origin: Default::default(),
             save: Default::default(),
+            changed_at: Default::default(),
             down: Mutex::default(),
             remnant: Mutex::default(),
         });
@@ -262,6 +263,7 @@ impl<R: Send + 'static> Replica<R> {
             snapshots,
             transfers: Transfers::default(),
             space_watch: None,
+            changed_at: kontiki_core::Index::ZERO,
             shutting_down: None,
             views: Views { leadership, members, applied, is_removed, status },
             commits,

@@ -94,6 +94,10 @@ impl Builder {
     /// Sets how long entries stay in the log after they were written, even if a snapshot covers
     /// them. A follower that was away for less receives entries instead of a snapshot. 60 s by
     /// default.
+    ///
+    /// A [`Replay`](crate::replay::Replay) from a backup needs the entries after that backup, so set more than
+    /// the time between two backups. The snapshots that an `App` takes for a backup, an activation or a forced
+    /// state remove only the entries beyond [`log_retention_bytes`](Self::log_retention_bytes).
     #[must_use]
     pub fn log_retention(mut self, time: Duration) -> Self {
         self.settings.engine.log_retention = Some(time);

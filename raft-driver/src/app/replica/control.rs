@@ -19,6 +19,11 @@ pub(super) const EFFECTIVE: Outcome = Outcome::Ticked;
 pub(super) const IGNORED: Outcome = Outcome::Forgotten;
 
 impl<A: AnyApp + ?Sized> Replica<A> {
+    /// Returns the entry that has converted the group from format 1, if this run has applied it.
+    pub fn converted_at(&self) -> Index {
+        self.converted_at
+    }
+
     /// Returns [`Outcome::Ticked`] if the entry has taken effect.
     pub(super) fn control(
         &mut self,
@@ -41,7 +46,10 @@ impl<A: AnyApp + ?Sized> Replica<A> {
                 self.on_report(node, Index(check), digests);
             }
             (_, Control::Force { node }) => self.force(at, node),
-            (Phase::Unconverted, Control::Convert) => self.group = Group::new(Format::Two, 1, at.0),
+            (Phase::Unconverted, Control::Convert) => {
+                self.group = Group::new(Format::Two, 1, at.0);
+                self.converted_at = at;
+            }
             (Phase::Founded, Control::BeginFormat3) => {
                 self.group.begin_format(Format::Three.into())
             }

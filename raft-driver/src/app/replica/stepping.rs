@@ -35,6 +35,11 @@ impl<A: App> Replica<A> {
         self.last_reported.clear();
     }
 
+    /// Marks this replica as a replay, which continues with its own state after a forced one.
+    pub fn become_onlooker(&mut self) {
+        self.comparison.is_onlooker = true;
+    }
+
     /// Returns whether this state is not the result of these entries, which end at its index. A state has the
     /// time of day of its last check, in which two groups differ even if they have executed the same commands.
     pub fn contradicts(&self, entries: impl Iterator<Item = Entry>) -> bool {

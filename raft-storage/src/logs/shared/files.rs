@@ -216,7 +216,15 @@ impl SnapshotStore for GroupSnapshots {
     }
 
     fn retain(&self, last: LogPosition) -> Result<(), SnapshotStoreError> {
-        let retained = self.files.snapshot_dirs().of(self.replica).retain(last);
+        self.retain_with_past(last, &[])
+    }
+
+    fn retain_with_past(
+        &self,
+        last: LogPosition,
+        from: &[Index],
+    ) -> Result<(), SnapshotStoreError> {
+        let retained = self.files.snapshot_dirs().of(self.replica).retain_with_past(last, from);
         // The log may be deleting the same files.
         if self.files.index().is_removed(self.replica) { Ok(()) } else { retained }
     }

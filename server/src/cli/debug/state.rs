@@ -46,8 +46,7 @@ pub(super) fn print(selection: &Selection, output: &mut dyn Write) -> Result<(),
 }
 
 fn print_group(files: &Files, group: GroupId, output: &mut dyn Write) -> Result<(), Failure> {
-    const ADVICE: &str = "use kontiki::replay, or take a backup; a replay of that node's directory then \
-                          begins at the backup";
+    const ADVICE: &str = "use kontiki::replay, or take a backup";
     let retained = files.group(group).map_err(Failure::new)?;
     let last = retained.log.last_index();
     let Some((index, mut snapshot)) = files.newest_state(group).map_err(Failure::new)? else {
