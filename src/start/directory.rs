@@ -3,14 +3,16 @@
 //! The snapshots and tables of a user's log are in a folder that is named after the incarnation of that log.
 //! No other log uses that name, and the folder shows that the node has had a log.
 
-use kontiki_core::{LogPosition, Membership, NodeId, RepairTarget};
+use std::path::PathBuf;
+
+use kontiki_core::{LogPosition, Membership, NodeId, RepairTarget, Saved};
 use kontiki_driver::life::OldLog;
 use kontiki_storage::internal::{open_snapshots, set_aside_log};
 use kontiki_storage::{Archive, Identity, Owner, Recovered, Wal, list_or_empty};
 
 use super::archive::restore_host;
 use super::causes::{create_error, open_error, storage_error};
-use super::disaster::restore_log;
+use super::disaster::{restore_beside_own_log, restore_log};
 use super::log::Log;
 use super::own_log::OwnLog;
 use super::plan::{Plan, Program};
@@ -48,14 +50,20 @@ impl Directory {
             }
             return Ok((Self::default(), built_in));
         };
-        if built_in.is_some() || plan.intent.has_backup {
+        if built_in.is_some() {
             return Err(StartError::Settings(format!(
-                "{dir} contains a built-in log or a restored backup, which Builder::log would ignore; \
+                "{dir} contains a built-in log, which Builder::log would ignore; \
                  leave that setting out, or replace this member by one with an empty directory"
             )));
         }
         let (log, recovered) = own.open()?;
         let found = recovered.as_ref().map(|recovered| recovered.identity);
+        if plan.intent.has_backup && found.is_some() && find_folder(plan)?.is_none() {
+            return Err(StartError::Settings(format!(
+                "{dir} is ready for a restore, but the log of Builder::log is not empty; pass an empty \
+                 log, or the directory that belongs to this one"
+            )));
+        }
         let lost_log = find_folder(plan)?.filter(|_| found.is_none()).map(|folder| {
             Kind::NoLog.error(format!(
                 "the log of Builder::log is empty, but {dir} contains {folder} of an earlier one; to \
@@ -93,6 +101,16 @@ impl Directory {
     pub(super) async fn found(&mut self, plan: &Plan) -> Result<OpenLog, StartError> {
         let founders = plan.founders()?.clone();
         let identity = new_identity(plan.intent.id, plan.intent.cluster_id.unwrap_or_default());
+        if let Some(backup) = &plan.settings.backup
+            && let Some((mut log, _)) = self.own.take()
+        {
+            // The snapshot comes first, so that a log never lacks it.
+            let dir = folder(plan, identity);
+            let (identity, saved) =
+                restore_beside_own_log(plan, backup, dir, identity, founders.clone()).await?;
+            let recovered = log.create(identity, &founders, &saved)?;
+            return with_folder(plan, log, recovered);
+        }
         match &plan.settings.backup {
             Some(backup)
                 if plan.program == Program::Host && Archive::is_at(&*plan.options.disk, backup) =>
@@ -144,7 +162,7 @@ impl Directory {
             let created = Wal::create(&plan.settings.data_dir, identity, members, &plan.options);
             return created.map(built_in).map_err(create_error);
         };
-        let recovered = log.create(identity, members)?;
+        let recovered = log.create(identity, members, &Saved::first_start(members.clone()))?;
         with_folder(plan, log, recovered)
     }
 }
@@ -159,10 +177,14 @@ fn built_in((log, recovered): (Wal, Recovered)) -> OpenLog {
 }
 
 fn with_folder(plan: &Plan, log: OwnLog, recovered: Recovered) -> Result<OpenLog, StartError> {
-    let Identity { cluster_id, incarnation, .. } = recovered.identity;
-    let dir = plan.settings.data_dir.join(format!("{OWN_LOG_FOLDER}{incarnation:016x}"));
+    let cluster_id = recovered.identity.cluster_id;
+    let dir = folder(plan, recovered.identity);
     let snapshots = open_snapshots(plan.options.disk.clone(), &dir, cluster_id, recovered.snapshot);
     Ok((Log::Own { log, snapshots: snapshots.map_err(storage_error)?, dir }, recovered))
+}
+
+fn folder(plan: &Plan, identity: Identity) -> PathBuf {
+    plan.settings.data_dir.join(format!("{OWN_LOG_FOLDER}{:016x}", identity.incarnation))
 }
 
 /// Returns the name of a folder for a user's log.

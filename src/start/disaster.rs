@@ -1,11 +1,12 @@
 //! Starts a new group after the loss of an old one: from a backup, or from one surviving directory.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use kontiki_core::{Membership, NodeId};
+use kontiki_core::{Membership, NodeId, Saved};
 use kontiki_driver::life::Recovery;
 use kontiki_platform::{Platform, spawn_blocking};
+use kontiki_storage::internal::restore_snapshot;
 use kontiki_storage::{
     Identity, OpenError, Owner, RecoverError, Recovered, Restore, Wal, is_successor, recover_once,
 };
@@ -36,6 +37,26 @@ pub(super) async fn restore_log(
     tracing::info!(backup = %backup.display(), identity = %recovered.identity,
         last = ?recovered.snapshot, term = %recovered.hard_state.term, "restored a backup");
     Ok((log, recovered))
+}
+
+/// Writes the snapshot of a founder with a log of its own into `dir`. Returns the beginning of that log.
+pub(super) async fn restore_beside_own_log(
+    plan: &Plan,
+    backup: &Path,
+    dir: PathBuf,
+    identity: Identity,
+    founders: Membership,
+) -> Result<(Identity, Saved), StartError> {
+    let now = time_for_term().await;
+    let file = backup.to_owned();
+    let options = plan.options.clone();
+    let restored = spawn_blocking(move || {
+        restore_snapshot(&dir, identity, &founders, Restore::new(&file, now), &options)
+    });
+    let (identity, saved) = restored.await.map_err(storage_error)?.map_err(restore_error)?;
+    tracing::info!(backup = %backup.display(), %identity, last = ?saved.snapshot,
+        term = %saved.hard_state.term, "restored a backup");
+    Ok((identity, saved))
 }
 
 /// Performs the recovery that the settings ask for, unless it is done. `cluster_id` is that

@@ -41,6 +41,8 @@ pub trait RecoverableLog: LogStore {
     /// Replaces the contents of the log by this label and this state, which has no entries. The change is
     /// atomic and durable. The node replaces an existing log only if that log has no entries.
     ///
+    /// Store all of `saved`: after a restore, it has a term and a snapshot, and the log begins after that snapshot.
+    ///
     /// # Errors
     /// Fails if the log cannot be written.
     fn create(&mut self, label: &[u8], saved: &Saved) -> Result<(), Self::Error>;
@@ -76,20 +78,21 @@ impl OwnLog {
         &mut self,
         identity: Identity,
         founders: &Membership,
+        saved: &Saved,
     ) -> Result<Recovered, StartError> {
         let Identity { cluster_id, node_id, incarnation } = identity;
         let numbers = [cluster_id, node_id.get(), incarnation].map(u64::to_le_bytes);
         let label = [&[FORMAT], numbers.as_flattened(), &founders.encode()].concat();
-        let saved = Saved::first_start(founders.clone());
-        self.remember(&Knowledge::default()).map_err(failed("write"))?;
-        self.log().create(&label, &saved).map_err(failed("create"))?;
-        let is_new = |found: &Recovered| found.identity == identity && is_unused(found);
-        self.recover()?.filter(is_new).ok_or_else(|| {
-            storage_error(
-                "the log of Builder::log does not recover what it was created with; correct \
-                 RecoverableLog::create and recover",
-            )
-        })
+        let mut knowledge = Knowledge::default();
+        knowledge.backup_term = saved.snapshot.term;
+        self.remember(&knowledge).map_err(failed("write"))?;
+        self.log().create(&label, saved).map_err(failed("create"))?;
+        let is_new = |found: &Recovered| {
+            found.identity == identity
+                && found.hard_state == saved.hard_state
+                && found.log.last() == saved.log.last()
+        };
+        self.recover()?.filter(is_new).ok_or_else(incomplete)
     }
 
     fn recover(&mut self) -> Result<Option<Recovered>, StartError> {
@@ -103,6 +106,13 @@ impl OwnLog {
             )
         })?;
         let Saved { hard_state, log, memberships, snapshot, repair_target, .. } = saved;
+        // Without this check, a log that has dropped the state of a restore would found an empty group.
+        let backup_term = self.knowledge().backup_term;
+        if backup_term.0 > 0
+            && (log.base().term.min(snapshot.term) < backup_term || hard_state.term <= backup_term)
+        {
+            return Err(incomplete());
+        }
         let remembered = self.knowledge().repair_target.filter(|target| target.last > log.last());
         Ok(Some(Recovered {
             identity,
@@ -147,6 +157,13 @@ fn read_label(label: &[u8]) -> Option<(Identity, Membership)> {
     let identity =
         Identity { cluster_id: next()?, node_id: NodeId::new(next()?)?, incarnation: next()? };
     Some((identity, Membership::decode(rest).ok()?))
+}
+
+fn incomplete() -> StartError {
+    storage_error(
+        "the log of Builder::log does not recover what it was created with; correct \
+         RecoverableLog::create and recover",
+    )
 }
 
 fn failed(action: &str) -> impl FnOnce(Described) -> StartError {

@@ -121,7 +121,6 @@ fn join_unless_founder(settings: &mut Settings) -> Result<(), StartError> {
 fn check_parts(settings: &Settings, program: Program) -> Result<(), StartError> {
     let of_log = [
         ("start_host", program == Program::Host),
-        ("found_from_backup", settings.backup.is_some()),
         ("recover", settings.recovery.is_some()),
         ("return_after_removal", settings.returns),
         ("segment_bytes", settings.segment_bytes.is_some()),

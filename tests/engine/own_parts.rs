@@ -52,7 +52,6 @@ fn a_setting_that_needs_the_built_in_part_is_refused_before_anything_is_opened()
         let secret =
             Secret::new("0123456789abcdeffedcba98765432100f1e2d3c4b5a69788796a5b4c3d2e1f0");
         let cases = [
-            (log().found_from_backup("/backup"), "log supports found_from_backup;"),
             (log().recover(1, 0), "log supports recover;"),
             (
                 log().auto_join(JoinAs::Voter).return_after_removal(),

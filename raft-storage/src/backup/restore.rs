@@ -11,16 +11,17 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use kontiki_core::{HardState, Index, Membership, Snapshot, SnapshotSource, Term, TermRuns};
+use kontiki_core::{HardState, Index, Membership, Saved, Snapshot, SnapshotSource, Term, TermRuns};
 
 use crate::backup::archive::Archive;
 use crate::backup::successor::{first_term, successor_id};
 use crate::backup::{Backup, BackupError, BackupWriter, open_verified};
+use crate::disk::DiskError;
 use crate::format::checksum::Crc32c;
 use crate::format::state::State;
 use crate::options::{Identity, Options};
-use crate::snapshots::Snapshots;
 use crate::snapshots::format::{Header, Name};
+use crate::snapshots::{SnapshotFile, Snapshots};
 use crate::wal::Wal;
 use crate::wal::create::EmptyDir;
 use crate::wal::recovered::Recovered;
@@ -49,6 +50,13 @@ impl<'a> Restore<'a> {
         let term = first_term(backup.snapshot.last.term, self.now);
         term.ok_or_else(|| BackupError::NoTermLeft { file: self.file.to_owned() })
     }
+
+    fn open(&self, options: &Options) -> Result<SnapshotFile, BackupError> {
+        if Archive::is_at(&*options.disk, self.file) {
+            return Err(BackupError::OfAllGroups { file: self.file.to_owned() });
+        }
+        open_verified(&*options.disk, self.file)
+    }
 }
 
 impl Wal {
@@ -69,10 +77,7 @@ impl Wal {
         restore: Restore<'_>,
         options: &Options,
     ) -> Result<(Self, Recovered), BackupError> {
-        if Archive::is_at(&*options.disk, restore.file) {
-            return Err(BackupError::OfAllGroups { file: restore.file.to_owned() });
-        }
-        let source = open_verified(&*options.disk, restore.file)?;
+        let source = restore.open(options)?;
         let backup = Backup::of(&source);
         restore_from(
             &backup,
@@ -84,6 +89,38 @@ impl Wal {
             options,
         )
     }
+}
+
+/// Restores a backup for a log that is stored elsewhere: writes the snapshot into `dir`, which it creates. Returns
+/// the identity and the state with which that log must begin. They equal those of [`Wal::restore`].
+///
+/// # Errors
+/// See [`BackupError`]. Nothing is changed unless the backup is intact.
+pub fn restore_snapshot(
+    dir: &Path,
+    identity: Identity,
+    founders: &Membership,
+    restore: Restore<'_>,
+    options: &Options,
+) -> Result<(Identity, Saved), BackupError> {
+    let source = restore.open(options)?;
+    let backup = Backup::of(&source);
+    let last = backup.snapshot.last;
+    let saved = Saved {
+        hard_state: HardState {
+            term: restore.first_term(&backup)?,
+            vote: None,
+            commit: last.index,
+        },
+        log: TermRuns::starting_after(last),
+        snapshot: last,
+        ..Saved::first_start(founders.clone())
+    };
+    let cluster_id =
+        successor_id(identity.cluster_id, fingerprint(&backup, founders, identity.cluster_id));
+    options.disk.create_dir(dir).map_err(|error| DiskError::new("create", dir, 0, error))?;
+    write_snapshot(&source, dir, cluster_id, Arc::new(founders.clone()), options)?;
+    Ok((Identity { cluster_id, ..identity }, saved))
 }
 
 /// Creates a log that begins in `term` with `source`, which is all or a part of `backup`.
@@ -109,6 +146,18 @@ pub(super) fn restore_from(
     state.snapshot = last;
     state.hard_state = HardState { term, vote: None, commit: last.index };
 
+    write_snapshot(source, dir, cluster_id, membership, options)?;
+    Ok(empty.create_log(founders, state)?)
+}
+
+fn write_snapshot(
+    source: &dyn SnapshotSource,
+    dir: &Path,
+    cluster_id: u64,
+    membership: Arc<Membership>,
+    options: &Options,
+) -> Result<(), BackupError> {
+    let last = source.snapshot().last;
     let snapshot = Snapshot { last, membership, membership_index: Index::ZERO };
     let header = Header { first_cluster_id: cluster_id, snapshot };
     let path = dir.join(Name::Complete(last).file());
@@ -116,7 +165,7 @@ pub(super) fn restore_from(
     let mut writer = BackupWriter::begin(Arc::clone(&options.disk), &path, temporary, header)?;
     writer.copy(source)?;
     writer.finish_checked(source.len_bytes(), source.check())?;
-    Ok(empty.create_log(founders, state)?)
+    Ok(())
 }
 
 /// Returns a checksum of everything on which the founders must agree.

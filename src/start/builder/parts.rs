@@ -16,7 +16,9 @@ impl Builder {
     /// disk, so [`rejoin`](Self::rejoin) replaces a member that has lost its log. A node whose directory
     /// shows that it had a log [never founds](Self::never_found) a group.
     ///
-    /// The start refuses [`found_from_backup`](Self::found_from_backup), [`recover`](Self::recover),
+    /// [`found_from_backup`](Self::found_from_backup) needs an empty log and an empty directory.
+    ///
+    /// The start refuses [`recover`](Self::recover),
     /// [`return_after_removal`](Self::return_after_removal), [`segment_bytes`](Self::segment_bytes) and
     /// [`start_host`](Self::start_host). Kontiki does not scrub, repair or measure your log, and does not
     /// start a node that has lost a snapshot which it needs.

@@ -224,3 +224,48 @@ async fn callers_and_the_command_line_reach_the_node() {
     assert_eq!(state.expect("answers").into_inner().role, "leader");
     node.shutdown().await;
 }
+
+#[test]
+fn a_backup_founds_a_group_on_own_logs_and_a_built_in_one() {
+    simulate(async {
+        let site = Site::new(3);
+        let (nodes, old_logs) = establish(&site).await;
+        let backup = site.path("backup");
+        nodes[0].node.backup(&backup).await.expect("written");
+        site.share(1, &backup);
+        nodes[0].add("lost").await;
+        let old_term = nodes[0].node.status().leadership.term;
+        stop(nodes).await;
+        (1..=3).for_each(|number| site.lose_disk(number));
+        let founder = |number| site.founder(number).found_from_backup(&backup);
+        assert_fails(
+            on_log(founder(1), &old_logs[0]).open().await,
+            Kind::Settings,
+            "pass an empty log",
+        );
+
+        let mut logs: [MemoryLog; 2] = Default::default();
+        let missing = on_log(site.founder(1).found_from_backup("/missing"), &logs[0]);
+        assert!(missing.open().await.is_err());
+        for expected in [&["a", "b"][..], &["a", "b", "b"]] {
+            let mut nodes = Vec::new();
+            for builder in [on_log(founder(1), &logs[0]), on_log(founder(2), &logs[1]), founder(3)]
+            {
+                nodes.push(Running::start(builder).await);
+            }
+            nodes[0].add("b").await;
+            for running in &nodes {
+                assert_eq!(running.read().await, expected);
+                assert!(running.node.status().leadership.term.0 > old_term.0 + 1_000_000);
+            }
+            stop(nodes).await;
+        }
+
+        // A log whose `create` stores only the members looks like this.
+        let (label, saved) = logs[0].recover().expect("read").expect("created");
+        let empty = Saved::first_start((*saved.memberships[0].1).clone());
+        logs[0].create(&label, &empty).expect("written");
+        let error = on_log(founder(1), &logs[0]).open().await.expect_err("refused").to_string();
+        assert!(error.contains("RecoverableLog::create"), "{error}");
+    });
+}
