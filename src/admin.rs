@@ -6,10 +6,12 @@
 mod groups;
 mod placement;
 
+use std::any::Any;
 use std::sync::{Arc, OnceLock, Weak};
 
 use kontiki_core::{
-    AfterLeaving, ChangeError, ChangeSet, Index, Member, MemberState, NodeId, SnapshotSource,
+    AfterLeaving, ChangeError, ChangeSet, GroupId, Index, Member, MemberState, NodeId,
+    SnapshotSource,
 };
 use kontiki_grpc::internal::operator::{
     AppState, Failure, MemberView, NodeState, Operated, PlaceAction, PlacementState, Replication,
@@ -17,11 +19,16 @@ use kontiki_grpc::internal::operator::{
 };
 use tokio::time::timeout_at;
 
+use crate::app::Service;
+use crate::app::relay::Relay;
 use crate::engine::reads::Consistency;
-use crate::error::{ChangeMembershipError, TransferLeadershipError};
+use crate::error::{ActivateError, ChangeMembershipError, ExecuteError, TransferLeadershipError};
 use crate::handle::{Handle, WeakHandle};
 use crate::host::{HostError, HostService};
 use crate::status::{AppStatus, GivenId, PeerStatus, Status};
+
+/// The service of the `App` on a node, once it has started.
+pub(crate) type AppSlot = Arc<OnceLock<Weak<Service>>>;
 
 /// The node behind the admin service. It does not keep the node running.
 pub(crate) struct Admin<R> {
@@ -30,11 +37,13 @@ pub(crate) struct Admin<R> {
     node: OnceLock<WeakHandle<R>>,
     /// Empty unless the node is the root of a host.
     host: Weak<HostService>,
+    /// `None` for a `StateMachine`.
+    app: Option<AppSlot>,
 }
 
 impl<R: Send + 'static> Admin<R> {
-    pub(crate) fn new(cluster: u64, host: Weak<HostService>) -> Self {
-        Self { cluster, node: OnceLock::new(), host }
+    pub(crate) fn new(cluster: u64, host: Weak<HostService>, app: Option<AppSlot>) -> Self {
+        Self { cluster, node: OnceLock::new(), host, app }
     }
 
     pub(crate) fn on_started(&self, node: &Handle<R>) {
@@ -58,6 +67,16 @@ impl<R: Send + 'static> Admin<R> {
         host.has_root()
             .then_some(host)
             .ok_or_else(|| Failure::Unavailable("the host is starting".to_owned()))
+    }
+
+    async fn service_of(&self, group: GroupId) -> Result<Arc<dyn Relay>, Failure> {
+        if group != GroupId::ROOT {
+            return self.host()?.local().service_of(group).await.map_err(host_failure);
+        }
+        let app = self.app.as_ref().ok_or_else(Failure::not_an_app)?;
+        self.check_leader().map_err(|_| no_leader())?;
+        let starting = || Failure::Refused("the node is starting or stopping; retry".to_owned());
+        Ok(app.get().and_then(Weak::upgrade).ok_or_else(starting)?)
     }
 
     fn node(&self) -> Result<Handle<R>, Failure> {
@@ -110,6 +129,19 @@ impl<R: Send + 'static> Operated for Admin<R> {
         })
     }
 
+    async fn activate_version(&self, group: GroupId, version: u32) -> Result<(), Failure> {
+        self.service_of(group).await?.activate(version).await.map_err(|error| match error {
+            ActivateError::Call(cause) => execute_failure(cause),
+            refusal => Failure::Refused(refusal.to_string()),
+        })
+    }
+
+    async fn force_state(&self, group: GroupId) -> Result<(), Failure> {
+        let service: Arc<dyn Any + Send + Sync> = self.service_of(group).await?;
+        let service = service.downcast::<Service>().map_err(|_| Failure::not_an_app())?;
+        service.force_state().await.map_err(execute_failure)
+    }
+
     async fn place(&self, action: Option<PlaceAction>) -> Result<PlacementState, Failure> {
         self.check_leader()?;
         placement::place(&*self.host()?, action).await.map_err(host_failure)
@@ -140,6 +172,13 @@ fn change_failure(error: ChangeMembershipError) -> Failure {
         }
         E::Unknown => Failure::Unavailable(error.to_string()),
         _ => Failure::Refused(error.to_string()),
+    }
+}
+
+fn execute_failure(error: ExecuteError) -> Failure {
+    match error {
+        ExecuteError::NotExecuted(reason) => Failure::Refused(reason.to_string()),
+        _ => Failure::Unavailable(error.to_string()),
     }
 }
 

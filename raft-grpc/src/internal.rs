@@ -39,9 +39,9 @@ pub mod operator {
     pub use tonic::async_trait;
 
     pub use crate::protocol::proto::{
-        AppState, BackupPart, BackupRequest, GroupIds, GroupState, HostState, InspectRequest,
-        MemberView, NodeState, PlaceRequest, PlacedHost, PlacementState, ReplaceRequest,
-        ReplicaMove, Replication, TransferRequest, operator_client::OperatorClient,
+        ActivateRequest, AppState, BackupPart, BackupRequest, ForceRequest, GroupIds, GroupState,
+        HostState, InspectRequest, MemberView, NodeState, PlaceRequest, PlacedHost, PlacementState,
+        ReplaceRequest, ReplicaMove, Replication, TransferRequest, operator_client::OperatorClient,
         place_request::Action as PlaceAction,
     };
     pub use crate::services::admin::{Access, Failure, Operated, change_request};

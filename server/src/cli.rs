@@ -3,6 +3,7 @@
 //! Commands exit with 0 on success, 1 on failure and 2 for invalid arguments. `serve`, `status`,
 //! `elect`, `lock` and `wal` have further exit codes, which their help lists.
 
+mod app;
 pub(crate) mod cert;
 mod connect;
 mod debug;
@@ -77,6 +78,9 @@ enum Command {
     /// List and change the members, and transfer leadership
     #[command(subcommand)]
     Member(member::MemberCommand),
+    /// Activate a version of an embedded service, or choose its state after all replicas have diverged
+    #[command(subcommand)]
+    App(app::AppCommand),
     /// Drain hosts of an embedded service, pin its groups, and pause their placement
     #[command(subcommand)]
     Placement(placement::PlacementCommand),
@@ -139,6 +143,7 @@ pub fn main() -> ExitCode {
         Command::Witness => elect::witness(),
         Command::Status(args) => status::run(args),
         Command::Member(command) => member::run(command),
+        Command::App(command) => app::run(command),
         Command::Placement(command) => placement::run(command),
         Command::Auth(command) => users::auth(command),
         Command::User(command) => users::user(command),

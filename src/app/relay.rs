@@ -21,7 +21,7 @@ use super::identity::AppId;
 use super::querying::{Queried, QueryCall};
 use super::service::Service;
 use crate::engine::link::deadline;
-use crate::error::NotExecuted;
+use crate::error::{ActivateError, NotExecuted};
 use crate::handle::sessions::{Proposal, Route, Session, Unanswered};
 
 /// The result of a proposal on behalf of another process: an answer, or an [`Unanswered`] on the wire. It
@@ -178,6 +178,9 @@ pub(crate) trait Relay: Any + Send + Sync {
     }
 
     fn answer(&self, call: QueryCall) -> Boxed<'_, Queried>;
+
+    /// Activates a version for an operator.
+    fn activate(&self, version: u32) -> Boxed<'_, Result<(), ActivateError>>;
 }
 
 impl dyn Relay {
@@ -228,6 +231,10 @@ pub(crate) fn stamp(session: &Session) -> Stamp {
 }
 
 impl Relay for Service {
+    fn activate(&self, version: u32) -> Boxed<'_, Result<(), ActivateError>> {
+        self.activate_version(version)
+    }
+
     fn session(&self) -> &Session {
         &self.session
     }

@@ -331,7 +331,7 @@ impl Service {
     }
 
     /// See [`Node::force_state`](super::Node::force_state).
-    pub(super) fn force_state(&self) -> Boxed<'_, Result<(), ExecuteError>> {
+    pub(crate) fn force_state(&self) -> Boxed<'_, Result<(), ExecuteError>> {
         Box::pin(async {
             if self.look(Replica::is_lost).await {
                 let reason = "this node has lost its state; choose another one";

@@ -46,7 +46,7 @@ impl Service {
         [&self.version().to_le_bytes()[..], &[FormatNumber::NEWEST.0]].concat().into()
     }
 
-    fn activate_version(&self, version: u32) -> Boxed<'_, Result<(), ActivateError>> {
+    pub(super) fn activate_version(&self, version: u32) -> Boxed<'_, Result<(), ActivateError>> {
         Box::pin(self.activate(version))
     }
 

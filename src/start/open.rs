@@ -314,6 +314,7 @@ fn finish(plan: &Plan, intent: Intent, begun: Begun) -> Result<Opened, StartErro
         log,
         recovered,
         database: None,
+        app: None,
         has_tables: false,
         table_cache_bytes: settings.table_cache_bytes,
     })

@@ -25,6 +25,7 @@ use super::log::Log;
 use super::metadata;
 use super::own_transport::StartOwnTransport;
 use super::provisional::Newcomer;
+use crate::admin::AppSlot;
 use crate::app::typed::Typed;
 use crate::app::{Deployment, OldEntries, Service};
 use crate::database::OpenDatabase;
@@ -86,6 +87,7 @@ pub struct Opened {
     pub(super) recovered: Recovered,
     /// Set for an `App`.
     pub(super) database: Option<OpenDatabase>,
+    pub(super) app: Option<AppSlot>,
     pub(super) has_tables: bool,
     pub(super) table_cache_bytes: Option<usize>,
 }
@@ -184,13 +186,15 @@ impl Opened {
     ) -> Result<StartedApp, StartError> {
         let deployment = Deployment::Node(OldEntries::Removed);
         let unstarted = Service::prepare(app, machine.view(), deployment);
-        let opened = self.load(&machine)?;
+        let mut opened = self.load(&machine)?;
+        let slot = Arc::clone(opened.app.insert(AppSlot::default()));
         let access = opened.access();
         let callers = opened.callers.clone();
         let hosting = host.map(|host| opened.hosting(host)).transpose()?;
         let (handle, _, host) =
             opened.start_for(AnyMachine::new(machine), Some(access), hosting, None)?;
         let service = unstarted.start(handle.link());
+        slot.get_or_init(|| Arc::downgrade(&service));
         if let Some(host) = &host {
             host.on_root_started(&service);
         }

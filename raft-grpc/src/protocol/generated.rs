@@ -2183,6 +2183,27 @@ pub mod questions_server {
     }
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ActivateRequest {
+    /// Zero for a single group, and for the root of hosts.
+    #[prost(uint64, tag = "1")]
+    pub group: u64,
+    #[prost(uint32, tag = "2")]
+    pub version: u32,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct VersionActivated {}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ForceRequest {
+    /// Zero for a single group, and for the root of hosts.
+    #[prost(uint64, tag = "1")]
+    pub group: u64,
+    /// The node or host that the operator has chosen. Any other one refuses the call.
+    #[prost(fixed64, tag = "2")]
+    pub node: u64,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct StateForced {}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct InspectRequest {}
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct NodeState {
@@ -2733,6 +2754,53 @@ pub mod operator_client {
                 .insert(GrpcMethod::new("kontiki.raft.v1.Operator", "Place"));
             self.inner.unary(req, path, codec).await
         }
+        /// Activates a version of the service.
+        pub async fn activate_version(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ActivateRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::VersionActivated>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::protocol::codec::StreamCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/kontiki.raft.v1.Operator/ActivateVersion",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("kontiki.raft.v1.Operator", "ActivateVersion"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Declares the state of this node to be that of its group.
+        pub async fn force_state(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ForceRequest>,
+        ) -> std::result::Result<tonic::Response<super::StateForced>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::protocol::codec::StreamCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/kontiki.raft.v1.Operator/ForceState",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("kontiki.raft.v1.Operator", "ForceState"));
+            self.inner.unary(req, path, codec).await
+        }
     }
 }
 /// Generated server implementations.
@@ -2801,6 +2869,19 @@ pub mod operator_server {
             &self,
             request: tonic::Request<super::PlaceRequest>,
         ) -> std::result::Result<tonic::Response<super::PlacementState>, tonic::Status>;
+        /// Activates a version of the service.
+        async fn activate_version(
+            &self,
+            request: tonic::Request<super::ActivateRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::VersionActivated>,
+            tonic::Status,
+        >;
+        /// Declares the state of this node to be that of its group.
+        async fn force_state(
+            &self,
+            request: tonic::Request<super::ForceRequest>,
+        ) -> std::result::Result<tonic::Response<super::StateForced>, tonic::Status>;
     }
     #[derive(Debug)]
     pub struct OperatorServer<T> {
@@ -3170,6 +3251,92 @@ pub mod operator_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = PlaceSvc(inner);
+                        let codec = crate::protocol::codec::StreamCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/kontiki.raft.v1.Operator/ActivateVersion" => {
+                    #[allow(non_camel_case_types)]
+                    struct ActivateVersionSvc<T: Operator>(pub Arc<T>);
+                    impl<T: Operator> tonic::server::UnaryService<super::ActivateRequest>
+                    for ActivateVersionSvc<T> {
+                        type Response = super::VersionActivated;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ActivateRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Operator>::activate_version(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ActivateVersionSvc(inner);
+                        let codec = crate::protocol::codec::StreamCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/kontiki.raft.v1.Operator/ForceState" => {
+                    #[allow(non_camel_case_types)]
+                    struct ForceStateSvc<T: Operator>(pub Arc<T>);
+                    impl<T: Operator> tonic::server::UnaryService<super::ForceRequest>
+                    for ForceStateSvc<T> {
+                        type Response = super::StateForced;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ForceRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Operator>::force_state(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ForceStateSvc(inner);
                         let codec = crate::protocol::codec::StreamCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(

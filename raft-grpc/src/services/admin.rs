@@ -9,7 +9,7 @@ mod backup;
 use std::fmt;
 use std::sync::{Arc, OnceLock};
 
-use kontiki_core::{Change, ChangeSet, Index, NodeId, SnapshotSource};
+use kontiki_core::{Change, ChangeSet, GroupId, Index, NodeId, SnapshotSource};
 use tokio::sync::Semaphore;
 use tonic::{Request, Response, Status, async_trait};
 
@@ -53,6 +53,16 @@ pub trait Operated: Send + Sync + 'static {
         Err(Failure::not_a_host())
     }
 
+    /// Activates a version of the service in a group.
+    async fn activate_version(&self, _: GroupId, _version: u32) -> Result<(), Failure> {
+        Err(Failure::not_an_app())
+    }
+
+    /// Declares the state of this node's replica to be that of the group.
+    async fn force_state(&self, _: GroupId) -> Result<(), Failure> {
+        Err(Failure::not_an_app())
+    }
+
     /// Directs the placement of groups, and returns its state afterwards.
     async fn place(&self, _: Option<PlaceAction>) -> Result<PlacementState, Failure> {
         Err(Failure::not_a_host())
@@ -70,6 +80,11 @@ pub enum Failure {
 }
 
 impl Failure {
+    /// Returns the refusal of a call that only an `App` takes.
+    pub fn not_an_app() -> Self {
+        Self::Refused("this group runs a StateMachine; use this command on an App".to_owned())
+    }
+
     /// Returns the refusal of a call that only hosts take.
     pub fn not_a_host() -> Self {
         Self::Refused("this node runs a single group; use this command on hosts".to_owned())
@@ -253,6 +268,33 @@ impl Operator for AdminService {
         request: Request<BackupRequest>,
     ) -> Result<Response<backup::Parts>, Status> {
         self.send_backup(request, Scope::AllGroups).await
+    }
+
+    async fn activate_version(
+        &self,
+        request: Request<proto::ActivateRequest>,
+    ) -> Result<Response<proto::VersionActivated>, Status> {
+        let node = &self.admit(&request)?.node;
+        let proto::ActivateRequest { group, version } = *request.get_ref();
+        log(&request, &format!("activate version {version} in group {group}"));
+        node.activate_version(GroupId(group), version).await?;
+        Ok(Response::new(proto::VersionActivated {}))
+    }
+
+    async fn force_state(
+        &self,
+        request: Request<proto::ForceRequest>,
+    ) -> Result<Response<proto::StateForced>, Status> {
+        let node = &self.admit(&request)?.node;
+        let proto::ForceRequest { group, node: chosen } = *request.get_ref();
+        log(&request, &format!("force the state of group {group}"));
+        if chosen != self.id.get() {
+            return Err(Status::failed_precondition(
+                "another node has answered; pass an address that leads only to the chosen node",
+            ));
+        }
+        node.force_state(GroupId(group)).await?;
+        Ok(Response::new(proto::StateForced {}))
     }
 
     async fn place(

@@ -99,6 +99,12 @@ impl Connect {
         Self { access, ..self.clone() }.client().map(Group)
     }
 
+    /// Returns one client of an embedded group for each endpoint.
+    pub(super) fn nodes(&self) -> Result<Vec<Group>, Failure> {
+        let only = |url: &ClientUrl| Self { endpoints: vec![url.clone()], ..self.clone() }.group();
+        self.endpoints.iter().map(only).collect()
+    }
+
     /// Returns the flags with which another command in a shell reaches `endpoints` with the same
     /// credentials. The password is left out, so that command asks for it.
     pub(super) fn flags_for(&self, endpoints: &[String]) -> String {

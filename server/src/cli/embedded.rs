@@ -5,8 +5,9 @@
 
 use kontiki::kontiki_core::ChangeSet;
 use kontiki::kontiki_grpc::internal::operator::{
-    BackupPart, BackupRequest, InspectRequest, NodeState, OperatorClient, PlaceAction,
-    PlaceRequest, PlacementState, ReplaceRequest, TransferRequest, change_request,
+    ActivateRequest, BackupPart, BackupRequest, ForceRequest, InspectRequest, NodeState,
+    OperatorClient, PlaceAction, PlaceRequest, PlacementState, ReplaceRequest, TransferRequest,
+    change_request,
 };
 use kontiki_client::{Client, ClientError, Retry};
 use tonic::{Code, Streaming};
@@ -56,6 +57,20 @@ impl Group {
         };
         let answer = self.0.call(Retry::Never, TransferRequest { to }, call).await;
         Ok(answer.map_err(failure)?.leader)
+    }
+
+    pub(super) async fn activate_version(&self, request: ActivateRequest) -> Result<(), Failure> {
+        let call = |channel, request| async move {
+            OperatorClient::new(channel).activate_version(request).await
+        };
+        self.0.call(Retry::Never, request, call).await.map(drop).map_err(failure)
+    }
+
+    pub(super) async fn force_state(&self, request: ForceRequest) -> Result<(), Failure> {
+        let call = |channel, request| async move {
+            OperatorClient::new(channel).force_state(request).await
+        };
+        self.0.call(Retry::Never, request, call).await.map(drop).map_err(failure)
     }
 
     /// Directs placement, which can be repeated, and returns its state afterwards.

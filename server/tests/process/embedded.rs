@@ -6,6 +6,7 @@ mod debug;
 mod group;
 mod members;
 mod placement;
+mod remedies;
 
 use kontiki::membership::{Change, ChangeSet};
 use kontiki::{GroupId, StartError, StopReason};

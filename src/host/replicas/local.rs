@@ -8,6 +8,7 @@ use kontiki_driver::sessions::Answer;
 use tokio::sync::{mpsc, oneshot};
 
 use super::engine::{Call, HostGroups};
+use crate::app::relay::Relay;
 use crate::engine::link::Link;
 use crate::host::cluster::Cluster;
 use crate::host::error::HostError;
@@ -80,6 +81,11 @@ impl LocalHost {
         let (result, durable) =
             self.call(|groups| (change(&mut groups.host), groups.durable())).await?;
         durable.await.map(|()| result).map_err(|_| HostError::Stopped)
+    }
+
+    /// Returns the service of a replica, for an operator.
+    pub(crate) async fn service_of(&self, group: GroupId) -> Result<Arc<dyn Relay>, HostError> {
+        Ok(Arc::clone(&self.in_time(group, self.started(group)).await?.service))
     }
 
     /// Returns the replica of a group, as soon as it has started.

@@ -203,6 +203,10 @@ impl MachineService {
 }
 
 impl Relay for MachineService {
+    fn activate(&self, version: u32) -> Boxed<'_, Result<(), ActivateError>> {
+        Box::pin(self.activate_version(version))
+    }
+
     fn session(&self) -> &Session {
         &self.session
     }

@@ -123,7 +123,7 @@ impl Opened {
             TransportKind::BuiltIn(transport, events) => (transport, events),
             TransportKind::Own(endpoint) => return own_services(endpoint),
         };
-        let admin = Arc::new(Admin::new(self.cluster_id(), host));
+        let admin = Arc::new(Admin::new(self.cluster_id(), host, self.app.take()));
         if let Some(access) = operators {
             transport.serve_operators(access, admin.clone());
         }

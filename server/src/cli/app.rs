@@ -1,0 +1,104 @@
+//! The command `kontiki app`: the remedies for an embedded service that does not serve.
+
+use std::process::ExitCode;
+
+use clap::{Args, Subcommand, value_parser};
+use futures_util::future::join_all;
+use kontiki::kontiki_grpc::internal::operator::{ActivateRequest, ForceRequest, NodeState};
+
+use super::ids::{MemberArg, in_group, is_named};
+use super::{Connect, Failure, block_on, show};
+
+#[derive(Subcommand)]
+pub(super) enum AppCommand {
+    /// Activate a version once all members run it; this cannot be undone
+    ActivateVersion(ActivateArgs),
+    /// Let all replicas take the state of one member; use this only if no node serves
+    ForceState(ForceArgs),
+}
+
+#[derive(Args)]
+pub(super) struct ActivateArgs {
+    /// App::VERSION of the new release
+    #[arg(value_name = "VERSION", value_parser = value_parser!(u32).range(1..))]
+    number: u32,
+    #[command(flatten)]
+    target: Target,
+}
+
+#[derive(Args)]
+pub(super) struct ForceArgs {
+    /// Id of the node or host whose state is kept; it must be among the endpoints
+    member: MemberArg,
+    /// Confirm that the other replicas lose everything in which they differ
+    #[arg(long, required = true)]
+    accept_that_data_may_be_lost: bool,
+    #[command(flatten)]
+    target: Target,
+}
+
+#[derive(Args)]
+struct Target {
+    /// Group on hosts, in decimal; 0 is the root
+    #[arg(long, value_name = "ID", default_value_t = 0)]
+    group: u64,
+    #[command(flatten)]
+    connect: Connect,
+}
+
+pub(super) fn run(command: AppCommand) -> Result<ExitCode, Failure> {
+    match command {
+        AppCommand::ActivateVersion(args) => block_on(activate(args))?,
+        AppCommand::ForceState(args) => block_on(force(args))?,
+    }
+}
+
+/// Asks one endpoint after the other, because a node may have diverged, and a host may lack the group.
+async fn activate(ActivateArgs { number, target }: ActivateArgs) -> Result<ExitCode, Failure> {
+    let mut reasons = Vec::new();
+    for node in target.connect.nodes()? {
+        match node.activate_version(ActivateRequest { group: target.group, version: number }).await
+        {
+            Ok(()) => return show(format!("Version {number} is active\n").as_bytes()),
+            Err(failure) => reasons.push(failure.to_string()),
+        }
+    }
+    reasons.dedup();
+    Err(Failure::new(reasons.join("\n")))
+}
+
+async fn force(ForceArgs { member, target, .. }: ForceArgs) -> Result<ExitCode, Failure> {
+    let Target { group, connect } = target;
+    let id = member.in_group(&connect.group()?.inspect().await?)?;
+    let nodes = connect.nodes()?;
+    let asked = nodes.iter().map(async |node| Some((node, node.inspect().await.ok()?)));
+    let answers: Vec<_> = join_all(asked).await.into_iter().flatten().collect();
+    let is_chosen = |state: &NodeState| {
+        state.members.iter().any(|member| member.id == state.node && is_named(member, id))
+    };
+    let Some((node, chosen)) = answers.iter().find(|(_, state)| is_chosen(state)) else {
+        return Err(Failure::new(format!(
+            "no endpoint answers as member {member}; start it, and pass its address in --endpoints"
+        )));
+    };
+    if !is_sound(chosen, group)
+        && let Some((_, sound)) = answers.iter().find(|(_, state)| is_sound(state, group))
+    {
+        return Err(Failure::new(format!(
+            "member {} has not diverged, and would lose acknowledged results; choose that member, or stop it first",
+            in_group(sound, sound.node)
+        )));
+    }
+    node.force_state(ForceRequest { group, node: chosen.node }).await?;
+    let name = in_group(chosen, chosen.node);
+    show(format!("The group takes the state of member {name}\n").as_bytes())
+}
+
+/// Returns whether a node reports a replica of the group that is not known to differ.
+fn is_sound(node: &NodeState, group: u64) -> bool {
+    if group == 0 {
+        return node.app.as_ref().is_some_and(|app| app.divergence.is_none());
+    }
+    let mut listed = node.host.iter().flat_map(|host| &host.listed);
+    listed.any(|replica| replica.id == group && replica.failure.is_none())
+}
