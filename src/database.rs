@@ -73,6 +73,8 @@ enum Fault {
     NewerFormat(u32),
     #[error("is in use by another process; stop that process")]
     Locked,
+    #[error("was changed by its node while it was read; retry, stop the node, or read a backup")]
+    Changed,
     #[error("cannot be used: {0}; correct the cause, and start again")]
     Failed(String),
 }
@@ -105,7 +107,7 @@ impl OpenDatabase {
             let kind = match file.fault() {
                 Some(Fault::Damaged(_)) => continue, // The file was set aside.
                 Some(Fault::NewerFormat(_)) => Kind::NewerFormat,
-                Some(Fault::Locked) => Kind::Locked,
+                Some(Fault::Locked | Fault::Changed) => Kind::Locked,
                 Some(Fault::Failed(_)) | None => Kind::Storage,
             };
             return Err(kind.error(message));

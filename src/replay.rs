@@ -35,7 +35,7 @@ use kontiki_storage::internal::{Retained, RetainedError};
 
 use crate::error::error_from;
 use crate::start::import::{ImportError, save_at};
-use files::{Files, Saved, tables_error};
+use files::{Files, Saved};
 pub use source::Source;
 
 /// The advice for a state before the range.
@@ -156,7 +156,8 @@ impl<A: App> Replay<A> {
     /// The tables cannot be read.
     pub fn read<T>(&self, read: impl FnOnce(&A) -> T) -> Result<T, ReplayError> {
         let view = self.machine.view();
-        view.look(|replica| replica.guarded(|replica| read(replica.state()))).map_err(tables_error)
+        view.look(|replica| replica.guarded(|replica| read(replica.state())))
+            .map_err(ReplayError::unreadable)
     }
 
     /// Executes the next command, and returns it. Returns `None` at the end of the log. Commands of timers

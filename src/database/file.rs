@@ -12,6 +12,7 @@ use std::sync::{Arc, Mutex, OnceLock};
 use std::{io, iter};
 
 use kontiki_driver::protocol::{Blob, Change, Direction, Store, StoreView, StoredRows};
+use kontiki_storage::internal::read_full;
 use kontiki_storage::{Access, Disk, DiskFile, DiskLock};
 use tokio::sync::Notify;
 
@@ -41,8 +42,8 @@ pub(super) struct Health {
     disk: Arc<dyn Disk>,
     path: PathBuf,
     fault: OnceLock<Fault>,
-    /// Set if a fault must neither be logged nor rename the file.
-    is_read_only: bool,
+    /// Set if a fault must neither be logged nor rename the file: the header before the first read.
+    read_only: Option<Header>,
     needs_merge: AtomicBool,
     news: Arc<Notify>,
 }
@@ -203,12 +204,13 @@ impl Health {
     }
 
     pub(super) fn of_read_only(disk: Arc<dyn Disk>, path: PathBuf) -> Arc<Self> {
-        Arc::new(Self { is_read_only: true, ..Self::intact(disk, path, Arc::default()) })
+        let read_only = Some(header(&*disk, &path));
+        Arc::new(Self { read_only, ..Self::intact(disk, path, Arc::default()) })
     }
 
     fn intact(disk: Arc<dyn Disk>, path: PathBuf, news: Arc<Notify>) -> Self {
         let fault = OnceLock::new();
-        Self { disk, path, fault, is_read_only: false, needs_merge: false.into(), news }
+        Self { disk, path, fault, read_only: None, needs_merge: false.into(), news }
     }
 
     #[cfg_attr(not(feature = "tables"), allow(dead_code))]
@@ -220,8 +222,10 @@ impl Health {
     /// Records a fault unless there is one. Returns the message of the first one.
     pub(super) fn fail(&self, fault: Fault) -> String {
         let first = self.fault.get_or_init(|| {
-            if self.is_read_only {
-                return fault;
+            if let Some(first) = &self.read_only {
+                // A writer reuses the pages of a header only after it has written another one.
+                let has_changed = *first != header(&*self.disk, &self.path);
+                return if has_changed { Fault::Changed } else { fault };
             }
             tracing::error!(file = %self.path.display(), %fault, "the file of the tables has failed");
             match matches!(fault, Fault::Damaged(_)).then(|| self.set_aside()) {
@@ -260,6 +264,15 @@ impl Health {
         let dir = self.path.parent().filter(|dir| !dir.as_os_str().is_empty());
         self.disk.sync_dir(dir.unwrap_or(Path::new(".")))
     }
+}
+
+/// The first sector of a file, unless it cannot be read.
+type Header = Option<Vec<u8>>;
+
+fn header(disk: &dyn Disk, path: &Path) -> Header {
+    let mut sector = vec![0; 512];
+    read_full(&*disk.open(path, Access::Read).ok()?, &mut sector, 0).ok()?;
+    Some(sector)
 }
 
 pub(super) fn delete(disk: &dyn Disk, path: &Path) {

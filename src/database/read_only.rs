@@ -1,6 +1,7 @@
 //! Opens a file of tables without changing it, and without its lock.
 //!
 //! If a node writes the file meanwhile, the checksums and generations of the pages turn that into an error.
+//! Such an error counts as damage only if the header of the file is still the same.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -29,15 +30,24 @@ pub(crate) fn read_database(
     if disk.open(path, Access::Read).is_err_and(|error| error.kind() == io::ErrorKind::NotFound) {
         return Ok(None);
     }
-    let btree = open(disk, path, owner).map_err(|fault| format!("{} {fault}", path.display()))?;
+    let health = Health::of_read_only(Arc::clone(disk), path.to_owned());
+    let btree = open_with(disk, path, owner, &health).map_err(|fault| health.fail(fault))?;
     Database::open(Arc::new(ReadOnly(Mutex::new(btree))), Box::new(|| ())).map(Some)
 }
 
 pub(super) fn open(disk: &Arc<dyn Disk>, path: &Path, owner: u64) -> Result<Btree, Fault> {
+    open_with(disk, path, owner, &Health::of_read_only(Arc::clone(disk), path.to_owned()))
+}
+
+fn open_with(
+    disk: &Arc<dyn Disk>,
+    path: &Path,
+    owner: u64,
+    health: &Arc<Health>,
+) -> Result<Btree, Fault> {
     let file = disk.open(path, Access::Read)?;
     let overlay = Overlay { len: Mutex::new(file.len()?), file, sectors: Mutex::default() };
-    let health = Health::of_read_only(Arc::clone(disk), path.to_owned());
-    Btree::open(Arc::new(overlay), owner, None, &health)
+    Btree::open(Arc::new(overlay), owner, None, health)
 }
 
 struct ReadOnly(Mutex<Btree>);

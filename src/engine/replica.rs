@@ -80,7 +80,7 @@ pub(crate) struct Replica<R> {
     transfers: Transfers,
     space_watch: Option<kontiki_platform::JoinSet<()>>,
     /// The last change of the `App`, as of the newest request for an extra snapshot.
-    changed_at: kontiki_core::Index,
+    changed_at: Index,
     shutting_down: Option<ShuttingDown>,
     views: Views,
     commits: CommitTimer,

@@ -79,7 +79,7 @@ impl Files {
                 Ok(Some((source.snapshot().last.index, Box::new(SourceReader::new(source)))))
             }
             Some(Saved::Tables(database, id)) => {
-                let saved = database.saved_snapshot(id).map_err(tables_error)?;
+                let saved = database.saved_snapshot(id).map_err(ReplayError::unreadable)?;
                 Ok(saved.map(|(index, state)| (index, Box::new(state) as StateReader)))
             }
         }
@@ -93,7 +93,7 @@ impl Files {
         let Some((id, owner)) = self.group(group)?.owner else { return Ok(None) };
         let open =
             || Ok(read_database(&self.disk, &self.path.join(FILE_NAME), owner)?.map(Arc::new));
-        let database = self.tables.get_or_init(open).clone().map_err(tables_error)?;
+        let database = self.tables.get_or_init(open).clone().map_err(ReplayError::unreadable)?;
         let database = database.filter(|database| database.saved_index(id) > Index::ZERO);
         Ok(database.map(|database| Saved::Tables(database, id)))
     }
@@ -118,10 +118,4 @@ impl Saved {
             Self::Tables(..) => true,
         }
     }
-}
-
-pub(super) fn tables_error(reason: impl std::fmt::Display) -> ReplayError {
-    ReplayError::Unreadable(format!(
-        "{reason}; tables also look damaged while their node writes them, so stop it, or use a backup"
-    ))
 }

@@ -141,10 +141,10 @@ async fn tables_are_replayed_from_the_directory_or_from_a_backup() {
     let backup = node.backup(site.path("backup")).await.expect("written").snapshot.last.index;
     let second = execute(&node, Command::Finish("b".into())).await;
     node.shutdown().await;
-    // The backup has left a snapshot file, which the tables soon replace.
+    // The backup has left snapshot files, which the tables soon replace.
     let snapshots = contents(&site.path(1))
         .into_keys()
-        .filter(|path| path.extension() == Some("snap".as_ref()));
+        .filter(|path| path.extension().is_some_and(|end| end == "snap" || end == "past"));
     snapshots.for_each(|path| std::fs::remove_file(path).expect("removed"));
     let done =
         |queue: &Queue| Vec::from_iter(queue.tables.range(DONE, ..).map(|(_, at)| Index(at)));
@@ -258,4 +258,34 @@ async fn a_log_is_read_while_its_node_writes_it() {
     });
     reading.await.expect("no panic");
     writing.abort();
+}
+
+#[tokio::test]
+async fn tables_that_change_while_they_are_read_are_not_called_damaged() {
+    let site = Site::new(1);
+    let node = start(&site).await;
+    let rewrite = async || {
+        let commands = (0..1000).map(|job| execute(&node, Command::Finish(format!("{job:0200}"))));
+        futures_util::future::join_all(commands).await;
+        drop(node.snapshot().await);
+    };
+    let open = || {
+        let files = kontiki::internal::Files::open(&site.path(1)).expect("opens");
+        files.newest_state(GroupId::ROOT).map(|state| state.expect("saved").1)
+    };
+    rewrite().await;
+    let mut state = std::iter::repeat_with(open).take(100).find_map(Result::ok).expect("opens");
+    for _ in 0..6 {
+        rewrite().await;
+    }
+    let error = state.read_to_end(&mut Vec::new()).expect_err("its pages are reused").to_string();
+    assert!(error.contains("was changed by its node") && !error.contains("damaged"), "{error}");
+
+    node.shutdown().await;
+    let file = site.path(1).join("tables.db");
+    let mut bytes = std::fs::read(&file).expect("read");
+    bytes[8192..].fill(7);
+    std::fs::write(&file, bytes).expect("written");
+    let error = open().err().expect("refused").to_string();
+    assert!(error.contains("is damaged"), "{error}");
 }
