@@ -48,9 +48,10 @@ const SWEEP_MS: u64 = 1000;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Context {
-    /// The index of the command's entry in the log. Each command has a larger one than all before.
+    /// The index of the command's entry in the log. It grows with each command, but **goes back with a
+    /// restore** or a recovery. For an id that leaves the group, use the pair of `term` and `index`.
     pub index: Index,
-    /// The term of the leader that appended the entry.
+    /// The term of the leader that appended the entry. Like a fencing token, it grows with a restore too.
     pub term: Term,
     /// The replicated clock: the time for which the group had run when its leader took the command.
     ///

@@ -8,6 +8,9 @@ use super::runner::Host;
 
 /// The pause above which the user hears of the remedies.
 const LONG: Duration = Duration::from_millis(100);
+const ADVICE: &str = "set App::STANDBY, or keep the data in tables";
+const ADVICE_WITH_TABLES: &str =
+    "move the large fields into the tables, or implement App::cheap_copy";
 
 /// The pauses of one replica.
 #[derive(Default)]
@@ -16,9 +19,22 @@ pub(super) struct Pauses {
     pub(super) host: Option<Arc<dyn Host>>,
     total_ns: AtomicU64,
     has_warned: AtomicBool,
+    has_tables: bool,
 }
 
 impl Pauses {
+    /// Returns the pauses of a state with tables, which cannot have a standby.
+    pub(super) fn with_tables(wants_standby: bool) -> Self {
+        // A host has thousands of replicas.
+        static HAS_WARNED: AtomicBool = AtomicBool::new(false);
+        if wants_standby && !HAS_WARNED.swap(true, Relaxed) {
+            tracing::warn!(
+                "App::STANDBY has no effect on a state with tables; {ADVICE_WITH_TABLES}"
+            );
+        }
+        Self { has_tables: true, ..Self::default() }
+    }
+
     pub(super) fn now(&self) -> Duration {
         self.host.as_ref().map(|host| host.now()).unwrap_or_default()
     }
@@ -38,10 +54,8 @@ impl Pauses {
         let pause = self.now().saturating_sub(start);
         self.add(pause);
         if pause > LONG && !self.has_warned.swap(true, Relaxed) {
-            tracing::warn!(
-                ?pause,
-                "commands wait while the state is captured; set App::STANDBY, or keep the data in tables"
-            );
+            let advice = if self.has_tables { ADVICE_WITH_TABLES } else { ADVICE };
+            tracing::warn!(?pause, "commands wait while the state is captured; {advice}");
         }
         (result, pause)
     }

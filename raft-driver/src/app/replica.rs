@@ -247,7 +247,10 @@ impl<A: AnyApp> Replica<A> {
         Ok(Self {
             app: Executor {
                 savepoint: Savepoint::new(&state, first.bytes, rows.clone())?,
-                pauses: Pauses::default(),
+                pauses: match rows {
+                    Some(_) => Pauses::with_tables(state.app_type().has_standby),
+                    None => Pauses::default(),
+                },
                 state,
                 rows,
                 state_bytes: first.bytes,

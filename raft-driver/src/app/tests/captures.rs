@@ -226,3 +226,17 @@ fn long_pauses_cause_one_warning() {
     });
     assert_eq!((counts, pauses.total().as_millis()), ([0, 1, 1], 5201));
 }
+
+#[test]
+fn a_state_with_tables_hears_once_that_it_has_no_standby_and_is_never_advised_one() {
+    let warnings = Arc::new(AtomicU32::new(0));
+    let _second = tracing::Dispatch::new(Advice(Arc::default()));
+    let _subscribed = tracing::subscriber::set_default(Advice(Arc::clone(&warnings)));
+    let counts = [false, true, true].map(|wants_standby| {
+        let mut pauses = pauses::Pauses::with_tables(wants_standby);
+        pauses.host = Some(Arc::new(IdleHost));
+        pauses.measure(|| NOW.set(NOW.get() + Duration::from_secs(1)));
+        warnings.load(Ordering::SeqCst)
+    });
+    assert_eq!(counts, [0, 1, 1]);
+}
