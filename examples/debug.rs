@@ -6,9 +6,10 @@
 //!   run DIR COMMAND...      executes commands, which are given in JSON, and prints the jobs
 //!   commands DIR            prints the commands that were executed
 //!   state DIR INDEX         prints the jobs after an entry
-//!   undo DIR                finds the command that has emptied the queue, and saves the state before it
+//!   before DIR              finds the command that has emptied the queue, and saves the state before it
 //!   restore DIR BACKUP      founds a new group from a backup, and prints its jobs
 //! ```
+//! A restore gives up all later commands. The example `undo` keeps them.
 
 use std::hint::black_box;
 
@@ -57,8 +58,8 @@ async fn main() -> Result<(), Failure> {
         ["restore", dir, backup] => run(node(dir).found_from_backup(backup), &[]).await,
         ["commands", dir] => Ok(print_commands(dir)?),
         ["state", dir, index] => Ok(print_state(dir, Index(index.parse()?))?),
-        ["undo", dir] => Ok(undo(dir)?),
-        _ => Err("expected run, commands, state, undo or restore, and a directory".into()),
+        ["before", dir] => Ok(save_before(dir)?),
+        _ => Err("expected run, commands, state, before or restore, and a directory".into()),
     }
 }
 
@@ -91,7 +92,7 @@ fn print_state(dir: &str, index: Index) -> Result<(), kontiki::Error> {
     Ok(())
 }
 
-fn undo(dir: &str) -> Result<(), kontiki::Error> {
+fn save_before(dir: &str) -> Result<(), kontiki::Error> {
     let mut replay = Replay::open(dir, Queue::default)?;
     if let Some(found) = replay.find(|queue| queue.jobs.is_empty())? {
         println!("{:?} has emptied the queue", found.command);

@@ -3,10 +3,14 @@
 //! The object store of `objects.rs` on several processes, with a client that is no member. While the client
 //! writes, one host joins, one is killed for good and one leaves. Then all is restored from a backup.
 
+#[path = "outbox/feed.rs"]
+mod feed;
+
 use std::path::Path;
 use std::process::Stdio;
 use std::time::Duration;
 
+use feed::{Feed, Page, Position};
 use kontiki::{
     App, Caller, CallerLimits, Context, GroupId, JoinAs, Node, Placement, Queries, Query, Secret,
     Table, Tables,
@@ -25,22 +29,21 @@ const SECRET: &str = "example-7c1e9b04d2a85f36e0b7c4a91d";
 /// The number of changes that a shard remembers.
 const FEED_MAX: u64 = 100_000;
 
-/// The objects by bucket and name, and their changes by number.
+/// The objects by bucket and name.
 const OBJECTS: Table<(String, String), Object> = Table::new("objects");
-const FEED: Table<u64, Change> = Table::new("feed");
 
 #[derive(Default, Serialize, Deserialize)]
 struct Shard {
     tables: Tables,
-    last_change: u64,
+    feed: Feed,
 }
 
 const LIST: Query<Shard, (String, String), Vec<String>> =
     Query::new("list", |shard, (bucket, prefix)| shard.list(&bucket, &prefix));
 
-/// Waits for the changes after a number.
-const CHANGES: Query<Shard, u64, Vec<(u64, Change)>> = Query::waiting("changes", |shard, seen| {
-    (shard.last_change > seen).then(|| shard.tables.range(FEED, seen + 1..).take(1000).collect())
+/// Waits for the changes after a position.
+const CHANGES: Query<Shard, Position, Page<Change>> = Query::waiting("changes", |shard, seen| {
+    (shard.feed.last != seen).then(|| shard.feed.page(&shard.tables, seen))
 });
 
 impl App for Shard {
@@ -48,10 +51,11 @@ impl App for Shard {
     type Command = Change;
     type Response = Option<Object>;
 
-    fn apply(&mut self, _: &Context, change: Change) -> Option<Object> {
-        self.last_change += 1;
-        self.tables.insert(FEED, self.last_change, &change);
-        self.tables.remove(FEED, self.last_change.saturating_sub(FEED_MAX));
+    fn apply(&mut self, context: &Context, change: Change) -> Option<Object> {
+        self.feed.push(&mut self.tables, context, &change);
+        if self.feed.count() > FEED_MAX {
+            self.feed.remove::<Change>(&mut self.tables, self.feed.last.1 - FEED_MAX);
+        }
         let key = (&change.bucket, &change.name);
         match &change.object {
             Some(object) => self.tables.insert(OBJECTS, key, object),
@@ -203,7 +207,7 @@ async fn main() -> Result<()> {
     for bucket in buckets() {
         let shard = caller.remote::<Shard>(shard_of(&bucket));
         assert_eq!(shard.query(LIST, (bucket, String::new())).await?, names);
-        assert_eq!(shard.query(CHANGES, 0).await?.len(), names.len());
+        assert_eq!(shard.query(CHANGES, (0, 0)).await?.events.len(), names.len());
     }
     println!("three new hosts have restored the backup, with every write exactly once");
     for mut host in hosts {

@@ -3,7 +3,7 @@
 //! Two ways into tables. Release 2 of a service moves the map of release 1 to disk while it serves.
 //! And a new group is founded from the database of a service that has used another library.
 
-use std::collections::BTreeMap;
+use std::collections::HashMap;
 use std::error::Error;
 use std::path::Path;
 
@@ -17,7 +17,7 @@ mod release_1 {
 
     #[derive(Default, Serialize, Deserialize)]
     pub struct Stock {
-        counts: BTreeMap<String, u64>,
+        counts: HashMap<String, u64>,
     }
 
     #[derive(Serialize, Deserialize)]
@@ -42,7 +42,7 @@ const COUNTS: Table<String, u64> = Table::new("counts");
 #[derive(Default, Serialize, Deserialize)]
 struct Stock {
     /// The items that are not on disk yet. Release 3 can remove this field.
-    counts: BTreeMap<String, u64>,
+    counts: HashMap<String, u64>,
     #[serde(default)]
     tables: Tables,
 }
@@ -50,8 +50,9 @@ struct Stock {
 #[derive(Serialize, Deserialize)]
 enum Command {
     Add(String, u64),
-    /// Moves some items to disk, and responds with the number of those that are left.
-    Move,
+    /// Moves these items to disk, and responds with the number of those that are left. The caller chooses
+    /// them, because each replica iterates over a `HashMap` in another order.
+    Move(Vec<String>),
 }
 
 impl App for Stock {
@@ -70,8 +71,9 @@ impl App for Stock {
                 };
                 count
             }
-            Command::Move => {
-                for (item, count) in std::iter::from_fn(|| self.counts.pop_first()).take(1000) {
+            Command::Move(items) => {
+                for (item, count) in items.iter().filter_map(|item| self.counts.remove_entry(item))
+                {
                     self.tables.insert(COUNTS, item, &count);
                 }
                 self.counts.len() as u64
@@ -80,7 +82,7 @@ impl App for Stock {
     }
 
     fn version_of(command: &Command) -> u32 {
-        if let Command::Move = command { 2 } else { 1 }
+        if let Command::Move(_) = command { 2 } else { 1 }
     }
 
     fn disk_tables(&mut self) -> Option<&mut Tables> {
@@ -95,7 +97,8 @@ async fn upgrade(data: &Path) -> Result<Node<Stock>, Box<dyn Error>> {
 
     let node = Node::builder(1).data_dir(data).start(Stock::default()).await?;
     node.activate_version(2).await?;
-    while node.execute(Command::Move).await? > 0 {}
+    let some_items = |stock: &Stock| stock.counts.keys().take(1000).cloned().collect();
+    while node.execute(Command::Move(node.read(some_items).await?)).await? > 0 {}
     Ok(node)
 }
 
@@ -156,8 +159,12 @@ mod tests {
             group.assert_converged();
             group.restart_as(node, stock());
         }
+        for item in 0..20 {
+            assert_eq!(group.execute(1, Command::Add(item.to_string(), 1)), Executed(1));
+        }
         assert_eq!(group.activate_version(1, 2), Executed(()));
-        assert_eq!(group.execute(1, Command::Move), Executed(0));
+        let items = ["rope", "7", "7", "unknown"].map(String::from).into();
+        assert_eq!(group.execute(1, Command::Move(items)), Executed(19));
         assert_eq!(group.execute(2, add()), Executed(4));
         group.assert_converged();
         assert_eq!(group.state(3, |stock| stock.tables.get(COUNTS, "rope")), Some(4));

@@ -1,0 +1,68 @@
+//! cargo run --example undo
+//!
+//! A shop undoes a purge while it serves: it reads the lost orders from its past, and puts them back by a command.
+//!
+//! Do not restore the state before the harm and then execute the later commands again. They would meet another
+//! state, at another time:
+//!
+//! - The clock jumps ahead at a restore, so an order expires before its payment is repeated.
+//! - The counter gives a repeated order another id, so a payment goes to the wrong order.
+//! - The later keys are gone, so a customer's retry orders twice.
+//!
+//! A new command leaves the ids, the timers and the keys of all other commands as they are. It carries its data,
+//! because `apply` must not read files. Split a large repair into several commands, each with its own key.
+
+mod shop;
+
+use std::path::Path;
+use std::time::Duration;
+
+use kontiki::replay::Replay;
+use kontiki::{Index, Node};
+use shop::{Command, Orders, Shop};
+
+type Failure = Box<dyn std::error::Error + Send + Sync>;
+
+/// Returns the entry that has removed an order, and all orders that it has removed.
+fn find_loss(dir: &Path, missing: u64) -> Result<(Index, Orders), Failure> {
+    let mut replay = Replay::open(dir, Shop::default)?;
+    let harm = replay.find(|shop| !shop.orders.contains_key(&missing))?.ok_or("not lost")?;
+    let after = replay.read(|shop| shop.orders.clone())?;
+    replay.seek(harm.index.prev())?;
+    let mut lost = replay.read(|shop| shop.orders.clone())?;
+    lost.retain(|id, _| !after.contains_key(id));
+    println!("{:?} has removed the orders {:?}", harm.command, lost.keys());
+    Ok((harm.index, lost))
+}
+
+async fn place(node: &Node<Shop>, customer: &str) -> Result<u64, Failure> {
+    let order = Command::Place { customer: customer.into(), time_to_pay: Duration::from_secs(900) };
+    Ok(node.execute_with_key(format!("cart of {customer}"), order).await?.ok_or("not placed")?)
+}
+
+#[tokio::main]
+async fn main() -> Result<(), Failure> {
+    let dir = tempfile::tempdir()?;
+    let data = dir.path().to_owned();
+    let node = Node::builder(1).data_dir(&data).start(Shop::default()).await?;
+    // The history of a new group begins with its first snapshot.
+    while node.status().base == Index::ZERO {
+        tokio::time::sleep(Duration::from_millis(10)).await;
+    }
+    let anna = place(&node, "anna").await?;
+    node.execute(Command::Pay(anna)).await?;
+    place(&node, "ben").await?;
+    node.execute(Command::Purge(String::new())).await?; // The caller has forgotten the prefix.
+    let cleo = place(&node, "cleo").await?;
+    node.execute(Command::Pay(cleo)).await?;
+
+    let (harm, lost) = tokio::task::spawn_blocking(move || find_loss(&data, anna)).await??;
+    node.execute_with_key(format!("undo {harm}"), Command::PutBack(lost)).await?;
+
+    assert_eq!(place(&node, "cleo").await?, cleo, "a retry orders nothing");
+    for (id, order) in node.read(|shop| shop.orders.clone()).await? {
+        println!("{id} {} {}", order.customer, order.expiry.map_or("paid", |_| "open"));
+    }
+    node.shutdown().await;
+    Ok(())
+}
