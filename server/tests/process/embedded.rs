@@ -4,6 +4,7 @@ mod access;
 mod backups;
 mod debug;
 mod group;
+mod incident;
 mod members;
 mod placement;
 mod remedies;
