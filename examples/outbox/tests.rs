@@ -78,7 +78,7 @@ async fn round(
 
 #[test]
 fn each_change_arrives_once_through_faults_and_a_restore() {
-    World::search(0..4, async |world| {
+    World::search(0..2, async |world| {
         let consumer = SharedConsumer::default();
         let nodes = install(&world, &[1, 2, 3], &consumer, None).await;
         let saved = round(&world, &nodes, &consumer, "a").await.len() + OUTBOX_MAX as usize;

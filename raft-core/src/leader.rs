@@ -269,7 +269,12 @@ impl Leader {
             AppendReply::Accept { matched } if matched > node.log.last_index() => {}
             AppendReply::Accept { matched } => {
                 self.advanced_at = node.now;
-                progress.on_accept(matched, &node.log, node.now.0);
+                progress.on_accept(
+                    matched,
+                    node.base_for_peers(),
+                    node.log.last_index(),
+                    node.now.0,
+                );
                 if let Some(catch_up) = &mut progress.catch_up {
                     let (last, timeout) = (node.log.last_index(), node.patience());
                     catch_up.on_accept(matched, last, node.now.0, timeout);

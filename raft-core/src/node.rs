@@ -61,6 +61,8 @@ pub(crate) struct Node {
     retention: Untracked<Retention>,
     /// The entries up to this index are not retained.
     pub(crate) released: Untracked<Index>,
+    /// Peers get a snapshot instead of the entries up to this index, once a snapshot covers them.
+    pub(crate) withheld: Untracked<Index>,
     /// True while no entry expires by its age.
     pub(crate) keeps_old_entries: Untracked<bool>,
     pub(crate) commit: Index,
@@ -165,6 +167,7 @@ impl Node {
             retention: Untracked(retention),
             released: Untracked(Index::ZERO),
             keeps_old_entries: Untracked(false),
+            withheld: Untracked(Index::ZERO),
             snapshot: saved.snapshot.max(base),
             repair_target: saved.repair_target,
             knowledge: Box::default(),

@@ -198,9 +198,9 @@ impl Progress {
         }
     }
 
-    /// Handles an acknowledgement: the peer's log matches up to `matched`.
-    pub(crate) fn on_accept(&mut self, matched: Index, log: &Log, now: Instant) {
-        let (base, last) = (log.base().index, log.last_index());
+    /// Handles an acknowledgement: the peer's log matches up to `matched`. The leader sends the entries
+    /// after `base` and up to `last`.
+    pub(crate) fn on_accept(&mut self, matched: Index, base: Index, last: Index, now: Instant) {
         self.pace.on_accept(matched, now);
         if matched > self.matched {
             (self.matched, self.has_advanced) = (matched, true);
@@ -276,15 +276,6 @@ impl Progress {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{LogPosition, Term, TermRuns};
-
-    /// Returns a log with entries from `first` to `last`.
-    fn log(first: u64, last: u64) -> Log {
-        let base = LogPosition { term: Term(1), index: Index(first - 1) };
-        let mut runs = TermRuns::starting_after(base);
-        runs.push(Index(first), Index(last), Term(1));
-        Log::restore(runs)
-    }
 
     fn at(ms: u64) -> Instant {
         Instant(0) + Duration::from_millis(ms)
@@ -345,11 +336,11 @@ mod tests {
     #[test]
     fn duplicate_acknowledgements_change_nothing() {
         let mut peer = Progress::new(Index(5), at(0));
-        peer.on_accept(Index(3), &log(1, 5), at(1));
+        peer.on_accept(Index(3), Index(0), Index(5), at(1));
         assert!(peer.has_advanced);
         peer.has_advanced = false;
-        peer.on_accept(Index(3), &log(1, 5), at(2));
-        peer.on_accept(Index(2), &log(1, 5), at(3));
+        peer.on_accept(Index(3), Index(0), Index(5), at(2));
+        peer.on_accept(Index(2), Index(0), Index(5), at(3));
         assert_eq!((peer.has_advanced, peer.matched), (false, Index(3)));
     }
 
@@ -357,9 +348,9 @@ mod tests {
     fn a_snapshot_is_needed_until_the_peer_reaches_the_base_of_the_log() {
         let mut peer = Progress::new(Index(20), at(0));
         (peer.next, peer.state) = (Index(1), ProgressState::Snapshot);
-        peer.on_accept(Index(9), &log(11, 20), at(1));
+        peer.on_accept(Index(9), Index(10), Index(20), at(1));
         assert_eq!((&peer.state, peer.next), (&ProgressState::Snapshot, Index(10)));
-        peer.on_accept(Index(10), &log(11, 20), at(2));
+        peer.on_accept(Index(10), Index(10), Index(20), at(2));
         assert_eq!(
             (&peer.state, peer.next),
             (&ProgressState::Replicate(Window::default()), Index(11))

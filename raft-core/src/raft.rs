@@ -189,6 +189,12 @@ impl Raft {
         self.node.released.0 = index;
     }
 
+    /// Sends peers a snapshot instead of the entries up to `index`, although those stay in the log.
+    #[doc(hidden)]
+    pub fn withhold_log(&mut self, index: Index) {
+        self.node.withheld.0 = index;
+    }
+
     /// Sets whether snapshots leave entries in the log whatever their age. The limit in bytes still holds.
     #[doc(hidden)]
     pub fn keep_old_entries(&mut self, keeps: bool) {

@@ -42,6 +42,7 @@ impl Deployment {
 pub(crate) enum OldEntries {
     /// The entries are removed at once. Every node must then start from a snapshot, at which a release
     /// of Kontiki without versions stops; it would skip the entries that it does not know.
+    /// The entries before a later change stay for a replay, but are not sent to other members.
     Removed,
     /// The entries stay as usual, because the transport may not be able to send snapshots.
     Retained,

@@ -94,7 +94,20 @@ impl Service {
         let id = self.id.get();
         // Ignore the error: the runtime is shutting down.
         let _ = self.blocking(move |view| view.change(|replica| replica.identify(id))).await;
-        tokio::join!(self.session.learn_time(), self.perform_duties());
+        tokio::join!(self.session.learn_time(), self.perform_duties(), self.withhold_old_entries());
+    }
+
+    /// Lets a member that has missed a change get a snapshot, because its release may no longer execute the
+    /// entries before that change.
+    async fn withhold_old_entries(&self) {
+        let Deployment::Node(OldEntries::Removed) = self.deployment else { return };
+        let mut withheld = Index::ZERO;
+        loop {
+            withheld = self
+                .until(|facts| Some(facts.overview.changed_at).filter(|at| *at > withheld))
+                .await;
+            self.link.send(Request::WithholdLog(withheld)).await;
+        }
     }
 
     /// Returns the function that answers the questions of other replicas.

@@ -133,6 +133,7 @@ pub(crate) enum Request<R> {
     ExtraSnapshot(Index, SnapshotCaller),
     ExtraSnapshotFile(Index, SnapshotCaller),
     ReleaseLog(Index),
+    WithholdLog(Index),
     /// Passes no further entries to the state machine. The answer is the last one that it was given.
     HoldEntries(oneshot::Sender<Index>),
     ReleaseEntries,

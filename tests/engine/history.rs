@@ -2,12 +2,13 @@
 
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use kontiki::replay::{Replay, Source};
 use kontiki::{App, Builder, Context, GroupId, Index, Node, Table, Tables};
 use serde::{Deserialize, Serialize};
 
-use crate::kit::eventually;
 use crate::kit::site::Site;
+use crate::kit::{eventually, simulate};
 
 const LARGE: Table<u64, ()> = Table::new("large");
 
@@ -142,4 +143,23 @@ async fn frequent_backups_do_not_let_the_log_grow() {
         let status = node.status();
         assert!(status.last.0 - status.base.0 < 20, "{status:?}");
     }
+}
+
+#[test]
+fn a_member_that_has_missed_an_activation_executes_no_entry_before_it() {
+    simulate(async {
+        let site = Site::new(3);
+        let old = join_all([1, 2, 3].map(|id| start::<1>(site.founder(id)))).await;
+        join_all(old.iter().map(Node::shutdown)).await;
+        let nodes = join_all([1, 2, 3].map(|id| start::<2>(site.founder(id)))).await;
+        tokio::time::sleep(Duration::from_secs(10)).await; // All report their versions.
+        nodes[2].shutdown().await;
+        add_and(&nodes[0], 1, nodes[0].activate_version(2)).await;
+        tokio::time::sleep(Duration::from_secs(10)).await;
+
+        let late = start::<3>(site.founder(3)).await;
+        assert_eq!(late.read(|sum| sum.total).await, Ok(1));
+        assert_eq!(late.status().app.expect("an app").repairs, 0);
+        assert!(nodes[0].status().base < late.status().base, "the others keep their history");
+    });
 }

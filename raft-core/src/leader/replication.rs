@@ -36,7 +36,7 @@ fn fill_window(node: &mut Node, peer: NodeId, progress: &mut Progress) {
         let first = progress.next;
         let bytes_max =
             node.config.append_bytes_max.min(if probing { PROBE_BYTES_MAX } else { usize::MAX });
-        if first <= node.log.base().index {
+        if first <= node.base_for_peers() {
             return send_snapshot(node, peer, progress);
         }
         if first > last {
@@ -58,7 +58,8 @@ fn fill_window(node: &mut Node, peer: NodeId, progress: &mut Progress) {
 /// snapshot has arrived.
 fn send_snapshot(node: &mut Node, peer: NodeId, progress: &mut Progress) {
     progress.state = ProgressState::Snapshot;
-    let (term, at_least) = (node.term, node.log.base());
+    let term = node.term;
+    let at_least = node.log.position_at(node.base_for_peers()).unwrap_or(node.log.base());
     node.effects.push(Effect::SendSnapshot { peer, term, at_least });
 }
 

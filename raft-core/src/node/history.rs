@@ -49,6 +49,12 @@ impl Node {
         Some(Snapshot { last, membership: Arc::clone(membership), membership_index })
     }
 
+    /// Returns the last entry that peers can get only as a part of a snapshot.
+    pub(crate) fn base_for_peers(&self) -> Index {
+        let base = self.log.base().index;
+        if self.withheld.0 <= self.snapshot.index { base.max(self.withheld.0) } else { base }
+    }
+
     /// Handles a durable snapshot of this node's state: compacts the log before it (Raft §7),
     /// except for retained entries and those after `keep_after`.
     pub(crate) fn on_snapshot_taken(&mut self, snapshot: Snapshot, keep_after: Option<Index>) {

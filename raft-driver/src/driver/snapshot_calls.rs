@@ -93,6 +93,12 @@ impl<W> Driver<W> {
         self.take_extra(now, Extra::File, waiter, work);
     }
 
+    /// Sends peers a snapshot instead of the entries up to `index`, once a snapshot covers them.
+    #[doc(hidden)]
+    pub fn withhold_log(&mut self, index: Index) {
+        self.raft.withhold_log(index);
+    }
+
     /// Returns whether the job that retains the files from `last` on follows an extra snapshot.
     #[doc(hidden)]
     pub fn keeps_past_before(&self, last: Index) -> bool {

@@ -67,6 +67,7 @@ impl<R: Send + 'static> Replica<R> {
                     );
                 }
                 Request::Saved(Ok(index)) => self.driver.on_durable(now, index, &mut self.work),
+                Request::WithholdLog(index) => self.driver.withhold_log(index),
                 Request::ReleaseLog(index) => self.driver.release_log(index),
                 // Ignore the error: the repair ends only with the replica.
                 Request::HoldEntries(caller) => _ = caller.send(self.driver.hold_entries()),
@@ -141,6 +142,7 @@ impl<R: Send + 'static> Replica<R> {
             | Request::ExtraSnapshot(_, it)
             | Request::ExtraSnapshotFile(_, it) => Caller::Snapshot(it),
             Request::ReleaseLog(_)
+            | Request::WithholdLog(_)
             | Request::HoldEntries(_)
             | Request::ReleaseEntries
             | Request::Saved(_)
