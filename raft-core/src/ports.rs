@@ -83,8 +83,8 @@ pub trait LogReader: Clone + Send + Sync + 'static {
 /// The connections to the other nodes.
 pub trait Transport: Send + Sync + 'static {
     /// Sends these messages and leaves `envelopes` empty. Keeps the order within each
-    /// [`Lane`](crate::Lane) of each peer. Never blocks: messages that cannot be sent are dropped,
-    /// because Raft tolerates message loss.
+    /// [`Lane`](crate::Lane) of each peer, although replies to appends need it only among themselves.
+    /// Never blocks: messages that cannot be sent are dropped, because Raft tolerates message loss.
     fn send(&self, envelopes: &mut Vec<Envelope>);
 
     /// Returns whether `peer` is connected. Proposals are refused rather than forwarded to a peer

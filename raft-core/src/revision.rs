@@ -29,11 +29,13 @@ pub enum Feature {
     Admission,
     /// The node begins a stream of questions with their size limit.
     CallLimit,
+    /// The node also takes replies to appends on the control lane.
+    Detour,
 }
 
 impl Revision {
     /// The revision of this release.
-    pub const CURRENT: Self = Self(5);
+    pub const CURRENT: Self = Self(6);
 
     /// Returns whether a node of this revision has the feature.
     pub const fn has(self, feature: Feature) -> bool {
@@ -43,6 +45,7 @@ impl Revision {
             Feature::CallStreams | Feature::DiskProof | Feature::PipelinedTransfers => 3,
             Feature::Runs | Feature::SnapshotStreams => 4,
             Feature::Admission | Feature::CallLimit => 5,
+            Feature::Detour => 6,
         };
         self.0 >= first
     }

@@ -7,6 +7,7 @@ pub(crate) mod inbound;
 mod lanes;
 pub(crate) mod peer;
 pub(crate) mod queue;
+pub(crate) mod route;
 pub(crate) mod transfer;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -14,12 +15,13 @@ use std::mem;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::Waker;
 
-use kontiki_core::{Index, Lane, Membership, NodeId};
+use kontiki_core::{Index, Membership, NodeId};
 use tokio::sync::Notify;
 use tokio::sync::futures::OwnedNotified;
 
 use self::peer::{Kind, Peer};
 use self::queue::Pusher;
+use self::route::Route;
 use crate::config::Config;
 
 /// The peers of a node, and what it knows of its membership.
@@ -134,22 +136,22 @@ impl PeerTable {
         state.were_named || state.membership.is_some()
     }
 
-    /// Queues `messages` with `push`. `route` returns the receiver and the lane of a message, or
+    /// Queues `messages` with `push`. `route` returns the receiver and the route of a message, or
     /// `None` if this node must not send it.
     ///
-    /// Locks once per run of messages to the same peer and lane, and wakes the streams after all
+    /// Locks once per run of messages to the same peer and route, and wakes the streams after all
     /// messages are queued.
     pub(crate) fn queue<M>(
         &self,
         messages: &mut Vec<M>,
-        route: impl Fn(&M) -> Option<(NodeId, Lane)>,
+        route: impl Fn(&M) -> Option<(NodeId, Route)>,
         push: impl Fn(&mut Pusher<'_>, M),
     ) {
         let State { by_id, misdirected, wakers, .. } = &mut *self.lock();
         let mut rest = messages.drain(..).peekable();
         while let Some(first) = rest.next() {
             let way = route(&first);
-            let queue = way.and_then(|(to, lane)| Some(by_id.get(&to)?.queues.of(lane)));
+            let queue = way.and_then(|(to, route)| Some(by_id.get(&to)?.queue(route)));
             let Some(queue) = queue else {
                 *misdirected += 1;
                 continue;

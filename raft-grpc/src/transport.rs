@@ -33,6 +33,7 @@ use crate::config::{Config, ConfigError, Identity};
 use crate::handshake::{Handshaker, NodeKind};
 use crate::net::accept::Connections;
 use crate::net::dialer::Dialer;
+use crate::peers::route::Route;
 use crate::protocol::proto::Standing;
 use crate::services::calls::QuestionError;
 use crate::services::messages::{HostInbound, Inbound};
@@ -378,7 +379,7 @@ impl Transport for GrpcTransport {
     fn send(&self, envelopes: &mut Vec<Envelope>) {
         self.refuse_for_older_peers(envelopes);
         let node = self.handshaker.identity.node;
-        let route = |it: &Envelope| (it.from == node).then(|| (it.to, it.message.lane()));
+        let route = |it: &Envelope| (it.from == node).then(|| (it.to, Route::of(&it.message)));
         self.handshaker.peers.queue(envelopes, route, |queue, envelope| queue.push(envelope));
     }
 

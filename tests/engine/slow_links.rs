@@ -1,4 +1,4 @@
-//! Links of 1 Mbit/s with a round trip of 300 ms. All times are virtual.
+//! Links of 1 Mbit/s with a round trip of 300 ms, and links with a wrong MTU. All times are virtual.
 
 #[path = "../../benches/links/catch_up.rs"]
 mod catch_up;
@@ -8,7 +8,7 @@ use std::time::Duration;
 use catch_up::{Data, Link, measure};
 use kontiki::Node;
 use kontiki_testkit::world::World;
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
 use crate::kit::id;
 use crate::kit::journals::{Journal, note};
@@ -56,5 +56,25 @@ fn a_question_and_its_answer_may_take_many_seconds() {
         world.spawn(leader.answer_questions(async |_, question| question));
         let answer = follower.ask_leader(vec![7; 1_000_000].into()).await;
         assert_eq!(answer.map(|it| it.len()), Ok(1_000_000));
+    });
+}
+
+#[test]
+fn lost_forwarded_writes_do_not_stop_the_writes_of_the_leader() {
+    World::run(0, async |world| {
+        let [leader, follower] = pair(&world).await;
+        leader.execute(note("opens the session")).await.expect("executed");
+        world.network().lose_large_packets(2, 1, 1400);
+        world.spawn(async move {
+            loop {
+                follower.execute(note("x".repeat(3000))).await.expect_err("it never arrives");
+                sleep(Duration::from_millis(100)).await;
+            }
+        });
+        sleep(Duration::from_secs(20)).await;
+        for _ in 0..200 {
+            let write = timeout(2 * LINK.round_trip, leader.execute(note("small"))).await;
+            write.expect("one round trip suffices").expect("executed");
+        }
     });
 }

@@ -13,6 +13,7 @@ use super::event::{PeerEvent, report};
 use super::inbound::InboundStreams;
 use super::lanes::PerLane;
 use super::queue::{Limits, Queue};
+use super::route::{Detour, Route};
 use super::transfer::OutgoingTransfer;
 use crate::config::Config;
 use crate::log_limit::LogLimiter;
@@ -44,6 +45,7 @@ pub(crate) struct Peer {
     /// Limits how many of the peer's handshakes are confirmed at the same time.
     pub(crate) confirming: Arc<Semaphore>,
     pub(crate) queues: PerLane<Arc<Queue>>,
+    detour: Detour,
     /// The streams from the peer.
     pub(crate) inbound: InboundStreams,
     /// Notified when the peer opens a stream to this node, which shows that it is running.
@@ -121,6 +123,7 @@ impl Peer {
             session: kontiki_platform::random(),
             confirming: Arc::new(Semaphore::new(CONFIRMING_MAX)),
             queues,
+            detour: Detour::default(),
             inbound: InboundStreams::default(),
             has_called: PerLane::default(),
             has_moved: PerLane::default(),
@@ -128,6 +131,10 @@ impl Peer {
             calls: PerLane::default(),
             state: Mutex::new(state),
         }
+    }
+
+    pub(crate) fn queue(&self, route: Route) -> &Queue {
+        self.queues.of(route.lane(&self.detour))
     }
 
     pub(crate) fn kind(&self) -> Kind {
@@ -341,6 +348,12 @@ impl Peer {
         self.queues.of(lane).close();
         let mut state = self.lock();
         let was_connected = state.is_connected();
+        let takes_detour = state.revision.is_some_and(|revision| revision.has(Feature::Detour));
+        match lane {
+            Lane::Bulk if was_connected && takes_detour => self.detour.begin(),
+            Lane::Bulk => {}
+            Lane::Control => self.detour.end(),
+        }
         let is_replaced = failure.refused() == Some(Refused::Replaced);
         let refused = failure.refused().filter(|_| !is_replaced);
         let Failure { message: error, is_unused, is_mismatch, .. } = failure;

@@ -27,6 +27,7 @@ use crate::net::liveness::{Ticks, drain};
 use crate::peers::event::PeerEvent;
 use crate::peers::inbound::Received;
 use crate::peers::peer::Peer;
+use crate::peers::route::Route;
 use crate::protocol::hello::StreamKind;
 use crate::protocol::{decode, hosts, proto};
 
@@ -186,8 +187,8 @@ impl Reader {
             batch.envelopes.iter_mut().for_each(hosts::copy_small_payloads);
         }
         let envelopes = decode::batch(batch, self.peer.id, self.node)?;
-        if envelopes.iter().any(|it| it.message.lane() != self.lane)
-            || from_host.iter().any(|it| it.lane() != self.lane)
+        if envelopes.iter().any(|envelope| !Route::of(&envelope.message).allows(self.lane))
+            || from_host.iter().any(|message| !Route::of_host(message).allows(self.lane))
         {
             return Err(Status::invalid_argument("the message belongs to another lane"));
         }

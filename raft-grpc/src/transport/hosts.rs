@@ -15,6 +15,7 @@ use kontiki_core::{GroupId, HostMessage, NodeId};
 
 use super::GrpcTransport;
 use crate::config::{Config, ConfigError, Identity};
+use crate::peers::route::Route;
 use crate::services::messages::{HostInbound, Inbound};
 
 /// Hosts of many groups.
@@ -64,7 +65,7 @@ impl GrpcTransport {
         let route = |message: &HostMessage| {
             let is_root = matches!(message, HostMessage::Raft { group: GroupId::ROOT, .. });
             let is_valid = is_host && !is_root && message.from() == node;
-            is_valid.then(|| (message.to(), message.lane()))
+            is_valid.then(|| (message.to(), Route::of_host(message)))
         };
         self.handshaker.peers.queue(messages, route, |queue, message| queue.push_for_host(message));
     }

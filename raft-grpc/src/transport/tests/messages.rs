@@ -15,6 +15,8 @@ use tonic::transport::Endpoint;
 use tonic::{Code, IntoStreamingRequest as _, Status, Streaming};
 
 use crate::config::{ClusterId, Config, Identity};
+use crate::peers::peer::{Kind, Peer};
+use crate::peers::route::Route;
 use crate::protocol::codec::StreamCodec;
 use crate::protocol::hello::{ConnectReason, Hello, StreamKind};
 use crate::protocol::proto;
@@ -97,6 +99,28 @@ async fn refuses_admin_requests_to_peers_of_an_older_revision() {
     let message = Message::ProposeReply { requests: Requests::one(request), outcome };
     let refusal = Envelope { from: leader, to: own, term: Term(3), message };
     assert_eq!(answers.try_recv(), Ok(vec![refusal]));
+}
+
+#[tokio::test]
+async fn acknowledgements_avoid_a_broken_bulk_lane_while_the_peer_is_known_to_allow_it() {
+    let address = http::Uri::from_static("http://nowhere:1");
+    let (events, _events) = mpsc::channel(8);
+    for (revision, after_break) in [(5, Lane::Bulk), (6, Lane::Control)] {
+        let peer = Peer::new(identity(1).node, Kind::Member, &Config::default());
+        let uses = |lane| std::ptr::eq(peer.queue(Route::Acknowledgement), &**peer.queues.of(lane));
+        let reconnect = |lane| {
+            peer.on_failed(lane, &address, "silent".to_owned().into(), &events);
+            peer.on_connected(lane, &address);
+        };
+        peer.set_revision(Revision(revision));
+        reconnect(Lane::Control);
+        reconnect(Lane::Bulk);
+        assert!(uses(Lane::Bulk), "no stream has broken yet");
+        reconnect(Lane::Bulk);
+        assert!(uses(after_break), "revision {revision}");
+        reconnect(Lane::Control);
+        assert!(uses(Lane::Bulk), "the peer may run another release now");
+    }
 }
 
 fn batch(envelope: proto::Envelope) -> proto::Batch {

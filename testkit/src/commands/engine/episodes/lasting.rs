@@ -64,8 +64,11 @@ pub(super) async fn hinder_leader(episode: &Episode) {
             unreached.iter().for_each(|member| network.cut(leader, member.machine.id()));
         }
         _ => {
-            for member in majority {
-                network.lose_large_packets(leader, member.machine.id(), PACKET_BYTES_MAX);
+            let inbound_permille = episode.pick([0, 800]);
+            for follower in majority.iter().map(|member| member.machine.id()) {
+                let is_inbound = episode.chance(inbound_permille);
+                let (from, to) = if is_inbound { (follower, leader) } else { (leader, follower) };
+                network.lose_large_packets(from, to, PACKET_BYTES_MAX);
             }
         }
     }
