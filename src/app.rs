@@ -15,8 +15,10 @@ mod maintenance;
 pub(crate) mod querying;
 mod reading;
 mod registry;
+mod rejecting;
 #[cfg(all(feature = "wal", feature = "grpc-plaintext"))]
 pub(crate) mod relay;
+mod route;
 mod service;
 pub(crate) mod typed;
 mod versions;

@@ -92,7 +92,8 @@ pub trait Peers: Transport {
     /// block. The node drops the future at its call timeout.
     ///
     /// The nodes also ask each other about their logs. Without questions, a node that was restored
-    /// from an old copy is protected only by a leader's heartbeats.
+    /// from an old copy is protected only by a leader's heartbeats, and a command that panics on one node
+    /// is rejected even if another has executed it.
     ///
     /// # Errors
     /// Fails with [`AskError::Unsupported`] or [`AskError::Unreachable`].

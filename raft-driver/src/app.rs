@@ -82,7 +82,7 @@ pub mod protocol {
     pub use super::outside::{Stamp, rewrite_entry, rewrite_frame, without_panic};
     pub use super::query::{AnyQuery, decode_value, encode_value};
     pub use super::registry::{Directive, Directives, Registered, Registration, Registry};
-    pub use super::replica::{AbortNote, Executed, Overview, Replica};
+    pub use super::replica::{AbortNote, Executed, Overview, PROMISES_MAX, RejectReply, Replica};
     pub use super::runner::Host;
     pub use super::skips::{Skip, SkipVote};
     pub use crate::source_reader::SourceReader;

@@ -65,9 +65,6 @@ pub(crate) trait Destination: Sync {
         None
     }
 
-    /// Returns true if the group may have responded differently.
-    fn has_diverged(&self) -> bool;
-
     /// Makes the rejection of the command that has panicked at this index final, and returns its error.
     fn reject(&self, index: Index, deadline: Instant) -> Boxed<'_, ExecuteError>;
 }
@@ -111,7 +108,7 @@ pub(crate) fn execute<'a, A: App>(
                 }
             };
             ticket.wait().await;
-            let panicked = match decode::<A>(*format, ticket.end(0), to.has_diverged()) {
+            let panicked = match decode::<A>(*format, ticket.end(0)) {
                 Ok(Ok(response)) => return Ok(response),
                 Ok(Err(error)) => break error,
                 Err(panicked) => panicked,
@@ -220,10 +217,7 @@ fn encode<A: App>(
 
 /// Returns the outcome of a command that was encoded in this format, or the index at which it has panicked.
 #[inline]
-fn decode<A: App>(format: Format, end: &End, has_diverged: bool) -> Result<Outcome<A>, Index> {
-    if has_diverged && end.is_ok() {
-        return Ok(Err(ExecuteError::Unknown));
-    }
+fn decode<A: App>(format: Format, end: &End) -> Result<Outcome<A>, Index> {
     let decode = |response: &Bytes| match KeyRefusal::in_response(response) {
         Some(KeyRefusal::Reused) => Err(NotExecuted::KeyReused.into()),
         Some(_) => Err(NotExecuted::KeysFull.into()),

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use futures_util::Stream;
 use kontiki_core::Index;
 use kontiki_driver::App;
-use kontiki_driver::protocol::{Control, Prepared, is_active};
+use kontiki_driver::protocol::{Prepared, is_active};
 use kontiki_platform::Boxed;
 use tokio::time::Instant;
 
@@ -218,15 +218,9 @@ impl Destination for Service {
         Some(Box::pin(self.has_room_for_key(deadline)))
     }
 
-    fn has_diverged(&self) -> bool {
-        Service::has_diverged(self)
-    }
-
-    fn reject(&self, index: Index, deadline: Instant) -> Boxed<'_, ExecuteError> {
+    fn reject(&self, index: Index, _: Instant) -> Boxed<'_, ExecuteError> {
+        // The route has made the rejection final.
         Box::pin(async move {
-            if self.propose(&Control::Reject { index: index.0 }, deadline).await != Ok(true) {
-                return ExecuteError::Unknown;
-            }
             NotExecuted::Rejected(self.look(|replica| replica.cause_of_panic(index)).await).into()
         })
     }

@@ -18,7 +18,7 @@ use bytes::Bytes;
 use kontiki_core::Index;
 use kontiki_driver::View;
 use kontiki_driver::codec::CodecError;
-use kontiki_driver::protocol::{Control, FormatNumber, Overview, Phase, Response, Standing};
+use kontiki_driver::protocol::{Control, FormatNumber, Overview, Phase, Standing};
 use kontiki_driver::sessions::Outcome;
 use kontiki_platform::JoinSet;
 use tokio::task::JoinError;
@@ -123,6 +123,9 @@ impl Service {
                         service.answer_decode_test(&command)
                     }
                     Some(ReplicaQuestion::Version) => service.answer_version(),
+                    Some(ReplicaQuestion::MayReject(commands)) => {
+                        service.answer_poll(commands).await
+                    }
                     other => source.answer(&service, from, other).await,
                 }
             })
@@ -417,14 +420,8 @@ impl Service {
 
     async fn fire(self: Arc<Self>, clock_ms: u64) {
         let deadline = self.link.deadline();
-        // Ignore errors: the timer is still due then, or its panic is decided later.
-        let fired = self.session.propose(Control::Fire { clock_ms }.encode(), deadline).await;
-        if let Ok(Outcome::Executed(response)) = fired
-            && let Some(index) = Response::panicked_at(&response)
-            && self.look(|replica| *replica.standing() == Standing::Sound).await
-        {
-            let _ = self.propose(&Control::Reject { index: index.0 }, deadline).await;
-        }
+        // Ignore the error: the timer is still due then.
+        let _ = self.session.propose(Control::Fire { clock_ms }.encode(), deadline).await;
     }
 
     /// Takes a snapshot after each repair, each skip, and each change of the format or the version, so that

@@ -5,12 +5,12 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::join_all;
-use kontiki_core::{Index, NodeId};
+use kontiki_core::NodeId;
 use kontiki_driver::protocol::{
-    Control, FormatNumber, Response, Stamp, admit_key, has_key, is_command, is_in_format_4,
+    FormatNumber, Stamp, admit_key, has_key, is_command, is_in_format_4,
 };
+use kontiki_driver::sessions::Answer;
 use kontiki_driver::sessions::client::{NoAnswer, Retry};
-use kontiki_driver::sessions::{Answer, Outcome};
 use kontiki_platform::Boxed;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
@@ -22,7 +22,7 @@ use super::querying::{Queried, QueryCall};
 use super::service::Service;
 use crate::engine::link::deadline;
 use crate::error::{ActivateError, NotExecuted};
-use crate::handle::sessions::{Proposal, Route, Session, Unanswered};
+use crate::handle::sessions::{Proposal, Session, Unanswered};
 
 /// The result of a proposal on behalf of another process: an answer, or an [`Unanswered`] on the wire. It
 /// travels in bincode, so append variants.
@@ -63,16 +63,6 @@ impl Attempt {
             Self::Overloaded => Self::Failed(NoAnswer::Overloaded),
             Self::Behind { .. } | Self::Unreachable(_) => Self::Failed(NoAnswer::NoLeader),
             other => other,
-        }
-    }
-
-    /// Returns the index of the command, if it has panicked.
-    fn panicked_at(&self) -> Option<Index> {
-        match self {
-            Self::Answered(Answer { outcome: Outcome::Executed(response), .. }) => {
-                Response::panicked_at(response)
-            }
-            _ => None,
         }
     }
 }
@@ -167,14 +157,9 @@ pub(crate) trait Relay: Any + Send + Sync {
         None
     }
 
-    /// Corrects the results that the sender may not be told as they are.
-    fn review<'a>(
-        &'a self,
-        _sender: Sender,
-        _attempts: &'a mut [Attempt],
-        _deadline: Instant,
-    ) -> Boxed<'a, ()> {
-        Box::pin(async {})
+    /// Returns true if the group may have responded differently.
+    fn has_diverged(&self) -> bool {
+        false
     }
 
     fn answer(&self, call: QueryCall) -> Boxed<'_, Queried>;
@@ -199,22 +184,26 @@ impl dyn Relay {
         }
         let last = self.arrivals().zip(entries.last().cloned());
         let has_commands = entries.first().is_some_and(|entry| is_command(entry));
-        let proposing = Route::propose(
-            link,
-            Proposal { entries, has_commands, patience, deadline, indexes: None },
-        );
+        let proposing = self.session().batches.route().propose(Proposal {
+            entries,
+            has_commands,
+            patience,
+            deadline,
+            indexes: None,
+        });
         let noting = async { last.inspect(|(arrivals, last)| arrivals.on_proposed(last)) };
         let mut results = tokio::join!(biased; proposing, noting).0.into_iter();
+        let has_diverged = self.has_diverged();
         let attempts = admitted.into_iter().map(|admitted| match admitted {
             Ok(_) => match results.next().expect("each entry has a result") {
+                // The sender retries on another replica.
+                Ok(_) if has_diverged => Attempt::Failed(NoAnswer::Unknown),
                 Ok(answer) => Attempt::Answered(answer),
                 Err(failure) => failure.into(),
             },
             Err(refusal) => refusal.into(),
         });
-        let mut attempts: Vec<_> = attempts.collect();
-        self.review(sender, &mut attempts, deadline).await;
-        attempts
+        attempts.collect()
     }
 
     pub(crate) async fn query(&self, sender: Sender, app: AppId, call: QueryCall) -> Queried {
@@ -261,24 +250,8 @@ impl Relay for Service {
         Some(&self.arrivals)
     }
 
-    fn review<'a>(
-        &'a self,
-        sender: Sender,
-        attempts: &'a mut [Attempt],
-        deadline: Instant,
-    ) -> Boxed<'a, ()> {
-        let answered =
-            attempts.iter_mut().filter(|attempt| matches!(attempt, Attempt::Answered(_)));
-        let mut rejections = Vec::new();
-        if self.has_diverged() {
-            // The group may have responded differently.
-            answered.for_each(|attempt| *attempt = Attempt::Failed(NoAnswer::Unknown));
-        } else if sender == Sender::Outside {
-            let panicked = answered.filter_map(|attempt| Some((attempt.panicked_at()?, attempt)));
-            rejections
-                .extend(panicked.map(|(index, attempt)| self.make_final(index, attempt, deadline)));
-        }
-        Box::pin(async { _ = join_all(rejections).await })
+    fn has_diverged(&self) -> bool {
+        matches!(self.facts.borrow().serving(), Some(Err(_)))
     }
 
     fn answer(&self, call: QueryCall) -> Boxed<'_, Queried> {
@@ -327,15 +300,5 @@ impl Service {
         let mut entry = Vec::from(entry);
         admit_key(&mut entry, Box::pin(self.has_room_for_key(deadline)).await);
         Ok(entry.into())
-    }
-
-    /// Rejects a command that has panicked, because its caller may propose no control entry.
-    async fn make_final(&self, index: Index, attempt: &mut Attempt, deadline: Instant) {
-        match (self.propose(&Control::Reject { index: index.0 }, deadline).await, attempt) {
-            (Ok(true), _) => {}
-            // The group no longer knows its decision, so a retry would not help.
-            (Ok(false), Attempt::Answered(answer)) => answer.outcome = Outcome::Forgotten,
-            (_, attempt) => *attempt = Attempt::Failed(NoAnswer::Unknown),
-        }
     }
 }

@@ -1,7 +1,6 @@
 //! The state that the calls of a node share with its maintenance task, and the rule for when a node serves.
 
 use std::mem;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
@@ -21,6 +20,7 @@ use tracing::Instrument;
 use super::decode_test::DecodeTests;
 use super::deployment::Deployment;
 use super::host::TokioHost;
+use super::route::ReplicaRoute;
 use super::typed::Typed;
 use crate::engine::link::Link;
 use crate::error::{ExecuteError, NotExecuted};
@@ -44,8 +44,6 @@ pub(crate) struct Service {
     pub(super) view: View<dyn AnyApp>,
     pub(super) host: Arc<TokioHost>,
     pub(super) facts: watch::Sender<Facts>,
-    /// A copy of one fact, which every call reads. It needs no lock.
-    has_diverged: AtomicBool,
     pub(super) decode_tests: DecodeTests,
     /// A permit for each query that may still run.
     #[cfg_attr(not(all(feature = "wal", feature = "grpc-plaintext")), allow(dead_code))]
@@ -67,6 +65,8 @@ pub(super) struct Facts {
     pub(super) open_skips: Vec<Skip>,
     pub(super) last_skipped: Index,
     pub(super) converted_at: Index,
+    /// The last command whose rejection was vetoed, and the time until which that holds without a reply.
+    pub(super) veto: Option<(Index, Instant)>,
     pub(super) has_warned_of_keys: bool,
     /// True once the node has caught up after its start, and was compared with the group.
     pub(super) has_joined: bool,
@@ -110,6 +110,11 @@ impl Facts {
         }
     }
 
+    /// Returns the undecided panics, unless a doubt or an open skip forbids this replica to reject them.
+    pub(super) fn open_panics(&self) -> &[Index] {
+        if self.overview.standing == Standing::Sound { &self.overview.undecided } else { &[] }
+    }
+
     /// Returns the reason why the state is not known to be the group's.
     pub(super) fn doubt(&self) -> Option<String> {
         match &self.overview.standing {
@@ -141,15 +146,17 @@ impl Unstarted {
             // Its host does not run it yet.
             view.change(|replica| replica.identify_on_host(id.get()));
         }
-        let service = Arc::new(Service {
+        let service = Arc::new_cyclic(|service| Service {
             app,
             id,
-            session: Session::idle(link.clone()),
+            session: Session::idle_on(
+                Arc::new(ReplicaRoute { link: link.clone(), service: service.clone() }),
+                link.clone(),
+            ),
             link,
             view,
             host,
             facts: watch::Sender::default(),
-            has_diverged: AtomicBool::new(false),
             decode_tests: DecodeTests::default(),
             queries: Arc::new(Semaphore::new(QUERIES_MAX.get())),
             deployment,
@@ -200,8 +207,6 @@ impl Service {
         self.look(|replica| {
             self.facts.send_modify(|facts| {
                 facts.overview = replica.overview();
-                let has_diverged = matches!(facts.overview.standing, Standing::Diverged(_));
-                self.has_diverged.store(has_diverged, Ordering::Release);
                 facts.format = replica.format();
                 facts.known_format = replica.known_format();
                 facts.usual_digest_time = replica.usual_digest_time();
@@ -295,10 +300,6 @@ impl Service {
                 serving = timeout_at(deadline, self.until(Facts::serving)) => serving.map_err(late),
             }
         })
-    }
-
-    pub(super) fn has_diverged(&self) -> bool {
-        self.has_diverged.load(Ordering::Acquire)
     }
 
     /// Proposes a control entry, and returns whether it has taken effect.

@@ -82,11 +82,8 @@ use crate::handle::Handle;
 pub(crate) use attempts::{End, response_of};
 pub(crate) use batches::{Batches, Ticket};
 pub(crate) use chain::Sender as ChainSender;
-#[cfg(all(feature = "wal", feature = "grpc-plaintext"))]
 pub(crate) use failure::Unanswered;
-#[cfg(all(feature = "wal", feature = "grpc-plaintext"))]
-pub(crate) use route::Proposal;
-pub(crate) use route::Route;
+pub(crate) use route::{Proposal, Route};
 
 /// Executes commands exactly once on a node whose state machine embeds a
 /// [`Sessions`] table.
@@ -123,10 +120,15 @@ impl Session {
     /// Creates a session that proposes nothing by itself. Its owner must [learn](Self::learn_time)
     /// and [keep](Self::keep_time) the time.
     pub(crate) fn idle(link: Link<Answer>) -> Self {
+        Self::idle_on(Arc::new(link.clone()), link)
+    }
+
+    /// Works like [`idle`](Self::idle), with a route that ends at `link`.
+    pub(crate) fn idle_on(route: Arc<dyn Route>, link: Link<Answer>) -> Self {
         link.time.start(link.host.get().and_then(|host| host.root_clock()).cloned());
         link.questions.answer_for_clock(&link.time, link.clock);
         let batching = Batching::new(link.callers).within(link.crowd.clone());
-        Self { batches: Batches::new(Arc::new(link.clone()), batching), link }
+        Self { batches: Batches::new(route, batching), link }
     }
 
     #[cfg(all(feature = "wal", feature = "grpc-plaintext"))]

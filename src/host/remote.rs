@@ -218,15 +218,11 @@ impl<A> Destination for Remote<A> {
         None
     }
 
-    fn has_diverged(&self) -> bool {
-        false
-    }
-
     fn reject(&self, index: Index, deadline: Instant) -> Boxed<'_, ExecuteError> {
         let Self { caller, batches, .. } = self;
         Box::pin(async move {
             let rejection = Control::Reject { index: index.0 }.encode();
-            // A replica makes the rejection final before it answers a caller that is no member.
+            // A replica of 0.1.4 or earlier makes the rejection final only for a caller that is no member.
             let is_final = matches!(caller.origin, Origin::Outside(_))
                 || batches.propose(rejection, deadline).await == Ok(Outcome::Ticked);
             if !is_final {

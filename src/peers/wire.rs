@@ -41,6 +41,9 @@ pub(crate) enum ReplicaQuestion {
     /// Works like `FetchChunk`, but may be repeated, and the chunk is followed by its CRC-32C. A question
     /// for no bytes ends the transfer.
     FetchCheckedChunk { offset: u64, bytes: u32 },
+    /// Asks whether the commands at these ascending indexes may be rejected. The answer is a `RejectReply`,
+    /// or empty if the replica cannot tell.
+    MayReject(Vec<Index>),
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -94,6 +97,9 @@ impl ReplicaQuestion {
             Self::FetchCheckedChunk { offset, bytes } => {
                 tagged(5, &[&offset.to_le_bytes()[..], &bytes.to_le_bytes()].concat())
             }
+            Self::MayReject(commands) => {
+                tagged(6, &Vec::from_iter(commands.iter().flat_map(|index| index.0.to_le_bytes())))
+            }
         }
     }
 
@@ -112,6 +118,9 @@ impl ReplicaQuestion {
                 offset: bytes.try_get_u64_le().ok()?,
                 bytes: bytes.try_get_u32_le().ok()?,
             },
+            6 => Self::MayReject(
+                bytes.chunks(8).map(|index| number(index).map(Index)).collect::<Option<_>>()?,
+            ),
             _ => return None,
         })
     }
@@ -162,6 +171,7 @@ mod tests {
         assert_bytes!(ReplicaQuestion::BeginFetch(Index(7)), "\x01\x07\0\0\0\0\0\0\0");
         assert_bytes!(ReplicaQuestion::FetchPart(256), "\x02\0\x01\0\0\0\0\0\0");
         assert_bytes!(ReplicaQuestion::Version, "\x03");
+        assert_bytes!(ReplicaQuestion::MayReject(vec![Index(7)]), "\x06\x07\0\0\0\0\0\0\0");
         assert_bytes!(Answer::Given("x".into()), "\0x");
         assert_bytes!(Answer::Refused(Refusal::NotLeader), "\x01");
         assert_bytes!(Answer::Refused(Refusal::TimedOut), "\x05");

@@ -175,6 +175,10 @@ impl Comparison {
         self.node
     }
 
+    pub(super) fn base(&self) -> Index {
+        self.base
+    }
+
     pub(super) fn on_check(&mut self, index: Index, roster: Roster, responses: Survey, state: Own) {
         // A check that waits for its digest is kept: it may be the only evidence of the past.
         let is_done = |check: &Check| !matches!(check.state, Own::Pending);

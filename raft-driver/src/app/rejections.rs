@@ -76,6 +76,11 @@ impl Rejections {
         self.skipped.iter().filter(|(_, is_final)| !**is_final).map(|(index, _)| Index(*index))
     }
 
+    /// Returns whether a `Reject` of this applied command would be [contradicted](Rejection::Contradicted).
+    pub(super) fn would_contradict(&self, index: Index) -> bool {
+        index.0 > self.reported && !self.skipped.contains_key(&index.0)
+    }
+
     pub(super) fn reported(&self) -> u64 {
         self.reported
     }

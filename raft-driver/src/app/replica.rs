@@ -10,6 +10,7 @@ mod replay;
 mod saving;
 mod snapshots;
 mod stepping;
+mod veto;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::mem;
@@ -38,6 +39,7 @@ use execute::Executor;
 use founding::{First, FirstState};
 use replay::Replay;
 pub use stepping::Executed;
+pub use veto::{PROMISES_MAX, RejectReply};
 
 /// The most due timers that the engine fires at once.
 const FIRED_MAX: Threshold = Threshold { usual: 256, shrunk: 64 };

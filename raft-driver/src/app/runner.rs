@@ -58,6 +58,10 @@ pub trait Host: Send + Sync {
     #[doc(hidden)]
     fn note_key_bytes(&self, _: u64) {}
 
+    /// Called with [`Replica::is_in_doubt`] and [`Replica::replaced_at`] before the replica is unlocked.
+    #[doc(hidden)]
+    fn note_doubt(&self, _: bool, _: Index) {}
+
     /// Runs a job on a thread of its own.
     ///
     /// # Errors
@@ -134,6 +138,7 @@ fn with_lock<A: ?Sized, T>(
     let (host, is_news) = replica.take_news();
     if let Some(host) = &host {
         host.note_key_bytes(replica.key_bytes());
+        host.note_doubt(replica.is_in_doubt(), replica.replaced_at());
     }
     drop(replica);
     if let Some(host) = host {

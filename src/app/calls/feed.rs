@@ -255,7 +255,6 @@ impl<'a, A: App, S: Stream<Item = A::Command>> Feed<'a, A, S> {
         if let Limit::Stream(pace) = &mut self.limit {
             pace.on_ended(piece.in_flight, piece.left_at.elapsed());
         }
-        let has_diverged = self.to.has_diverged();
         outcomes.reserve(piece.len);
         let mut offset = 0;
         for position in 0..piece.len {
@@ -265,8 +264,7 @@ impl<'a, A: App, S: Stream<Item = A::Command>> Feed<'a, A, S> {
             }
             let end = piece.ticket.as_ref().expect("the command has left").end(offset);
             offset += 1;
-            let panicked =
-                decode::<A>(piece.format, end, has_diverged).map(|outcome| outcomes.push(outcome));
+            let panicked = decode::<A>(piece.format, end).map(|outcome| outcomes.push(outcome));
             if let Err(index) = panicked {
                 outcomes.push(Err(self.to.reject(index, self.deadline()).await));
             }

@@ -2,38 +2,42 @@
 
 use bytes::Bytes;
 use kontiki_core::{Index, NodeId};
-use kontiki_driver::protocol::{Control, Skip, SkipVote, Standing};
+use kontiki_driver::protocol::{Control, Skip, SkipVote};
 use tokio::time::{sleep, timeout};
 
-use super::PATIENCE;
+use super::{PATIENCE, RETRY_AFTER};
 use crate::app::service::{Facts, Service};
 
 impl Service {
-    /// Rejects commands that have panicked if their callers are gone. A node that has executed them
-    /// first gets a check, and the time to report on it.
+    /// Rejects commands that have panicked if the node of their callers does not. A member that does not
+    /// reply to the poll first gets a check, and the time to report on it.
     pub(super) async fn decide_panics(&self) {
-        let undecided = |facts: &Facts| {
-            let is_sound = facts.overview.standing == Standing::Sound;
-            Some(facts.overview.undecided.clone()).filter(|it| is_sound && !it.is_empty())
-        };
         loop {
-            let mut commands = self.until(undecided).await;
-            let mut remain = async |pause| {
-                sleep(pause).await;
-                let now = undecided(&self.facts.borrow()).unwrap_or_default();
-                commands.retain(|index| now.contains(index));
-                !commands.is_empty()
-            };
-            if remain(PATIENCE / 4).await
-                && self.check(false).await.is_ok()
-                && remain(PATIENCE + 3 * self.digest_time()).await
-            {
-                for Index(index) in commands {
-                    // Ignore the error: the command is still undecided then.
-                    let _ = self.propose(&Control::Reject { index }, self.link.deadline()).await;
+            let open =
+                |facts: &Facts| Some(facts.open_panics().to_vec()).filter(|all| !all.is_empty());
+            let commands = self.until(open).await;
+            sleep(RETRY_AFTER).await;
+            let mut poll = Box::pin(self.poll_members(&commands)).await;
+            if !poll.is_complete {
+                if self.check(false).await.is_err() {
+                    continue;
                 }
+                self.wait_for_decisions(&commands).await;
+                poll = Box::pin(self.poll_members(&commands)).await;
             }
+            Box::pin(self.conclude(poll)).await;
+            self.wait_for_decisions(&commands).await;
         }
+    }
+
+    /// Waits until these commands are decided, for as long as a report may take. The responses that wait
+    /// meanwhile must not time out.
+    async fn wait_for_decisions(&self, commands: &[Index]) {
+        let decided = self.wait(|overview| {
+            overview.undecided.first().is_none_or(|first| Some(first) > commands.last())
+        });
+        let _ = timeout(PATIENCE.min(self.link.call_timeout / 3) + 3 * self.digest_time(), decided)
+            .await;
     }
 
     /// Votes for each command that this replica has skipped, and rejects it once all members have voted.

@@ -119,6 +119,11 @@ fn call_size(commands: &Commands) -> Size {
 }
 
 impl Batches {
+    #[cfg(all(feature = "wal", feature = "grpc-plaintext"))]
+    pub(crate) fn route(&self) -> &dyn Route {
+        &*self.attempts.route
+    }
+
     pub(crate) const ENOUGH_BYTES: usize = ENOUGH_BYTES;
 
     pub(crate) fn new(route: Arc<dyn Route>, batching: Batching) -> Arc<Self> {

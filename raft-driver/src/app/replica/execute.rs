@@ -43,7 +43,7 @@ pub(super) struct Executor<A: ?Sized> {
     pub(super) changed_at: Index,
     /// The responses since the last check. `None` if some of them are unknown.
     pub(super) responses: Option<Survey>,
-    /// The commands whose `Reject` was seen ahead in the log.
+    /// The commands whose `Reject` was seen ahead in the log, or that this replica has promised to skip.
     pub(super) doomed: BTreeSet<Index>,
     /// The versions and shapes of commands that this release decodes without a loss.
     pub(super) complete_shapes: BTreeSet<(u32, u32)>,

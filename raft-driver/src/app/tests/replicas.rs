@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use super::group::{Log, Node, assert_says};
 use super::*;
-use crate::protocol::{Control, Image, Response};
+use crate::protocol::{Control, Image, RejectReply, Response};
 
 /// A sum. Its code differs from node to node.
 #[derive(Default, Serialize, Deserialize)]
@@ -192,6 +192,36 @@ fn a_rejection_holds_for_a_release_that_does_not_panic() {
     let mut lagging = Node::new(3, sum(Code::Fixed));
     lagging.follow(&log);
     assert_says(&lagging.standing(), &["diverged", "which the group rejected"]);
+}
+
+#[test]
+fn a_replica_vetoes_the_rejection_of_what_it_has_executed_and_skips_what_it_has_not_reached() {
+    let (mut log, mut nodes) = group([Code::Fixed, Code::Usual, Code::Fixed]);
+    let Response::Panicked(index) = nodes[1].execute(&mut log, Op::Add(13)) else { panic!() };
+    nodes[0].follow(&log);
+    let ask = |node: &Node<Sum>| {
+        let reply = node.0.view().look(|replica| replica.reject_reply(&[index]));
+        reply.and_then(|reply| RejectReply::decode(&reply.encode()))
+    };
+    assert_eq!(ask(&nodes[0]), Some(RejectReply::Veto { executed: index, undecided: None }));
+    assert_eq!(ask(&nodes[1]), Some(RejectReply::Consent));
+    assert_eq!(ask(&nodes[2]), None);
+    let reply = nodes[2].0.view().change(|replica| replica.promise_to_skip(&[index]));
+    assert_eq!(reply, Some(RejectReply::Consent));
+    nodes[2].follow(&log);
+    assert_eq!(nodes[2].state(|state| state.sum), 0);
+}
+
+#[test]
+fn a_veto_does_not_count_against_an_earlier_execution() {
+    let (mut log, mut nodes) = group([Code::Fixed, Code::Usual, Code::Usual]);
+    let Response::Panicked(earlier) = nodes[1].execute(&mut log, Op::Add(13)) else { panic!() };
+    nodes[0].follow(&log);
+    let veto = RejectReply::Veto { executed: earlier.next(), undecided: Some(earlier) };
+    assert_eq!(RejectReply::decode(&veto.encode()), Some(veto));
+    let vetoed = |node: &Node<Sum>| node.0.view().look(|replica| replica.vetoed_by(veto));
+    assert_eq!(vetoed(&nodes[0]), None);
+    assert_eq!(vetoed(&nodes[1]), Some(earlier.next()));
 }
 
 #[test]

@@ -131,6 +131,7 @@ pub(super) const KINDS: &[Kind] = kinds! {
     calls::overload [Usual, LongCalls],
     calls::abandon [Usual, OldRelease],
     poison::undo_on_copy [Usual, Last],
+    poison::panic_on_some [Usual, Unplaced],
     poison::skip_abort [Usual, Unplaced],
     tables::harm_tables [Peers, Tables],
     tables::lose_tables [Peers, Tables],

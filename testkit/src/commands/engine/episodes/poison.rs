@@ -5,8 +5,9 @@ use std::path::Path;
 use std::rc::Rc;
 use std::sync::Arc;
 
+use futures_util::future::join_all;
 use kontiki::internal::Aborts;
-use kontiki::{GroupId, Index};
+use kontiki::{ExecuteError, GroupId, Index};
 use kontiki_storage::Disk;
 use kontiki_testkit::world::{Machine, World};
 use tokio::time::sleep;
@@ -35,6 +36,42 @@ pub(super) async fn undo_on_copy(episode: &Episode) {
     }
 }
 
+/// Lets a command panic on some members, as during the rollout of a correction. All responses after it must
+/// agree on whether it was executed.
+pub(super) async fn panic_on_some(episode: &Episode) {
+    let group = episode.pick(episode.groups());
+    let members = episode.members(group).await;
+    let victims = members.iter().map(|member| member.machine.id()).filter(|_| episode.chance(500));
+    let victims = Vec::from_iter(victims);
+    let trap = Trap::set(&episode.world, move |machine| {
+        assert!(!victims.contains(&machine.id()), "as requested");
+    });
+    episode.facts().has_glitched = true; // Some members may have to fetch the state.
+    let sequence = episode.below(u64::MAX);
+    let look =
+        async |machine: &Machine| episode.execute(machine, group, Command::Steps(sequence)).await;
+    let machines = episode.world.machines();
+    let looking = (0..30).map(async |_| {
+        episode.pause(40).await;
+        look(episode.pick(&machines)).await
+    });
+    let executing = episode.execute(episode.pick(&machines), group, Command::Abort(sequence));
+    let (outcome, seen) = tokio::join!(executing, join_all(looking));
+    episode.recover().await;
+
+    let kept = retry(async || look(&machines[0]).await.map_err(|error| error.to_string())).await;
+    if !matches!(outcome, Err(ExecuteError::Unknown)) {
+        assert_eq!(kept.numbers.is_empty(), outcome.is_err(), "the caller got {outcome:?}");
+    }
+    for response in seen.into_iter().flatten().filter(|seen| seen.index > trap.index.get().0) {
+        assert_eq!(
+            response.numbers, kept.numbers,
+            "the result of entry {} is lost",
+            response.index
+        );
+    }
+}
+
 /// Lets a command end all members, or all but the one that acknowledges it, and skips it as an operator does.
 pub(super) async fn skip_abort(episode: &Episode) {
     let group = episode.pick(episode.groups());
@@ -42,7 +79,15 @@ pub(super) async fn skip_abort(episode: &Episode) {
         Vec::from_iter(episode.members(group).await.into_iter().map(|member| member.machine));
     let leader = victims[0].clone();
     let survivor = (victims.len() > 1 && episode.chance(600)).then(|| victims.remove(0));
-    let trap = Trap::set(&episode.world, survivor.as_ref().map(Machine::id));
+    let spared = survivor.as_ref().map(Machine::id);
+    let kills = Rc::new(Cell::new(0));
+    let counted = Rc::clone(&kills);
+    let trap = Trap::set(&episode.world, move |machine| {
+        if spared != Some(machine.id()) {
+            counted.set(counted.get() + 1);
+            machine.kill();
+        }
+    });
     let sequence = episode.below(u64::MAX);
     let outcome = episode.execute(&leader, group, Command::Abort(sequence)).await;
     assert_eq!(outcome.is_ok(), survivor.is_some(), "the command gets {outcome:?}");
@@ -53,7 +98,7 @@ pub(super) async fn skip_abort(episode: &Episode) {
         let aborts = Aborts::find(Arc::new(machine.disk()), Path::new("/raft"));
         aborts.and_then(|aborts| aborts.skip(group, trap.index.get())).expect("the disk works")
     }));
-    trap.kills.set(0);
+    kills.set(0);
 
     let check = async |machine: &Machine| {
         let seen = episode.execute(machine, group, Command::Steps(sequence)).await;
@@ -81,31 +126,25 @@ pub(super) async fn skip_abort(episode: &Episode) {
     for machine in episode.world.machines() {
         retry(async || check(&machine).await).await;
     }
-    assert_eq!(trap.kills.get(), 0, "a skipped command ends a process");
+    assert_eq!(kills.get(), 0, "a skipped command ends a process");
     for (machine, file) in victims.iter().zip(files) {
         machine.disk().remove(&file).expect("the disk works");
     }
 }
 
-/// Ends each process that executes [`Command::Abort`], until it is dropped.
+/// Calls a function with each machine that executes [`Command::Abort`], until it is dropped.
 struct Trap {
     index: Rc<Cell<Index>>,
-    kills: Rc<Cell<u32>>,
 }
 
 impl Trap {
-    fn set(world: &World, survivor: Option<u64>) -> Self {
-        let trap = Self { index: Rc::default(), kills: Rc::default() };
+    fn set(world: &World, spring: impl Fn(&Machine) + 'static) -> Self {
+        let trap = Self { index: Rc::default() };
         let index = Rc::clone(&trap.index);
-        let kills = Rc::clone(&trap.kills);
         let world = world.clone();
         ON_ABORT.set(Box::new(move |entry| {
             index.set(entry);
-            let machine = world.current_machine();
-            if survivor != Some(machine.id()) {
-                kills.set(kills.get() + 1);
-                machine.kill();
-            }
+            spring(&world.current_machine());
         }));
         trap
     }

@@ -1,0 +1,145 @@
+//! The route of all entries that a replica proposes, for its own callers and for those of other processes.
+//!
+//! **A response leaves only once the group has decided every earlier panic as this replica did.** Another
+//! member may have executed such a command, and its state then replaces the one that gave the response. So a
+//! caller that is told of a panic knows that the rejection is final.
+
+use std::sync::atomic::Ordering::{Acquire, Relaxed};
+use std::sync::{Arc, Weak};
+
+use kontiki_core::Index;
+use kontiki_driver::protocol::{Response, Standing};
+use kontiki_driver::sessions::{Answer, Outcome};
+use kontiki_platform::Boxed;
+use tokio::time::{Instant, sleep_until};
+use tracing::Instrument;
+
+use super::service::{Facts, Service};
+use crate::engine::link::Link;
+use crate::error::NotExecuted;
+use crate::handle::sessions::{Proposal, Route, Unanswered};
+
+pub(super) struct ReplicaRoute {
+    pub(super) link: Link<Answer>,
+    pub(super) service: Weak<Service>,
+}
+
+/// The standing of responses that a replica has given while it was in doubt.
+#[derive(Clone, Copy)]
+enum Verdict {
+    Valid,
+    /// A retry may get the responses of the group.
+    Retry,
+    /// The replica has diverged, and may stay so.
+    Invalid,
+}
+
+impl Route for ReplicaRoute {
+    fn now(&self) -> kontiki_core::Instant {
+        Route::now(&self.link)
+    }
+
+    fn root_clock_ms(&self) -> Option<u64> {
+        self.link.root_clock_ms()
+    }
+
+    fn runtime(&self) -> &tokio::runtime::Handle {
+        Route::runtime(&self.link)
+    }
+
+    fn spawn(&self, task: Boxed<'static, ()>) {
+        Route::spawn(&self.link, task);
+    }
+
+    fn propose(&self, proposal: Proposal) -> Boxed<'_, Vec<Result<Answer, Unanswered>>> {
+        Box::pin(async move {
+            let Some(service) = self.service.upgrade() else {
+                return proposal
+                    .entries
+                    .iter()
+                    .map(|_| Err(Unanswered::refused(NotExecuted::Stopped)))
+                    .collect();
+            };
+            let host = &service.host;
+            let deadline = proposal.deadline;
+            // The state can be replaced between two entries of one proposal.
+            let discarded = host.discarded_states.load(Relaxed);
+            let mut results = Route::propose(&self.link, proposal).await;
+            if (host.is_in_doubt.load(Acquire) || host.discarded_states.load(Relaxed) != discarded)
+                && results.iter().any(|result| response_in(result).is_some())
+            {
+                Box::pin(service.confirm(&mut results, discarded, deadline)).await;
+            }
+            results
+        })
+    }
+
+    fn obstacle(&self) -> NotExecuted {
+        Route::obstacle(&self.link)
+    }
+
+    fn explain(&self, reason: NotExecuted) -> NotExecuted {
+        Route::explain(&self.link, reason)
+    }
+}
+
+impl Service {
+    /// Waits for the decisions on which the responses depend, and withdraws the responses unless they hold.
+    async fn confirm(
+        self: &Arc<Self>,
+        results: &mut [Result<Answer, Unanswered>],
+        discarded: u64,
+        deadline: Instant,
+    ) {
+        let responses = results.iter().filter_map(response_in);
+        let mut panics = Vec::from_iter(responses.filter_map(Response::panicked_at));
+        panics.sort_unstable();
+        if !panics.is_empty() {
+            // Other responses wait for the decision too, so it must outlive these callers.
+            Route::spawn(
+                &self.link,
+                Box::pin(Arc::clone(self).reject_at_once(panics).in_current_span()),
+            );
+        }
+        let verdict = tokio::select! {
+            biased;
+            verdict = self.verdict(discarded) => verdict,
+            _ = self.link.stopped() => Verdict::Retry,
+            () = sleep_until(deadline) => Verdict::Retry,
+        };
+        for result in results.iter_mut().filter(|result| response_in(result).is_some()) {
+            match (verdict, result) {
+                (Verdict::Valid, _) => {}
+                (Verdict::Invalid, Ok(answer)) => answer.outcome = Outcome::Forgotten,
+                (Verdict::Invalid | Verdict::Retry, result) => *result = Err(Unanswered::Unknown),
+            }
+        }
+    }
+
+    async fn reject_at_once(self: Arc<Self>, panics: Vec<Index>) {
+        self.publish().await;
+        self.conclude(self.poll_members(&panics).await).await;
+    }
+
+    /// Waits until the group has decided on all panics so far.
+    async fn verdict(&self, discarded: u64) -> Verdict {
+        self.publish().await;
+        let last = self.facts.borrow().overview.undecided.last().copied().unwrap_or_default();
+        let judge = |facts: &Facts| match &facts.overview.standing {
+            Standing::Diverged(_) => Some(Verdict::Invalid),
+            _ if self.host.discarded_states.load(Relaxed) != discarded => Some(Verdict::Retry),
+            Standing::Sound | Standing::Disputed(_) => {
+                let first = facts.overview.undecided.first();
+                first.is_none_or(|first| *first > last).then_some(Verdict::Valid)
+            }
+        };
+        self.until(judge).await
+    }
+}
+
+fn response_in(result: &Result<Answer, Unanswered>) -> Option<&[u8]> {
+    match result {
+        Ok(Answer { outcome: Outcome::Executed(response), .. }) => Some(response),
+        _ => None,
+    }
+}
