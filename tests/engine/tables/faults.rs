@@ -59,6 +59,36 @@ fn a_sole_node_refuses_until_its_file_is_back() {
 }
 
 #[test]
+#[ignore = "slow: writes 120 MB three times"]
+fn a_long_replay_that_differs_does_not_replace_the_saved_rows() {
+    run(async |world| {
+        let program =
+            |builder: Builder| builder.log_retention(3600 * SECOND).start(Sums::default());
+        let nodes = world.start(1, program).await;
+        let machine = &world.machine(1);
+        let node = nodes.get(1).await;
+        add(&node, 1, 1).await;
+        node.snapshot().await.expect("saved");
+        let saved = file(machine);
+        add(&node, 1, 1).await;
+        for _ in 0..15 {
+            let texts = Command::Texts { count: 1, key_bytes: 1, bytes: 8_000_000 };
+            node.execute(texts).await.expect("executed");
+        }
+        sleep(SECOND).await;
+
+        replace_file(machine, Some(saved));
+        GLITCH.set(5);
+        drop(machine.start());
+        sleep(10 * SECOND).await;
+        assert!(matches!(nodes.get(1).await.read(|_| ()).await, Err(ReadError::Diverged(_))));
+        machine.kill();
+        world.settle().await;
+        assert_eq!(sums(&nodes.get(1).await).await, [(1, 2)]);
+    });
+}
+
+#[test]
 #[ignore = "slow: simulates hosts through several restarts"]
 fn a_host_rebuilds_its_groups_and_only_a_sole_replica_waits_for_the_file() {
     for kind in 0..3 {

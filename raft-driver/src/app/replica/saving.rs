@@ -25,8 +25,12 @@ use crate::tables::rows::{Contents, Rows};
 use crate::tables::stream::{Destination, Incoming};
 use crate::threshold::Threshold;
 
-/// The weight of unsaved writes at which a replay is saved before its end has been verified.
-const REPLAY_WEIGHT_MAX: Threshold = Threshold { usual: 64 << 20, shrunk: 4 << 10 };
+/// The weight of unsaved writes at which they are saved, however large the rest of the state is.
+const DEFERRED_WEIGHT_MAX: Threshold = Threshold { usual: 64 << 20, shrunk: 4 << 10 };
+/// The weight of unsaved writes at which a replay is saved before its end has been verified. A sound replica
+/// leaves less unsaved, even with a saving in flight and a command of the largest size. So a longer replay
+/// usually catches up with other members, which have the state.
+const REPLAY_WEIGHT_MAX: Threshold = Threshold { usual: 256 << 20, shrunk: 2 << 20 };
 /// The weight of unsaved writes at which a replica stops, because its state cannot be saved.
 const UNSAVED_WEIGHT_MAX: usize = 1 << 30;
 /// The largest state that is encoded at once, rather than from a cheap copy on other threads.
@@ -274,8 +278,11 @@ impl<A: AnyApp + ?Sized> Replica<A> {
     /// Returns the image if the state may replace the log, like a [snapshot](Self::snapshot).
     fn image_to_save(&self, weight: usize, bytes_max: usize) -> Option<Box<dyn Read + Send>> {
         let bytes = self.image_bytes();
-        let is_long = weight > REPLAY_WEIGHT_MAX.get();
-        let is_due = is_long || (self.is_verified() && bytes <= bytes_max as u64);
+        let is_due = if self.is_verified() {
+            bytes <= bytes_max as u64 || weight > DEFERRED_WEIGHT_MAX.get()
+        } else {
+            weight > REPLAY_WEIGHT_MAX.get()
+        };
         if !is_due || !self.is_complete() || *self.standing() != Standing::Sound {
             return None;
         }
