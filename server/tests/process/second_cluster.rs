@@ -55,6 +55,23 @@ async fn a_restored_member_serves_only_while_its_former_cluster_is_down() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn members_that_were_each_restored_alone_do_not_serve_side_by_side() {
+    let mut cluster = with_one_restored().await;
+    cluster.kill_all();
+    let file = cluster.dir().join("backup").display().to_string();
+    let dir = cluster.nodes[1].serve.data_dir.display().to_string();
+    // Without a token, both nodes get the same ids.
+    for flags in [&[][..], &["--initial-cluster-token=other"]] {
+        std::fs::remove_dir_all(&dir).expect("removed");
+        kontiki(&[&["snapshot", "restore", &file, "--data-dir", &dir], flags].concat()).succeeded();
+        cluster.nodes[1].start();
+        cluster.client(1).put_with_retry("key", "").await;
+        assert_refused(&mut cluster).await;
+        cluster.nodes[1].kill();
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn a_recovered_founder_starts_beside_its_former_members() {
     let mut cluster = Cluster::plan("grown");
     cluster.nodes.truncate(1);

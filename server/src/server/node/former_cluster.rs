@@ -2,7 +2,8 @@
 //!
 //! A node is in doubt if its cluster was founded with fewer members than `--initial-cluster` or its backup
 //! lists, and has had the same members ever since. A cluster that has shrunk, grown or been recovered is never
-//! in doubt. The node asks the listed members for another cluster that knows it:
+//! in doubt. The node asks the listed members for another cluster that knows it, or that is too small as
+//! well, because each member was restored alone:
 //!
 //! | that cluster answers | at the start | later |
 //! |---|---|---|
@@ -14,9 +15,10 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use futures_util::future::join_all;
-use kontiki::kontiki_core::{Membership, NodeId};
-use kontiki::kontiki_grpc::{self, Discovered};
-use kontiki::kontiki_storage::Recovered;
+use kontiki::kontiki_core::{Incarnation, Membership, NodeId};
+use kontiki::kontiki_grpc::Discovered;
+use kontiki::kontiki_grpc::internal::{Found, find_groups, mark};
+use kontiki::kontiki_storage::{Identity, Recovered};
 use tokio::time::{sleep, timeout};
 
 use super::backend::Backend;
@@ -33,7 +35,9 @@ const ANSWER_ELECTIONS: u32 = 5;
 #[derive(Clone)]
 pub(crate) struct FormerCluster {
     config: Arc<ServeConfig>,
-    own_cluster: u64,
+    identity: Identity,
+    /// The number of members in the backup, or zero if the directory does not list them.
+    members_in_backup: usize,
     founders: Membership,
     /// The peer URLs to ask. Empty if the node is not in doubt.
     urls: BTreeSet<HttpUrl>,
@@ -52,12 +56,11 @@ impl FormerCluster {
         let is_as_founded = !founders.members().is_empty()
             && log.memberships.iter().all(|(_, later)| is_unchanged(&founders, later))
             && store.members().keys().all(is_founder);
-        let urls = if is_as_founded {
-            listed(&config, founders.members().len())?
-        } else {
-            BTreeSet::new()
-        };
-        Ok(Self { config, own_cluster: log.identity.cluster_id, founders, urls })
+        let in_backup = if is_as_founded { members_in_backup(&config)? } else { Vec::new() };
+        let members_in_backup = in_backup.len();
+        let mut urls = listed(&config, in_backup, founders.members().len());
+        urls.retain(|_| is_as_founded);
+        Ok(Self { config, identity: log.identity, members_in_backup, founders, urls })
     }
 
     /// Fails if any member of the former cluster answers.
@@ -92,7 +95,7 @@ impl FormerCluster {
         std::future::pending().await
     }
 
-    /// Returns the answers of other clusters that know this node.
+    /// Returns the answers of the clusters beside which this node must not serve.
     async fn ask(&self) -> Vec<(HttpUrl, Discovered)> {
         let answers = join_all(self.urls.iter().map(|url| self.ask_at(url))).await;
         answers.into_iter().flatten().collect()
@@ -101,11 +104,24 @@ impl FormerCluster {
     async fn ask_at(&self, url: &HttpUrl) -> Option<(HttpUrl, Discovered)> {
         let address = url.to_string();
         let transport = transport(&self.config);
-        let asking = kontiki_grpc::discover(&address, &transport);
-        let found =
-            timeout(self.config.election_timeout * ANSWER_ELECTIONS, asking).await.ok()?.ok()?;
-        let is_former = found.cluster.0 != self.own_cluster && self.is_known_to(&found.membership);
-        is_former.then(|| (url.clone(), found))
+        let asking = find_groups(&address, &transport);
+        let found = timeout(self.config.election_timeout * ANSWER_ELECTIONS, asking)
+            .await
+            .ok()?
+            .ok()?
+            .pop()?;
+        let members = &found.group.membership;
+        let is_related =
+            self.is_known_to(members) || members.members().len() < self.members_in_backup;
+        (is_related && self.is_other_cluster(&found)).then(|| (url.clone(), found.group))
+    }
+
+    /// Restores with the same flags give the same ids, so that only their disks tell the clusters apart.
+    fn is_other_cluster(&self, found: &Found) -> bool {
+        let Identity { cluster_id, node_id, incarnation } = self.identity;
+        let own_disk = Incarnation::new(incarnation).map(mark);
+        found.group.cluster.0 != cluster_id
+            || found.marks.iter().any(|&(node, disk)| node == node_id && Some(disk) != own_disk)
     }
 
     /// Returns whether the settings of this node are those of a present or removed member.
@@ -121,32 +137,41 @@ impl FormerCluster {
     fn refusal(&self, url: &HttpUrl, found: &Discovered) -> ServeError {
         let dir = self.config.data_dir.display();
         ServeError::Join(format!(
-            "{dir} holds a second cluster, {:x}, but this node was a member of cluster {:x}, which answers at \
+            "{dir} holds a second cluster, {:x}, while a former peer of this node serves cluster {:x} at \
              {url}; to repair one member, move {dir} away and run kontiki member replace, or member remove \
-             and add to keep its URL; to go back to a backup, stop all members and restore each of them; to \
+             and add to keep its URL; to go back to a backup, stop all members and restore each of them \
+             with its --name and --initial-advertise-peer-urls, and with one --initial-cluster; to \
              run two clusters, take the others out of --initial-cluster and delete any file {dir}/{}",
-            self.own_cluster,
+            self.identity.cluster_id,
             found.cluster.0,
             former_members::FILE,
         ))
     }
 }
 
-/// Returns the URLs of the other members in the lists that have this node, and more than `founders` members.
-fn listed(config: &ServeConfig, founders: usize) -> Result<BTreeSet<HttpUrl>, ServeError> {
-    let in_backup = former_members::read(&config.data_dir).map_err(|error| {
+/// Returns the URLs of each member of the backup from which the directory was restored.
+fn members_in_backup(config: &ServeConfig) -> Result<Vec<Vec<HttpUrl>>, ServeError> {
+    former_members::read(&config.data_dir).map_err(|error| {
         let file = config.data_dir.join(former_members::FILE);
         ServeError::Join(format!(
             "cannot read {}: {error}; make sure that the cluster of the backup is stopped, and delete this file",
             file.display()
         ))
-    })?;
+    })
+}
+
+/// Returns the URLs of the other members in the lists that have this node, and more than `founders` members.
+fn listed(
+    config: &ServeConfig,
+    in_backup: Vec<Vec<HttpUrl>>,
+    founders: usize,
+) -> BTreeSet<HttpUrl> {
     let in_settings =
         config.initial_cluster.iter().map(|member| member.peer_urls.clone()).collect();
     let lists = [in_backup, in_settings].into_iter();
     let longer =
         lists.filter(|list| list.len() > founders && list.iter().any(|urls| is_own(config, urls)));
-    Ok(longer.flatten().filter(|urls| !is_own(config, urls)).flatten().collect())
+    longer.flatten().filter(|urls| !is_own(config, urls)).flatten().collect()
 }
 
 fn is_own(config: &ServeConfig, urls: &[HttpUrl]) -> bool {
