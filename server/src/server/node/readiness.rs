@@ -108,8 +108,9 @@ async fn raise_revision(backend: &Backend, restore: Continuation) -> Result<(), 
                     revision = from,
                     unix_time = now.as_secs(),
                     "the clock is not trusted, \
-                    because it is behind the backup or far in the future; fencing tokens of an earlier \
-                    restore may repeat, unless you correct the clock and restore again"
+                    because it is behind the backup's revision or far in the future; this restore and \
+                    others may repeat fencing tokens; check the clock, and restore with a \
+                    --bump-revision above all tokens in use"
                 );
                 break skip;
             }
