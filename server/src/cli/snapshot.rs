@@ -293,6 +293,9 @@ fn status(args: &StatusArgs) -> Result<ExitCode, Failure> {
 
 fn renumber(file: &Path, output: &Path) -> Result<ExitCode, Failure> {
     let name = output.display();
+    if output == Path::new(pipes::STANDARD) {
+        return Err(Failure::usage("the copy cannot go to standard output; name a file"));
+    }
     if output.exists() {
         return Err(Failure::usage(format!("{name} already exists; choose another name")));
     }

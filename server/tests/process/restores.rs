@@ -106,6 +106,7 @@ async fn long_revisions_keep_growing_until_the_backup_is_renumbered() {
 
     kontiki(&["snapshot", "renumber", &long, &short]).succeeded();
     kontiki(&["snapshot", "renumber", &long, &long]).failed(2, "exists");
+    kontiki(&["snapshot", "renumber", &long, "-"]).failed(2, "name a file");
     node.wait_for_log("kontiki snapshot renumber").await;
     let (node, mut client) = restore_alone(&short, "short", &[]);
     client.get_with_retry("a").await;
