@@ -20,7 +20,7 @@ use kontiki_driver::clock::ReplicatedClock;
 use kontiki_driver::life::{ID_STEP, current_id};
 use kontiki_driver::protocol::{Directive, Registry};
 use kontiki_platform::Boxed;
-use tokio::time::{timeout, timeout_at};
+use tokio::time::{Instant, timeout, timeout_at};
 
 use super::majorities;
 use crate::engine::link::HostRules;
@@ -31,7 +31,7 @@ use crate::host::messages::{Question, Reply};
 use crate::host::replicas::LocalHost;
 
 /// The time that a host has to connect, and to delete the replicas that were moved away, in election
-/// timeouts. Those who ask it have one more for their own answer.
+/// timeouts. Each host that asks it counts its own.
 const LEAVING_TIMEOUTS: u32 = 2;
 
 /// The rules for the membership changes of the root.
@@ -120,7 +120,8 @@ async fn end_drain(cluster: &Cluster, next: NodeId) -> Result<(), ChangeMembersh
 }
 
 /// Asks a host for the replicas on `leaving`. Only a host that has connected gets the time for its own
-/// answer, so that dead hosts do not use up a call timeout of three election timeouts.
+/// answer, so that dead hosts do not use up a call timeout of three election timeouts. Its election
+/// timeout may be longer than that of this host, so it gets most of the call timeout.
 async fn ask_about(cluster: &Cluster, asked: NodeId, leaving: NodeId) -> Option<(NodeId, Reply)> {
     let mut asking = pin!(async {
         loop {
@@ -130,11 +131,17 @@ async fn ask_about(cluster: &Cluster, asked: NodeId, leaving: NodeId) -> Option<
             }
         }
     });
-    match timeout(cluster.election_timeout * LEAVING_TIMEOUTS, &mut asking).await {
-        Err(_) if cluster.is_reachable(asked) => {
-            timeout(cluster.election_timeout, asking).await.ok()
+    let election_timeout = cluster.election_timeout;
+    let mut until = Instant::now() + election_timeout * LEAVING_TIMEOUTS;
+    let end =
+        (until + election_timeout).max(cluster.root().link().deadline() - election_timeout / 2);
+    loop {
+        match timeout_at(until, &mut asking).await {
+            Err(_) if until < end && cluster.is_reachable(asked) => {
+                until = end.min(until + election_timeout)
+            }
+            reply => return reply.ok(),
         }
-        reply => reply.ok(),
     }
 }
 

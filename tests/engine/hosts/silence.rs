@@ -82,6 +82,23 @@ fn a_silent_host_is_removed_if_others_have_all_groups() {
 }
 
 #[test]
+fn a_silent_host_is_removed_although_the_others_have_longer_election_timeouts() {
+    World::run(0, async |world| {
+        let own = world.clone();
+        let program = move |builder: Builder| {
+            let seconds = if own.current_machine().id() == 1 { 1 } else { 2 };
+            builder.election_timeout(Duration::from_secs(seconds)).start_host(Root, start_group)
+        };
+        let hosts = world.start(3, program).await;
+        world.settle().await;
+        world.machine(3).cut_power();
+        sleep(2 * FAILOVER).await;
+        let one = hosts.get(1).await;
+        one.root().change_membership(Change::Remove(id(3)).into()).await.expect("removed");
+    });
+}
+
+#[test]
 fn a_silent_host_stays_while_a_group_has_no_majority_that_answers() {
     on_hosts(5, async |world, hosts| {
         let one = hosts.get(1).await;
