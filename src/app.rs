@@ -19,6 +19,7 @@ mod rejecting;
 #[cfg(all(feature = "wal", feature = "grpc-plaintext"))]
 pub(crate) mod relay;
 mod route;
+mod row_readers;
 mod service;
 pub(crate) mod typed;
 mod versions;

@@ -29,5 +29,6 @@
 #[cfg(all(feature = "wal", feature = "grpc-plaintext"))]
 pub use crate::start::import::{Import, ImportError};
 pub use kontiki_driver::tables::{
-    AsKey, COMMAND_BYTES_MAX, KEY_BYTES_MAX, Key, KeyRange, Table, Tables, VALUE_BYTES_MAX,
+    AsKey, COMMAND_BYTES_MAX, KEY_BYTES_MAX, Key, KeyRange, Prefetch, Table, Tables,
+    VALUE_BYTES_MAX,
 };

@@ -57,7 +57,7 @@ use serde::{Deserialize, Serialize};
 use crate::codec::Encoding;
 use crate::sessions::Context;
 
-use crate::tables::Tables;
+use crate::tables::{Prefetch, Tables};
 pub(crate) use entry::{fired_at, head_in};
 pub(crate) use fidelity::encode_row;
 pub use query::{Queries, Query};
@@ -149,6 +149,22 @@ pub trait App: Serialize + DeserializeOwned + Send + Sync + 'static {
     /// 128 bytes. At the limit, the node refuses commands with new keys; those in flight may exceed it.
     /// 32 MiB by default. `Builder::key_memory_bytes` overrides this.
     const KEY_MEMORY_BYTES: u64 = 32 << 20;
+
+    /// A function that names the rows of the [tables](Self::disk_tables) that a command will need. If the
+    /// disk is slow, the node reads the rows for a batch of commands side by side, with up to 16 further
+    /// threads in the process. None by default.
+    ///
+    /// This is only a hint: one that is wrong, or panics, changes no result, and any release may change it.
+    /// It costs a second decoding of each command, and a second lookup of each row. It is not used for the
+    /// replay after a start, nor with `panic = "abort"`.
+    ///
+    /// ```
+    /// # use kontiki_driver::tables::{Prefetch, Table};
+    /// # const SIZES: Table<String, u64> = Table::new("sizes");
+    /// # type Command = (String, u64);
+    /// const PREFETCH: Option<fn(&Command, &mut Prefetch)> = Some(|(name, _), rows| rows.add(SIZES, name));
+    /// ```
+    const PREFETCH: Option<fn(&Self::Command, &mut Prefetch)> = None;
 
     /// A command, which changes the state. A recursive type must limit its depth when it is
     /// decoded: a stack overflow cannot be caught, and would end the process on every node.

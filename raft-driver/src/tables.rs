@@ -7,6 +7,7 @@
 //! |---|---|
 //! | `key` | encodes keys, so that their bytes have their order |
 //! | `rows` | the rows of one replica, and the undoing of a command |
+//! | `prefetch` | reads the rows of a batch side by side |
 //! | `scan` | merges recent and stored rows |
 //! | `stream` | the rows in a snapshot |
 //! | `snapshots` | receives a snapshot into the database |
@@ -17,6 +18,7 @@
 
 pub(crate) mod database;
 pub(crate) mod key;
+mod prefetch;
 pub(crate) mod rows;
 mod scan;
 mod snapshots;
@@ -34,6 +36,7 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 use crate::app::{Rejected, encode_row};
 use crate::codec::Encoding;
 pub use key::{AsKey, Key, KeyRange};
+pub use prefetch::Prefetch;
 use rows::{HASH_BYTES, Rows};
 
 /// The largest encoded key.
@@ -102,6 +105,14 @@ impl<K: Key, V> Table<K, V> {
     pub const fn new(name: &'static str) -> Self {
         assert!(name.len() <= 64, "the name of a table has at most 64 bytes");
         Self { name, types: PhantomData }
+    }
+
+    /// Returns the bytes before each key.
+    fn prefix(self) -> Vec<u8> {
+        let mut prefix = Vec::with_capacity(64);
+        prefix.push(self.name.len() as u8);
+        prefix.extend_from_slice(self.name.as_bytes());
+        prefix
     }
 }
 
@@ -213,8 +224,8 @@ impl Tables {
         }
     }
 
-    /// Returns the bytes before each key of a table.
-    fn prefix<K: Key, V>(&self, Table { name, .. }: Table<K, V>) -> Vec<u8> {
+    /// Returns the bytes before each key of a table, whose stored keys must have this type.
+    fn prefix<K: Key, V>(&self, table @ Table { name, .. }: Table<K, V>) -> Vec<u8> {
         if self.totals.by_name.get(name).is_some_and(|total| total.key_type != K::TYPE) {
             self.rows().unwind(format!(
                 "the keys of the table `{name}` have another type than {}; start the release that \
@@ -222,10 +233,7 @@ impl Tables {
                 std::any::type_name::<K>()
             ));
         }
-        let mut prefix = Vec::with_capacity(64);
-        prefix.push(name.len() as u8);
-        prefix.extend_from_slice(name.as_bytes());
-        prefix
+        table.prefix()
     }
 
     fn write<K: Key, V: DeserializeOwned>(

@@ -106,6 +106,11 @@ impl TokioHost {
         Ticket(self, readers.turn)
     }
 
+    /// Returns whether the replica may use the threads that the whole process shares.
+    fn is_real(&self) -> bool {
+        matches!(self.clock, Clock::Boot { .. }) && Platform::current().simulated().is_none()
+    }
+
     fn readers(&self) -> MutexGuard<'_, Readers> {
         self.readers.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -166,12 +171,18 @@ impl Host for TokioHost {
     fn decode(&self, job: Box<dyn FnOnce() + Send>) {
         static DECODER: LazyLock<io::Result<(Pool, Threads)>> =
             LazyLock::new(|| Pool::start(Work::Background, 1));
-        let is_real =
-            matches!(self.clock, Clock::Boot { .. }) && Platform::current().simulated().is_none();
-        match is_real.then(|| &*DECODER) {
+        match self.is_real().then(|| &*DECODER) {
             Some(Ok((decoder, _))) => decoder.run(job),
             Some(Err(_)) | None => job(),
         }
+    }
+
+    fn offer_reads(&self, job: Box<dyn FnOnce() + Send>) -> bool {
+        if self.is_real() {
+            return super::row_readers::offer(job);
+        }
+        job(); // A simulation has one thread.
+        true
     }
 
     fn now(&self) -> Duration {

@@ -10,7 +10,7 @@ use std::collections::HashMap;
 use std::time::Duration;
 
 use kontiki::machine::Runner;
-use kontiki::tables::{Import, KEY_BYTES_MAX, VALUE_BYTES_MAX};
+use kontiki::tables::{Import, KEY_BYTES_MAX, Prefetch, VALUE_BYTES_MAX};
 use kontiki::{App, Builder, Context, GroupId, Host, Node, NotExecuted, Rejected, Table, Tables};
 use kontiki_testkit::world::{Cluster, World};
 use serde::{Deserialize, Serialize, Serializer};
@@ -23,6 +23,7 @@ const SECOND: Duration = Duration::from_secs(1);
 const SHARD: GroupId = GroupId(7);
 
 thread_local! {
+    static HINTS: Cell<u64> = const { Cell::new(0) };
     static GLITCH: Cell<u64> = const { Cell::new(0) };
     static CAN_ENCODE: Cell<bool> = const { Cell::new(true) };
 }
@@ -48,6 +49,14 @@ enum Command {
 }
 
 impl App for Sums {
+    const PREFETCH: Option<fn(&Command, &mut Prefetch)> = Some(|command, rows| match command {
+        Command::Add(key, _) => {
+            HINTS.set(HINTS.get() + 1);
+            rows.add(SUMS, *key);
+        }
+        Command::Remove(_) => panic!("as requested"),
+        _ => {}
+    });
     type Command = Command;
     type Response = ();
 
@@ -115,6 +124,23 @@ async fn compact(node: &Node<Sums>) {
     let applied = node.status().applied;
     assert!(node.snapshot().await.expect("saved") >= applied);
     assert!(node.status().base >= applied, "{node:?}");
+}
+
+#[test]
+fn commands_with_prefetched_rows_see_the_writes_of_their_batch() {
+    run(async |world| {
+        let nodes = nodes(&world, 1).await;
+        let node = nodes.get(1).await;
+        add(&node, 1, 5).await;
+        add(&node, 2, 5).await;
+        compact(&node).await;
+        HINTS.set(0);
+        let commands =
+            [Command::Add(1, 1), Command::Remove(2), Command::Add(2, 1), Command::Add(1, 1)];
+        assert_eq!(node.execute_many(commands).await, vec![Ok(()); 4]);
+        assert_eq!(sums(&node).await, [(1, 7), (2, 1)]);
+        assert_eq!(HINTS.get(), 3);
+    });
 }
 
 #[test]

@@ -21,8 +21,8 @@ use super::fidelity::Original;
 use super::format::Format;
 use crate::codec::{CodecError, Encoding};
 use crate::sessions::Context;
-use crate::tables::Tables;
 use crate::tables::rows::Rows;
+use crate::tables::{Prefetch, Tables};
 
 /// The state of any [`App`].
 #[expect(private_interfaces, reason = "only this crate calls the methods")]
@@ -112,6 +112,8 @@ pub struct AppType {
     pub(super) exchange: fn(&mut dyn AnyApp, &mut dyn AnyApp),
     /// Decodes a command, and hashes it as a whole.
     pub(super) hash_command: fn(Encoding, &[u8]) -> Result<u64, CodecError>,
+    /// Decodes a command, and calls [`App::PREFETCH`].
+    pub(super) name_rows: Option<fn(Encoding, &[u8], &mut Prefetch)>,
     /// Names the command of a call.
     pub(super) kind_of_call: fn(&Call<'_>) -> Option<String>,
     /// Names the command of the first timer in a state.
@@ -203,6 +205,7 @@ impl AppType {
                     let command: A::Command = encoding.decode(bytes)?;
                     Ok(Survey::without_paths(Rules::Fields).summarize(&command)?.identity.whole)
                 },
+                name_rows: if A::PREFETCH.is_some() { Some(name_rows::<A>) } else { None },
                 kind_of_call: |call| {
                     kind_of::<A::Command>(&call.encoding.decode(call.command).ok()?)
                 },
@@ -359,6 +362,12 @@ fn enter_span(context: &Context) -> Box<EnteredSpan> {
     Box::new(
         tracing::debug_span!(target: "kontiki::apply", "apply", index = context.index.0).entered(),
     )
+}
+
+fn name_rows<A: App>(encoding: Encoding, command: &[u8], rows: &mut Prefetch) {
+    if let (Some(hint), Ok(command)) = (A::PREFETCH, encoding.decode(command)) {
+        hint(&command, rows);
+    }
 }
 
 /// Names a command by its type, and by its variant or else its fields. No value appears in the result.

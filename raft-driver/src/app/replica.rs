@@ -5,6 +5,7 @@ mod control;
 mod digests;
 mod execute;
 mod founding;
+mod prefetching;
 mod repair;
 mod replay;
 mod saving;
@@ -429,8 +430,12 @@ impl<A: AnyApp + ?Sized> Replica<A> {
         self.look_ahead(entries.iter().filter_map(control_in));
         answers.reserve(entries.len());
         let mut done = 0;
+        let mut prefetched = 0;
         while done < entries.len() {
-            done += self.apply_next(&entries[done..], answers, weight_max)?;
+            if done == prefetched {
+                prefetched += self.prefetch(&entries[done..]);
+            }
+            done += self.apply_next(&entries[done..prefetched], answers, weight_max)?;
             self.applied = entries[done - 1].index;
             if self.app.exceeds(weight_max) {
                 break;

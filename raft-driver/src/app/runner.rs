@@ -73,6 +73,12 @@ pub trait Host: Send + Sync {
         job();
     }
 
+    /// Runs a job that reads rows on another thread, if one is free. Returns whether the job was taken.
+    #[doc(hidden)]
+    fn offer_reads(&self, _: Box<dyn FnOnce() + Send>) -> bool {
+        false
+    }
+
     /// Returns the time on a monotonic clock.
     fn now(&self) -> Duration;
 }

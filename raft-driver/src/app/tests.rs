@@ -6,6 +6,7 @@ mod generated;
 mod group;
 mod order;
 mod origins;
+mod prefetch;
 mod releases;
 mod replicas;
 mod runs;

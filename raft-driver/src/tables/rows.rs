@@ -93,16 +93,20 @@ pub(crate) struct Frozen {
 
 impl Rows {
     pub(super) fn get(&self, key: &[u8]) -> Option<Blob> {
+        self.or_unwind(self.try_get(key))
+    }
+
+    pub(super) fn try_get(&self, key: &[u8]) -> Result<Option<Blob>, String> {
         let state = self.state();
         let Contents { recent, frozen, base, .. } = &state.contents;
         if state.unsaved.as_ref().is_none_or(|unsaved| unsaved.contains(&xxh3_64(key)))
             && let Some(row) = recent.get(key).or_else(|| frozen.get(key))
         {
-            return row.clone();
+            return Ok(row.clone());
         }
-        let view = base.as_ref()?.view();
+        let Some(view) = base.as_ref().map(Base::view) else { return Ok(None) };
         drop(state);
-        self.or_unwind(view.and_then(|view| view.get(key)))
+        view?.get(key)
     }
 
     /// Writes or removes a row, and returns the previous one.

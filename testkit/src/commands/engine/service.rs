@@ -17,6 +17,7 @@ use std::time::Duration;
 
 use kontiki::codec::Encoding;
 use kontiki::host::HostError;
+use kontiki::tables::Prefetch;
 use kontiki::{
     App, Context, ExecuteError, GroupId, Host, Index, Node, Queries, Query, Tables, Timers,
 };
@@ -117,6 +118,16 @@ pub(crate) enum Command {
 }
 
 impl Command {
+    /// Gives right hints, wrong ones, and one that panics.
+    fn name_rows(&self, prefetch: &mut Prefetch) {
+        match self {
+            Self::Append(key, _) => rows::name(*key, prefetch),
+            Self::Scatter => scattered::name(1, prefetch),
+            Self::Panic(_) => panic!("as requested"),
+            _ => {}
+        }
+    }
+
     pub(super) fn ballast(bytes: u64) -> Self {
         Self::Ballast("x".repeat(bytes as usize))
     }
@@ -130,6 +141,8 @@ impl<const RELEASE: u32> App for Lists<RELEASE> {
     const KEY_RETENTION: Duration = KEY_RETENTION;
     const KEY_MEMORY_BYTES: u64 = 16 << 10;
 
+    const PREFETCH: Option<fn(&Command, &mut Prefetch)> =
+        if RELEASE == 2 { None } else { Some(Command::name_rows) };
     const QUERIES: Queries<Self> = &[&Self::LIST, &Self::LONGER];
     type Command = Command;
     type Response = Response;

@@ -1,6 +1,7 @@
 //! Keeps the lists in tables, with every method of [`Tables`]. A number enters a queue, and later moves
 //! to an archive. So a row that is lost, or that returns after its removal, changes a list.
 
+use kontiki::tables::Prefetch;
 use kontiki::{Table, Tables};
 
 /// The length at which a queue is emptied into the archive.
@@ -21,6 +22,11 @@ pub(super) fn list(tables: &Tables, key: u8) -> Vec<u64> {
     let queued: Vec<_> = tables.range(QUEUES, positions()).rev().collect();
     let rows = tables.range(ARCHIVE, positions()).chain(queued.into_iter().rev());
     rows.map(|(_, number)| number).collect()
+}
+
+pub(super) fn name(key: u8, prefetch: &mut Prefetch) {
+    prefetch.add(LENGTHS, key);
+    prefetch.add(QUEUES, (key, 0));
 }
 
 /// Returns the new length of the list.

@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 
+use kontiki::tables::Prefetch;
 use kontiki::{Table, Tables};
 use kontiki_testkit::Dice;
 
@@ -19,6 +20,10 @@ pub(super) fn write(tables: &mut Tables, step: u64) {
             None => tables.remove(ROWS, key),
         };
     }
+}
+
+pub(super) fn name(step: u64, prefetch: &mut Prefetch) {
+    changes(step).into_iter().for_each(|(key, _)| prefetch.add(ROWS, key));
 }
 
 /// Writes rows of 4 KiB to a second table, which a transfer sends first.

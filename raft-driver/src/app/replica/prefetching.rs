@@ -1,0 +1,45 @@
+//! Asks the app for the rows that the next commands will need, and has them read.
+
+use std::panic::{self, AssertUnwindSafe};
+
+use kontiki_core::{Entry, Payload};
+
+use super::Replica;
+use crate::app::any::AnyApp;
+use crate::app::entry::Command;
+use crate::tables::Prefetch;
+
+impl<A: AnyApp + ?Sized> Replica<A> {
+    /// Reads the rows for the first of these entries. Returns the number of entries that it has covered,
+    /// which is at least one.
+    pub(super) fn prefetch(&self, entries: &[Entry]) -> usize {
+        let app = &self.app;
+        let (Some(rows), Some(host), Some(name_rows)) =
+            (&app.rows, &app.pauses.host, self.app_type().name_rows)
+        else {
+            return entries.len();
+        };
+        // A hint must neither end the process, nor hide which command of a replay does.
+        if cfg!(panic = "abort") || app.aborts.is_some() {
+            return entries.len();
+        }
+        let mut prefetch = Prefetch::new();
+        let mut covered = 0;
+        while let Some(Entry { index, payload, .. }) = entries.get(covered)
+            && !prefetch.is_enough()
+        {
+            covered += 1;
+            if *index > self.fetched
+                && !app.doomed.contains(index)
+                && app.skips.get(*index).is_none()
+                && let Payload::Command(entry) = payload
+                && let Some(Command { label: Some(label), bytes, .. }) = Command::decode(entry)
+            {
+                let hint = || name_rows(label.encoding, bytes, &mut prefetch);
+                drop(panic::catch_unwind(AssertUnwindSafe(hint)));
+            }
+        }
+        prefetch.read(rows, || host.now(), |job| host.offer_reads(job));
+        covered
+    }
+}

@@ -1,0 +1,23 @@
+//! The threads that help all replicas of a process to prefetch rows. They start with the first slow read.
+
+use std::io;
+use std::panic::{self, AssertUnwindSafe};
+use std::sync::LazyLock;
+
+use kontiki_platform::{Pool, Threads, Work};
+use tokio::sync::Semaphore;
+
+const THREADS: usize = 16;
+
+/// Runs a job if a thread is free, so that no queue grows behind a slow disk. Returns whether one was.
+pub(super) fn offer(job: Box<dyn FnOnce() + Send>) -> bool {
+    static POOL: LazyLock<io::Result<(Pool, Threads)>> =
+        LazyLock::new(|| Pool::start(Work::Background, THREADS));
+    static FREE: Semaphore = Semaphore::const_new(THREADS);
+    let (Ok((pool, _)), Ok(permit)) = (&*POOL, FREE.try_acquire()) else { return false };
+    pool.run(move || {
+        drop(panic::catch_unwind(AssertUnwindSafe(job))); // A panic would end the thread.
+        drop(permit);
+    });
+    true
+}
