@@ -33,7 +33,7 @@ impl Service {
         rejectable.truncate(PROMISES_MAX);
         let peers = if rejectable.is_empty() { Vec::new() } else { self.peers() };
         let question = ReplicaQuestion::MayReject(rejectable.clone());
-        let limit = REPLY_TIMEOUT.min(self.link.call_timeout / 8);
+        let limit = self.reply_timeout();
         let ask = |peer| timeout(limit, self.link.questions.ask_replica(peer, &question));
         let answers = join_all(peers.iter().copied().map(ask)).await.into_iter();
         let replies =
@@ -87,12 +87,19 @@ impl Service {
             .collect()
     }
 
-    /// Answers [`ReplicaQuestion::MayReject`].
+    fn reply_timeout(&self) -> Duration {
+        REPLY_TIMEOUT.min(self.link.call_timeout / 8)
+    }
+
+    /// Answers [`ReplicaQuestion::MayReject`]. The replica first tries the commands itself, so that their
+    /// execution does not rest on one member. It promises to skip them only if it lags.
     pub(super) async fn answer_poll(&self, commands: Vec<Index>) -> Bytes {
         let has_joined = self.facts.borrow().has_joined;
-        // The previous run may have executed the commands, so the replay must reach them.
+        // During the replay, a promise could skip a command that the previous run has executed.
+        let limit = if has_joined { self.reply_timeout() / 2 } else { self.link.call_timeout };
         let at_least = commands.last().copied().unwrap_or_default();
-        if !has_joined && self.link.read(Consistency::Stale { at_least }).await.is_err() {
+        let reached = timeout(limit, self.link.read(Consistency::Stale { at_least })).await;
+        if !has_joined && !matches!(reached, Ok(Ok(_))) {
             return Bytes::new();
         }
         if let Some(reply) = self.look(|replica| replica.reject_reply(&commands)).await {
