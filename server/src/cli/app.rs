@@ -81,9 +81,14 @@ async fn force(ForceArgs { member, target, .. }: ForceArgs) -> Result<ExitCode, 
             "no endpoint answers as member {member}; start it, and pass its address in --endpoints"
         )));
     };
-    if !is_sound(chosen, group)
-        && let Some((_, sound)) = answers.iter().find(|(_, state)| is_sound(state, group))
-    {
+    let has = |verdict| answers.iter().find(|(_, state)| soundness(state, group) == Some(verdict));
+    let is_sound = soundness(chosen, group) == Some(true);
+    if is_sound && has(false).is_none() {
+        return Err(Failure::new(format!(
+            "no replica of group {group} at these endpoints has diverged; pass all endpoints, and on hosts --group"
+        )));
+    }
+    if !is_sound && let Some((_, sound)) = has(true) {
         return Err(Failure::new(format!(
             "member {} has not diverged, and would lose acknowledged results; choose that member, or stop it first",
             in_group(sound, sound.node)
@@ -94,11 +99,11 @@ async fn force(ForceArgs { member, target, .. }: ForceArgs) -> Result<ExitCode, 
     show(format!("The group takes the state of member {name}\n").as_bytes())
 }
 
-/// Returns whether a node reports a replica of the group that is not known to differ.
-fn is_sound(node: &NodeState, group: u64) -> bool {
+/// Returns whether the replica of the group on a node is sound, if the node reports one.
+fn soundness(node: &NodeState, group: u64) -> Option<bool> {
     if group == 0 {
-        return node.app.as_ref().is_some_and(|app| app.divergence.is_none());
+        return node.app.as_ref().map(|app| app.divergence.is_none());
     }
     let mut listed = node.host.iter().flat_map(|host| &host.listed);
-    listed.any(|replica| replica.id == group && replica.failure.is_none())
+    listed.find(|replica| replica.id == group).map(|replica| replica.failure.is_none())
 }

@@ -40,6 +40,7 @@ async fn diverged<A: App>(node: &Node<A>) {
 async fn force(group: &Group, flag: &str, replicas: Replicas) {
     let force = async |member| group.run(&["app", "force-state", member, flag, ACCEPT]).await;
     sums(&replicas, 0).await;
+    force("1").await.failed(1, "no replica of group");
     // A replica repairs itself only once in ten minutes.
     replicas.0.execute([1, 1, 5]).await.expect("executed");
     sums(&replicas, 1).await;
