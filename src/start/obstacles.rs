@@ -37,6 +37,8 @@ pub(super) fn explain(obstacle: Obstacle, settings: &Settings, survey: &Survey) 
             let failure =
                 if survey.answers.is_empty() { &survey.failure } else { "it no longer answers" };
             let hint = match settings.backup {
+                // A directory that has lost its log forbids the founding too.
+                Some(_) if settings.may_found => "use an empty directory to found a group from the backup, or ",
                 Some(_) => "remove never_found to found a group from the backup, or ",
                 None => "",
             };
