@@ -26,6 +26,7 @@ type Failure = Box<dyn std::error::Error + Send + Sync>;
 /// Returns the entry that has removed an order, and all orders that it has removed.
 fn find_loss(dir: &Path, missing: u64) -> Result<(Index, Orders), Failure> {
     let mut replay = Replay::open(dir, Shop::default)?;
+    replay.seek(*replay.range().start())?; // after a divergence, it opens later
     let harm = replay.find(|shop| !shop.orders.contains_key(&missing))?.ok_or("not lost")?;
     let after = replay.read(|shop| shop.orders.clone())?;
     replay.seek(harm.index.prev())?;
