@@ -8,6 +8,7 @@ mod bodies;
 pub(super) mod run;
 
 use std::error::Error;
+use std::time::Duration;
 
 use bytes::Bytes;
 use kontiki_core::{ChangeSet, GroupId, Lane, MembershipDecodeError, NodeId};
@@ -96,6 +97,8 @@ pub(super) enum Question {
     },
     /// Asks for the state of the host's replica of one group.
     Locate(GroupId),
+    /// Works like `ReplicasOn`, within the time for which the sender waits. All hosts know it from format 5 on.
+    ReplicasOnWithin(NodeId, Duration),
 }
 
 #[derive(Debug, Serialize, Deserialize)]

@@ -183,7 +183,12 @@ impl HostService {
                 receiving.on_chunk(from, transfer, offset, bytes).await?
             }
             Question::Replicas => departure::own_replicas(local).await?,
-            Question::ReplicasOn(host) => departure::lasting_replicas(cluster, host).await,
+            Question::ReplicasOn(host) => {
+                departure::lasting_replicas(cluster, host, Duration::MAX).await
+            }
+            Question::ReplicasOnWithin(host, limit) => {
+                departure::lasting_replicas(cluster, host, limit).await
+            }
             Question::HasBanned(group) => {
                 Reply::HasBanned(local.call(move |groups| groups.host.has_banned(group)).await?)
             }

@@ -12,15 +12,16 @@
 use std::collections::BTreeSet;
 use std::pin::pin;
 use std::sync::Weak;
+use std::time::Duration;
 
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use kontiki_core::{Change, ChangeSet, NodeId};
 use kontiki_driver::clock::ReplicatedClock;
 use kontiki_driver::life::{ID_STEP, current_id};
-use kontiki_driver::protocol::{Directive, Registry};
+use kontiki_driver::protocol::{Directive, FormatNumber, Registry};
 use kontiki_platform::Boxed;
-use tokio::time::{Instant, timeout, timeout_at};
+use tokio::time::{timeout, timeout_at};
 
 use super::majorities;
 use crate::engine::link::HostRules;
@@ -31,7 +32,7 @@ use crate::host::messages::{Question, Reply};
 use crate::host::replicas::LocalHost;
 
 /// The time that a host has to connect, and to delete the replicas that were moved away, in election
-/// timeouts. Each host that asks it counts its own.
+/// timeouts. Those who ask it have one more for their own answer.
 const LEAVING_TIMEOUTS: u32 = 2;
 
 /// The rules for the membership changes of the root.
@@ -120,28 +121,30 @@ async fn end_drain(cluster: &Cluster, next: NodeId) -> Result<(), ChangeMembersh
 }
 
 /// Asks a host for the replicas on `leaving`. Only a host that has connected gets the time for its own
-/// answer, so that dead hosts do not use up a call timeout of three election timeouts. Its election
-/// timeout may be longer than that of this host, so it gets most of the call timeout.
+/// answer, so that dead hosts do not use up a call timeout of three election timeouts.
 async fn ask_about(cluster: &Cluster, asked: NodeId, leaving: NodeId) -> Option<(NodeId, Reply)> {
+    let limit = cluster.election_timeout * LEAVING_TIMEOUTS;
+    // The other host may have a longer election timeout, so the question names the time.
+    let question = || {
+        if cluster.registry().format() >= FormatNumber::FIVE {
+            Question::ReplicasOnWithin(leaving, limit)
+        } else {
+            Question::ReplicasOn(leaving)
+        }
+    };
     let mut asking = pin!(async {
         loop {
-            match cluster.ask(asked, Question::ReplicasOn(leaving)).await {
+            match cluster.ask(asked, question()).await {
                 Ok(reply) => return (asked, reply),
                 Err(_) => cluster.pause().await,
             }
         }
     });
-    let election_timeout = cluster.election_timeout;
-    let mut until = Instant::now() + election_timeout * LEAVING_TIMEOUTS;
-    let end =
-        (until + election_timeout).max(cluster.root().link().deadline() - election_timeout / 2);
-    loop {
-        match timeout_at(until, &mut asking).await {
-            Err(_) if until < end && cluster.is_reachable(asked) => {
-                until = end.min(until + election_timeout)
-            }
-            reply => return reply.ok(),
+    match timeout(limit, &mut asking).await {
+        Err(_) if cluster.is_reachable(asked) => {
+            timeout(cluster.election_timeout, asking).await.ok()
         }
+        reply => reply.ok(),
     }
 }
 
@@ -150,8 +153,12 @@ fn is_given_up(cluster: &Cluster, host: NodeId, set: &ChangeSet) -> bool {
     set.force || cluster.transport.upgrade().is_some_and(|peers| peers.has_other_disk(host))
 }
 
-/// Answers with the replicas that `host` keeps. Refuses if it does not answer.
-pub(in crate::host) async fn lasting_replicas(cluster: &Cluster, host: NodeId) -> Reply {
+/// Answers with the replicas that `host` keeps. Refuses if it does not answer, at the latest after `limit`.
+pub(in crate::host) async fn lasting_replicas(
+    cluster: &Cluster,
+    host: NodeId,
+    limit: Duration,
+) -> Reply {
     let mut known = Reply::Refused(format!("host {host:#} does not answer"));
     let asking = async {
         loop {
@@ -165,7 +172,7 @@ pub(in crate::host) async fn lasting_replicas(cluster: &Cluster, host: NodeId) -
         }
     };
     // Either outcome leaves the last answer.
-    let _ = timeout(cluster.election_timeout * LEAVING_TIMEOUTS, asking).await;
+    let _ = timeout(limit.min(cluster.election_timeout * LEAVING_TIMEOUTS), asking).await;
     known
 }
 

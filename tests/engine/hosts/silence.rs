@@ -86,13 +86,13 @@ fn a_silent_host_is_removed_although_the_others_have_longer_election_timeouts() 
     World::run(0, async |world| {
         let own = world.clone();
         let program = move |builder: Builder| {
-            let seconds = if own.current_machine().id() == 1 { 1 } else { 2 };
+            let seconds = if own.current_machine().id() == 1 { 1 } else { 4 };
             builder.election_timeout(Duration::from_secs(seconds)).start_host(Root, start_group)
         };
         let hosts = world.start(3, program).await;
         world.settle().await;
         world.machine(3).cut_power();
-        sleep(2 * FAILOVER).await;
+        sleep(4 * FAILOVER).await;
         let one = hosts.get(1).await;
         one.root().change_membership(Change::Remove(id(3)).into()).await.expect("removed");
     });
