@@ -161,6 +161,8 @@ async fn a_call_that_waits_behind_others_reports_overload() {
     let group = Nodes::builder(2).configure(impatient).start(Journal::default);
     let leader = group.leader().await;
     let node = &group[leader.get()];
+    // A start that is announced later would make the calls wait for a decode test, in any order.
+    sleep(ELECTION).await;
     node.execute(note("open")).await.expect("a session is opened");
 
     // The first calls fill the session, and time out before the leader notices that it is alone.
