@@ -92,8 +92,8 @@ impl Builder {
     }
 
     /// Sets how long entries stay in the log after they were written, even if a snapshot covers
-    /// them. A follower that was away for less receives entries instead of a snapshot. 60 s by
-    /// default.
+    /// them. A follower that was away for less receives entries instead of a snapshot, unless it has
+    /// missed the activation of a version or a forced state. 60 s by default.
     ///
     /// A [`Replay`](crate::replay::Replay) from a backup needs the entries after that backup, so set more than
     /// the time between two backups. The snapshots that an `App` takes for a backup, an activation or a forced
