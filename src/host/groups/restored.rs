@@ -42,7 +42,8 @@ pub(in crate::host) async fn catch_up(local: Arc<LocalHost>) -> Result<(), HostE
         let left = still_in_doubt(&local, earlier.clone()).await?;
         if left != earlier {
             store(&local, &left).await?;
-            earlier = left;
+            earlier.clone_from(&left);
+            local.change(|host| host.set_earlier_groups(left)).await?;
         }
     }
     Ok(())

@@ -66,6 +66,22 @@ fn a_group_that_is_newer_than_a_restore_does_not_wait_for_all_voters() {
 }
 
 #[test]
+fn a_restored_host_that_knows_the_members_of_a_group_replaces_a_lost_one() {
+    on_hosts(4, async |world, hosts| {
+        let one = hosts.get(1).await;
+        one.create(GROUP, [1, 3, 4], "").await.expect("created");
+        open(&one, 7).await.execute("a".into()).await.expect("executed");
+        world.machine(2).restore_disk(world.machine(2).disk().image());
+        world.settle().await;
+        sleep(Duration::from_secs(10)).await;
+        world.machine(4).stop().await;
+
+        one.move_replica(GROUP, 4, 2).await.expect("moved");
+        assert_eq!(texts(&hosts.get(2).await, 7).await, ["a"]);
+    });
+}
+
+#[test]
 fn a_replica_whose_successor_is_lost_says_so() {
     on_hosts(3, async |world, hosts| {
         let one = hosts.get(1).await;
