@@ -92,7 +92,12 @@ fn only_a_limited_batch_of_puts_is_quick() {
     let mut fixture = Fixture::new(lazy());
     let mut is_quick = |count, action| {
         let entry = Entry { index: Index(1), term: Term(1), payload: command(action) };
-        fixture.store().is_quick(&vec![entry; count])
+        let entries = vec![entry; count];
+        // No batch is quick while a background thread looks at the state.
+        (0..200).any(|_| {
+            std::thread::sleep(std::time::Duration::from_millis(1));
+            fixture.store().is_quick(&entries)
+        })
     };
     let of = |bytes| Action::Put(put("a", &"a".repeat(bytes)));
     assert!(is_quick(128, of(256)) && !is_quick(129, of(256)));
