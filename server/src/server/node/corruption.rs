@@ -198,7 +198,12 @@ pub(crate) async fn check_at_start(backend: &Backend, checks: &Checks) -> Result
     let is_enough = |reports: &Reports, voters: &BTreeSet<u64>| {
         is_majority(reports.keys(), voters) && corrupt_members(reports, voters).is_empty()
     };
-    match compare(backend, checks, is_enough).await {
+    let mut compared = compare(backend, checks, is_enough).await;
+    // The first proposal is easily lost while the connections open.
+    if compared.is_err() && backend.node.leadership().current().leader.is_some() {
+        compared = compare(backend, checks, is_enough).await;
+    }
+    match compared {
         Ok(corrupt) if corrupt.contains(&backend.id.get()) => Err(ServeError::Corrupt),
         Ok(corrupt) if corrupt.contains(&UNKNOWN_MEMBER) => Err(ServeError::Diverged),
         Ok(_) => Ok(()),
