@@ -95,7 +95,7 @@ fn only_a_limited_batch_of_puts_is_quick() {
         let entries = vec![entry; count];
         // No batch is quick while a background thread looks at the state.
         (0..200).any(|_| {
-            std::thread::sleep(std::time::Duration::from_millis(1));
+            std::thread::sleep(Duration::from_millis(1));
             fixture.store().is_quick(&entries)
         })
     };
