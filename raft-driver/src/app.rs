@@ -155,7 +155,7 @@ pub trait App: Serialize + DeserializeOwned + Send + Sync + 'static {
     /// threads in the process. None by default.
     ///
     /// This is only a hint: one that is wrong, or panics, changes no result, and any release may change it.
-    /// It costs a second decoding of each command, and a second lookup of each row. It is not used for the
+    /// The hint costs a second decoding of each command, and a second lookup of each row. It is not used for the
     /// replay after a start, nor with `panic = "abort"`.
     ///
     /// ```

@@ -5,7 +5,7 @@
 //! acknowledgements through after each reconnect. The leader would then commit too rarely to serve, and too
 //! often to resign.
 //!
-//! So once the bulk stream has broken beside an open control stream, acknowledgements use that control
+//! Acknowledgements therefore move to the open control stream when the bulk stream breaks, and use that
 //! stream until it ends. They need no order with other kinds of messages. On a healthy link they stay on the
 //! bulk lane, where they share packets with the writes, and delay no heartbeat.
 
@@ -21,7 +21,7 @@ pub(crate) enum Route {
     Acknowledgement,
 }
 
-/// Whether the acknowledgements for one peer use the control lane.
+/// The switch that moves the acknowledgements for one peer to the control lane.
 #[derive(Debug, Default)]
 pub(crate) struct Detour(AtomicBool);
 
