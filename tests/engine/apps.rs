@@ -164,6 +164,8 @@ async fn a_call_that_waits_behind_others_reports_overload() {
     // A start that is announced later would make the calls wait for a decode test, in any order.
     sleep(ELECTION).await;
     node.execute(note("open")).await.expect("a session is opened");
+    // A comparison follows the first command. Its entries would enlarge a window that is full.
+    sleep(ELECTION).await;
 
     // The first calls fill the session, and time out before the leader notices that it is alone.
     group.isolate(leader);
