@@ -24,15 +24,21 @@ use unpack::{Source, Unpacker};
 /// The reason why a value cannot be encoded or decoded.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
-pub struct CodecError(pub(crate) String);
+#[expect(clippy::box_collection, reason = "the results of serde's calls then fit into registers")]
+pub struct CodecError(Box<String>);
 
 impl CodecError {
+    #[cold]
+    pub(crate) fn new(message: String) -> Self {
+        Self(Box::new(message))
+    }
+
     pub(crate) fn encoding(reason: impl Display) -> Self {
-        Self(format!("the value cannot be encoded: {reason}"))
+        Self::new(format!("the value cannot be encoded: {reason}"))
     }
 
     pub(crate) fn decoding(reason: impl Display) -> Self {
-        Self(format!("the value cannot be decoded: {reason}"))
+        Self::new(format!("the value cannot be decoded: {reason}"))
     }
 }
 

@@ -246,7 +246,7 @@ pub(super) fn encode_response<A: App>(
         }
         if let Err(reason) = checked? {
             buffer[tag_at] = UNREADABLE;
-            buffer.extend(reason.0.as_bytes());
+            buffer.extend(reason.to_string().as_bytes());
         }
         return Ok(summary);
     }
@@ -259,7 +259,7 @@ pub(super) fn encode_response<A: App>(
 #[inline]
 pub fn decode_response<A: App>(bytes: &[u8]) -> Result<A::Response, CodecError> {
     if let Some(reason) = bytes.strip_prefix(&[UNREADABLE]) {
-        return Err(CodecError(String::from_utf8_lossy(reason).into()));
+        return Err(CodecError::new(String::from_utf8_lossy(reason).into()));
     }
     let encoding = bytes.first().copied().and_then(Encoding::from_tag);
     encoding.ok_or_else(|| CodecError::decoding("its encoding is unknown"))?.decode(&bytes[1..])

@@ -23,7 +23,7 @@ pub(super) fn check_kept(mut sent: &[u8], mut kept: &[u8]) -> Result<(), CodecEr
     if paths.steps.len() == known {
         return Ok(());
     }
-    Err(CodecError(format!("the field `{}` is unknown", paths.text(known))))
+    Err(CodecError::new(format!("the field `{}` is unknown", paths.text(known))))
 }
 
 /// The number of the parent's path, and a name.

@@ -285,9 +285,7 @@ impl Survey {
 
     #[inline(never)]
     fn search_and_add(&mut self, id: u64, hash: u64, place: &Place<'_>) {
-        let Some(at) = self.digest.position(id).ok().or_else(|| self.find(id, place)) else {
-            return;
-        };
+        let Some(at) = self.find(id, place) else { return };
         self.hints.on_found(id, at);
         let (_, sum) = &mut self.digest.fields[at];
         *sum = sum.wrapping_add(hash);
@@ -296,13 +294,19 @@ impl Survey {
     /// Returns the position of a field, which is created if it is new, or `None` if it is beyond the
     /// limit. A field that was dropped never returns, because the highest id only falls. So no sum
     /// is partial.
+    #[inline]
     fn find(&mut self, id: u64, place: &Place<'_>) -> Option<usize> {
+        match self.digest.position(id) {
+            Ok(at) => Some(at),
+            Err(at) => self.insert(at, id, place),
+        }
+    }
+
+    fn insert(&mut self, at: usize, id: u64, place: &Place<'_>) -> Option<usize> {
         let fields_max = self.rules.fields_max();
-        let at = match self.digest.position(id) {
-            Ok(at) => return Some(at),
-            Err(at) if at == fields_max => return None,
-            Err(at) => at,
-        };
+        if at == fields_max {
+            return None;
+        }
         let fields = &mut self.digest.fields;
         if let Some(paths) = &mut self.paths {
             // Every replica of a host keeps several surveys with paths.

@@ -318,7 +318,7 @@ impl<'a> Contents<'a> {
         let control = || Self::control(bytes).map(Self::Control);
         let opening = || SecretOpening::decode(bytes).map(Self::Opening);
         request().or_else(control).or_else(opening).ok_or_else(|| {
-            CodecError(format!(
+            CodecError::new(format!(
                 "entry {index} has a format that this release of Kontiki does not know; upgrade it"
             ))
         })

@@ -51,7 +51,7 @@ pub(crate) fn encode_row<T: Serialize + DeserializeOwned>(
     let summary = survey.add_and_pack(0, value, Some(&mut row))?;
     let decoded: T = Encoding::MessagePack.decode(&row[gap..])?;
     if survey.summarize(&decoded)?.identity != summary.identity {
-        return Err(CodecError(changed(&fields_of(value)?, &fields_of(&decoded)?)));
+        return Err(CodecError::new(changed(&fields_of(value)?, &fields_of(&decoded)?)));
     }
     Ok((row, survey.total))
 }
@@ -98,5 +98,5 @@ pub(super) fn refusal(
             "the group still writes this value in bincode, so upgrade Kontiki on all members"
         }
     };
-    CodecError(format!("{reason}; {advice}"))
+    CodecError::new(format!("{reason}; {advice}"))
 }

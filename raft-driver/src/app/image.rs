@@ -75,7 +75,7 @@ impl Header {
         let Some(format) = known.find(|format| start == [MAGIC[0], MAGIC[1], tag_of(*format)])
         else {
             let reason = "the snapshot has a format that this release of Kontiki does not know";
-            return Err(CodecError(format!("{reason}; upgrade it")));
+            return Err(CodecError::new(format!("{reason}; upgrade it")));
         };
         let mut len = [0; 8];
         from.read_exact(&mut len).map_err(CodecError::decoding)?;
@@ -133,7 +133,7 @@ impl<A: ?Sized> Image<A> {
     /// The rows do not belong to the state's tables.
     pub fn with_rows(mut self, rows: Contents) -> Result<Self, CodecError> {
         if self.state.tables().map_or(0, |tables| tables.sum()) != rows.size.sum {
-            return Err(CodecError(
+            return Err(CodecError::new(
                 "the rows do not belong to the tables of the state; start the release that wrote \
                  them, and keep the name of the field with the `Tables`"
                     .into(),
@@ -159,9 +159,9 @@ impl AppType {
         self.try_read(from).map_err(|reason| match reason {
             Unreadable::Snapshot(error) => error,
             Unreadable::State { version: None, problem, advice } => {
-                CodecError(format!("{problem}; {advice}"))
+                CodecError::new(format!("{problem}; {advice}"))
             }
-            Unreadable::State { version: Some(version), problem, advice } => CodecError(format!(
+            Unreadable::State { version: Some(version), problem, advice } => CodecError::new(format!(
                 "the snapshot was written by version {version}, and this node, which runs version \
                  {}, cannot restore it: {problem}; {advice}",
                 self.version
@@ -185,7 +185,7 @@ impl AppType {
         let mut reader = rows.image_in(from);
         let image = self
             .read_image(&mut reader)
-            .map_err(|error| reader.failure.map_or(error, CodecError))?;
+            .map_err(|error| reader.failure.map_or(error, CodecError::new))?;
         image.with_rows(rows.finish())
     }
 
@@ -207,7 +207,7 @@ impl AppType {
                      Kontiki without changing your types, and take a snapshot in MessagePack"
                 }
             };
-            refuse(error.0, format!("start the release that wrote it{advice}"))
+            refuse(error.to_string(), format!("start the release that wrote it{advice}"))
         })?;
         let image = Image::of(sessions, group, state)?;
         let survey = &image.survey;
@@ -237,9 +237,9 @@ impl AppType {
         from.read_to_end(&mut bytes).map_err(CodecError::decoding)?;
         let decoded = decode_first(&bytes)
             .and_then(|(sessions, rest)| Ok((sessions, (self.decode)(Encoding::Bincode, rest)?)));
-        let (sessions, state) = decoded.map_err(|CodecError(problem)| Unreadable::State {
+        let (sessions, state) = decoded.map_err(|error| Unreadable::State {
             version: None,
-            problem,
+            problem: error.to_string(),
             advice: CONVERT_FIRST.into(),
         })?;
         Ok(Image::of(sessions, Group::new(Format::One, 1, 0), state)?)
@@ -276,7 +276,7 @@ pub(super) fn check_version(own: u32, active: u32) -> Result<(), CodecError> {
     if active <= own {
         return Ok(());
     }
-    Err(CodecError(format!(
+    Err(CodecError::new(format!(
         "the group has activated version {active}, but this node runs version {own}; start it \
          with version {active} or later"
     )))

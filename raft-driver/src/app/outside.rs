@@ -61,7 +61,7 @@ impl Stamp {
     /// Fails unless the command is in a secret session.
     fn head(self, head: Head) -> Result<Head, CodecError> {
         if !is_secret(head.session) {
-            return Err(CodecError("it names the session of a member".into()));
+            return Err(CodecError::new("it names the session of a member".into()));
         }
         Ok(Head { clock_ms: self.clock_ms, ..head })
     }
@@ -84,7 +84,7 @@ fn prepare<A: App>(
         Encoding::MessagePack => check_kept(sent, &label.encoding.encode(&command)?)?,
         // The bytes have no names, but the shape is a hash of them.
         Encoding::Bincode if own.shape == label.shape => {}
-        Encoding::Bincode => return Err(CodecError("it has other fields or variants".into())),
+        Encoding::Bincode => return Err(CodecError::new("it has other fields or variants".into())),
     }
     match key {
         Some(key) if key.fingerprint.is_of_request() => {
@@ -98,7 +98,8 @@ fn prepare<A: App>(
 
 /// Calls code of the application with the input of a caller.
 pub fn without_panic<T>(call: impl FnOnce() -> Result<T, CodecError>) -> Result<T, CodecError> {
-    panic::catch_unwind(AssertUnwindSafe(call)).unwrap_or_else(|it| Err(CodecError(describe(&*it))))
+    panic::catch_unwind(AssertUnwindSafe(call))
+        .unwrap_or_else(|it| Err(CodecError::new(describe(&*it))))
 }
 
 fn unknown_format() -> CodecError {

@@ -94,7 +94,7 @@ impl<A, Q: Serialize + DeserializeOwned, R: Serialize + DeserializeOwned> AnyQue
                 Read::Waiting(read) => read(state, argument),
             };
             match answer.as_ref().map(encode_value).transpose()? {
-                Some(answer) if answer.len() > ANSWER_BYTES_MAX => Err(CodecError(format!(
+                Some(answer) if answer.len() > ANSWER_BYTES_MAX => Err(CodecError::new(format!(
                     "its answer exceeds {ANSWER_BYTES_MAX} bytes; ask for it in parts"
                 ))),
                 answer => Ok(answer),

@@ -518,6 +518,10 @@ impl<A: AnyApp + ?Sized> Replica<A> {
                 result = Err(error);
                 break;
             }
+            if ends.is_empty() {
+                // The other responses are probably as large. Growing step by step would copy them.
+                responses.reserve(RUN_BYTES_MAX.get().min(responses.len() * (entries.len() - 1)));
+            }
             ends.push(responses.len());
             *applied = entry.index;
             if responses.len() >= RUN_BYTES_MAX.get() || app.exceeds(weight_max) {

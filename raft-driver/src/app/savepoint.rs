@@ -298,7 +298,7 @@ fn steps_bytes_max(state_bytes: usize) -> usize {
 }
 
 fn difference(place: String) -> CodecError {
-    CodecError(format!(
+    CodecError::new(format!(
         "a copy of the state differs in {place}, perhaps through a field that serde skips, an arena such as \
          `Slab`, or an `apply` that is not deterministic"
     ))

@@ -110,7 +110,8 @@ impl Standby {
             if slot.get().is_none() {
                 standby.work(&view);
             }
-            let replaced = || Err(CodecError("the state was replaced during its capture".into()));
+            let replaced =
+                || Err(CodecError::new("the state was replaced during its capture".into()));
             slot.get().cloned().unwrap_or_else(replaced)
         })
     }
@@ -118,9 +119,9 @@ impl Standby {
     /// Returns a copy of the state after the last batch. The caller has locked the replica.
     pub(super) fn copy(&self) -> Result<Box<dyn AnyApp>, CodecError> {
         while self.do_next_job(None) {}
-        lock(&self.copies).duplicate().map_err(|CodecError(reason)| {
-            CodecError(format!("{reason}; start without `App::STANDBY`"))
-        })
+        lock(&self.copies)
+            .duplicate()
+            .map_err(|reason| CodecError::new(format!("{reason}; start without `App::STANDBY`")))
     }
 
     /// Returns whether a thread should [`work`](Self::work).

@@ -32,7 +32,7 @@ impl Stack {
 #[cold]
 pub(crate) fn too_deep(path: &str) -> CodecError {
     let place = if path.is_empty() { String::new() } else { format!(" in `{path:.60}…`") };
-    CodecError(format!(
+    CodecError::new(format!(
         "the value is nested too deeply{place}; remove that part, and limit the depth in `apply`"
     ))
 }

@@ -255,7 +255,7 @@ impl<'de> Unpacker<'de> {
     ) -> Result<T, CodecError> {
         self.depth += 1;
         if self.depth >= DEPTH_MAX || self.stack.is_spent() {
-            return Err(CodecError::decoding(format!("it is nested {} levels deep", self.depth)));
+            return Err(nested_too_deeply(self.depth));
         }
         let mut parts = Parts { unpacker: self, left: len, names: &[] };
         let value = visit(&mut parts);
@@ -267,12 +267,28 @@ impl<'de> Unpacker<'de> {
         }
     }
 
+    fn elements<V: Visitor<'de>>(&mut self, len: u32, visitor: V) -> Visited<'de, V> {
+        self.parts(len, |parts| visitor.visit_seq(parts))
+    }
+
     /// Visits a map, whose keys are probably these names.
     fn entries<V: Visitor<'de>>(&mut self, len: u32, names: Names, visitor: V) -> Visited<'de, V> {
         self.parts(len, |parts| {
             parts.names = names;
             visitor.visit_map(parts)
         })
+    }
+
+    /// Reads the head of the map around a variant with contents. Returns whether there is one.
+    fn begin_variant(&mut self) -> Result<bool, CodecError> {
+        if let Some(has_contents) = self.short_variant() {
+            return Ok(has_contents);
+        }
+        let has_contents = matches!(self.peek()?, Head::Map(1));
+        if has_contents {
+            self.peeked = None;
+        }
+        Ok(has_contents)
     }
 
     /// Reads a 128-bit number, which an earlier release of the service may have had as a smaller one.
@@ -330,7 +346,7 @@ impl<'de> Deserializer<'de> for &mut Unpacker<'de> {
                 Data::Lasting(bytes) => visitor.visit_borrowed_bytes(bytes),
                 Data::Passing(bytes) => visitor.visit_bytes(bytes),
             },
-            Head::Array(len) => self.parts(len, |parts| visitor.visit_seq(parts)),
+            Head::Array(len) => self.elements(len, visitor),
             Head::Map(len) => self.entries(len, &[], visitor),
             Head::Extension(kind, len) => {
                 let data = self.data(len)?;
@@ -379,6 +395,9 @@ impl<'de> Deserializer<'de> for &mut Unpacker<'de> {
     /// Also accepts bytes, so that `Bytes` and `Vec<u8>` read each other.
     #[inline]
     fn deserialize_seq<V: Visitor<'de>>(self, visitor: V) -> Visited<'de, V> {
+        if let Some(len) = self.short_array() {
+            return self.elements(len, visitor);
+        }
         let Head::Bytes(len) = self.peek()? else { return self.deserialize_any(visitor) };
         self.peeked = None;
         visitor.visit_seq(SeqDeserializer::new(self.data(len)?.bytes().iter().copied()))
@@ -405,11 +424,14 @@ impl<'de> Deserializer<'de> for &mut Unpacker<'de> {
         }
     }
 
-    fn deserialize_enum<V: Visitor<'de>>(self, _: &str, _: &[&str], visitor: V) -> Visited<'de, V> {
-        let has_contents = matches!(self.peek()?, Head::Map(1));
-        if has_contents {
-            self.peeked = None;
-        }
+    fn deserialize_enum<V: Visitor<'de>>(
+        self,
+        _: &str,
+        names: Names,
+        visitor: V,
+    ) -> Visited<'de, V> {
+        self.expected = names;
+        let has_contents = self.begin_variant()?;
         visitor.visit_enum(Variant { unpacker: self, has_contents })
     }
 
@@ -440,6 +462,11 @@ fn fill(
         return Ok(());
     }
     stream.take(len.into()).read_to_end(bytes).map(drop).map_err(CodecError::decoding)
+}
+
+#[cold]
+fn nested_too_deeply(depth: u16) -> CodecError {
+    CodecError::decoding(format!("it is nested {depth} levels deep"))
 }
 
 #[inline]

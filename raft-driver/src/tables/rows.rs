@@ -229,7 +229,7 @@ impl Rows {
     }
 
     pub(crate) fn check(&self) -> Result<(), CodecError> {
-        self.failure().map_or(Ok(()), |reason| Err(CodecError(reason.to_owned())))
+        self.failure().map_or(Ok(()), |reason| Err(CodecError::new(reason.to_owned())))
     }
 
     pub(crate) fn fail(&self, reason: String) {

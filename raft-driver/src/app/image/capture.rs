@@ -126,7 +126,7 @@ impl Written {
         let reason = match self.app.try_read(snapshot) {
             Ok(image) if image.identity == self.identity => return Ok(image.state),
             Ok(image) => changed(&self.survey, &image.survey),
-            Err(Unreadable::Snapshot(error)) => error.0,
+            Err(Unreadable::Snapshot(error)) => error.to_string(),
             Err(Unreadable::State { problem, .. }) => problem,
         };
         let reason = format!("the state could not be restored from its snapshot: {reason}");

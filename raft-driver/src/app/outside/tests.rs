@@ -53,7 +53,9 @@ fn entry<A: App>(command: A::Command, clock_ms: u64) -> Bytes {
 }
 
 fn rewrite<A: App>(entry: Bytes) -> Result<Bytes, String> {
-    rewrite_entry::<A>(&entry, Format::NEWEST, STAMP).map(|it| it.0).map_err(|it| it.0)
+    rewrite_entry::<A>(&entry, Format::NEWEST, STAMP)
+        .map(|it| it.0)
+        .map_err(|error| error.to_string())
 }
 
 #[test]
@@ -77,7 +79,7 @@ fn a_caller_can_neither_name_the_session_of_a_member_nor_choose_a_secret() {
     let forged = Frame { clock_ms: 0, request };
     let refusal = Err("it names the session of a member".into());
     assert_eq!(rewrite::<Own>(forged.encode_after(prepared.label())), refusal);
-    assert_eq!(rewrite_frame(&forged.encode(), STAMP).map_err(|it| it.0), refusal);
+    assert_eq!(rewrite_frame(&forged.encode(), STAMP).map_err(|error| error.to_string()), refusal);
 
     let chosen = SecretOpening { clock_ms: 0, secret: 1 }.encode();
     assert!(rewrite_frame(&chosen, STAMP).is_err());
@@ -90,7 +92,10 @@ fn an_answer_above_16_mib_is_refused() {
     let answer = |len: usize| query.answer(&(), &encode_value(&len).expect("encoded"));
     // A long text has a header of five bytes.
     assert_eq!(answer((16 << 20) - 5).expect("answered").map(|it| it.len()), Some(16 << 20));
-    assert!(answer((16 << 20) - 4).is_err_and(|it| it.0.ends_with("ask for it in parts")));
+    assert!(
+        answer((16 << 20) - 4)
+            .is_err_and(|error| error.to_string().ends_with("ask for it in parts"))
+    );
 }
 
 #[test]

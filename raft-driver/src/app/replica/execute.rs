@@ -252,7 +252,7 @@ fn kind(find: impl FnOnce() -> Option<String>) -> String {
 
 fn not_undone(group: Option<GroupId>, index: Index, error: &CodecError) -> CodecError {
     let flag = group.map(|group| format!(" --group {}", group.0)).unwrap_or_default();
-    CodecError(format!(
+    CodecError::new(format!(
         "cannot undo the command in entry {index}, which has panicked ({error}); if a restart ends here too, \
          start a release that does not panic, or run `kontiki debug skip DIR {index}{flag} --named-elsewhere` \
          on each node that stops"
@@ -273,5 +273,5 @@ fn undecodable(own: u32, index: Index, label: Option<Label>, error: &CodecError)
              and take a snapshot"
         ),
     };
-    CodecError(format!("cannot execute the command in entry {index} ({error}); {advice}"))
+    CodecError::new(format!("cannot execute the command in entry {index} ({error}); {advice}"))
 }

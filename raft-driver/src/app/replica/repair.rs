@@ -36,7 +36,7 @@ impl<A: AnyApp + ?Sized> Replica<A> {
     pub fn repair(&mut self, index: Index, image: Image<A>) -> Result<(), CodecError> {
         let applied = self.applied;
         if index < applied {
-            return Err(CodecError("a later snapshot has arrived during the transfer".into()));
+            return Err(CodecError::new("a later snapshot has arrived during the transfer".into()));
         }
         let had_diverged = !self.is_lost();
         self.app.changed_at = applied; // Even a first state that seems equal is replaced.

@@ -66,11 +66,12 @@ pub(super) fn adopt(state: &mut dyn AnyApp) -> Result<Option<Arc<Rows>>, CodecEr
     let Some(mut tables) = state.tables().map(mem::take) else { return Ok(None) };
     // The new tables in its place refuse to be serialized.
     if state.encode().is_ok() {
-        return Err(CodecError(
+        return Err(CodecError::new(
             "serde skips the tables of the state; remove that attribute".into(),
         ));
     }
-    let copied = || CodecError("the tables are a copy without rows; use a backup instead".into());
+    let copied =
+        || CodecError::new("the tables are a copy without rows; use a backup instead".into());
     let rows = tables.adopt().ok_or_else(copied)?;
     state.tables().into_iter().for_each(|place| mem::swap(place, &mut tables));
     Ok(Some(rows))
@@ -135,7 +136,7 @@ impl<A: AnyApp + ?Sized> View<A> {
         id: ReplicaId,
         purpose: Use,
     ) -> Result<(), CodecError> {
-        let loaded = database.load(id, purpose).map_err(CodecError)?;
+        let loaded = database.load(id, purpose).map_err(CodecError::new)?;
         self.change(|replica| {
             if replica.has_tables() && purpose == Use::Replica {
                 let durable = Durable(Arc::new(loaded.as_ref().map(|it| it.index).into()));
@@ -144,7 +145,7 @@ impl<A: AnyApp + ?Sized> View<A> {
             }
             let Some(Loaded { index, image, rows }) = loaded else { return Ok(()) };
             if !replica.has_tables() {
-                return Err(CodecError(
+                return Err(CodecError::new(
                     "the state has tables, but this app has none; start the release that wrote it"
                         .into(),
                 ));
@@ -167,7 +168,7 @@ impl<A: AnyApp + ?Sized> View<A> {
             let Some(rows) = replica.app.rows.clone() else { return Ok((advance(replica)?, None)) };
             let run = AssertUnwindSafe(|| guard(Some(&rows), || advance(replica)).flatten());
             let result = panic::catch_unwind(run)
-                .unwrap_or_else(|it| Err(CodecError(crate::describe(&*it))));
+                .unwrap_or_else(|it| Err(CodecError::new(crate::describe(&*it))));
             let result = result.inspect_err(|error| rows.fail(error.to_string()))?;
             let weight = rows.take_unreported();
             let has_rows = rows.size().bytes > 0 && replica.phase() != Phase::New;

@@ -25,10 +25,10 @@ impl<A: AnyApp + ?Sized> Replica<A> {
     /// log, from which another release can compute the right one.
     pub fn snapshot(&self) -> Result<Box<dyn Read + Send>, CodecError> {
         if let Standing::Disputed(reason) | Standing::Diverged(reason) = self.standing() {
-            return Err(CodecError(reason.to_string()));
+            return Err(CodecError::new(reason.to_string()));
         }
         if !self.is_complete() || !self.is_verified() {
-            return Err(CodecError("the state is not complete and verified yet".into()));
+            return Err(CodecError::new("the state is not complete and verified yet".into()));
         }
         self.capture(self.group.format)
     }

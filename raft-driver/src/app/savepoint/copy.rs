@@ -29,11 +29,12 @@ impl CheapCopy {
         change: impl FnOnce(Box<dyn AnyApp>) -> Result<Box<dyn AnyApp>, CodecError>,
     ) -> Result<Box<dyn AnyApp>, CodecError> {
         let before = *self.hash.get_or_init(|| hash(&*self.state));
-        let missing =
-            || CodecError("`cheap_copy` returns `None` for a copy; return `Some` always".into());
+        let missing = || {
+            CodecError::new("`cheap_copy` returns `None` for a copy; return `Some` always".into())
+        };
         let changed = change(self.state.copy_cheaply().ok_or_else(missing)?);
         if hash(&*self.state) != before {
-            return Err(CodecError(
+            return Err(CodecError::new(
                 "the result of `cheap_copy` changes with the state; let them share no `Mutex` and no atomic"
                     .into(),
             ));

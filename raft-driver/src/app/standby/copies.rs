@@ -82,7 +82,7 @@ impl Copies {
 
     /// Returns a copy that has passed through its encoding unchanged.
     pub(super) fn duplicate(&mut self) -> Result<Box<dyn AnyApp>, CodecError> {
-        Capture::bare(None).encode(self.state().map_err(CodecError)?)?.decode()
+        Capture::bare(None).encode(self.state().map_err(CodecError::new)?)?.decode()
     }
 
     /// Exchanges the standby with the serving copy, which has made the same steps.
@@ -104,7 +104,7 @@ impl Copies {
             let compared =
                 compared.clone().and_then(|()| self.compare_with(&*decoded, of_snapshot));
             are_equal &= compared.is_ok();
-            slot.get_or_init(|| compared.map(|()| bytes).map_err(CodecError));
+            slot.get_or_init(|| compared.map(|()| bytes).map_err(CodecError::new));
         }
         are_equal
     }
@@ -146,7 +146,7 @@ impl Copies {
                 self.unsaved.push(Unsaved { bytes, decoded, slot: Slot::clone(slot) });
                 self.has_captured = true;
             }
-            Err(error) => refuse(slot, &error.0),
+            Err(error) => refuse(slot, &error.to_string()),
         }
         Ok(())
     }
@@ -209,5 +209,5 @@ fn failure(error: &CodecError) -> String {
 }
 
 fn refuse(slot: &Slot, reason: &str) {
-    slot.get_or_init(|| Err(CodecError(reason.to_owned())));
+    slot.get_or_init(|| Err(CodecError::new(reason.to_owned())));
 }

@@ -37,6 +37,24 @@ impl<'de> Unpacker<'de> {
         }
     }
 
+    /// Reads the head of a short array, and returns its length.
+    #[inline]
+    pub(super) fn short_array(&mut self) -> Option<u32> {
+        let [marker] =
+            take(self.slice()?, 0, |marker| (SHORT_ARRAY..SHORT_TEXT).contains(&marker))?;
+        Some((marker - SHORT_ARRAY).into())
+    }
+
+    /// Reads up to the name of a variant, and returns whether contents follow that name.
+    #[inline]
+    pub(super) fn short_variant(&mut self) -> Option<bool> {
+        let slice = self.slice()?;
+        if let [SHORT_TEXT..NIL, ..] = slice {
+            return Some(false);
+        }
+        take::<1>(slice, 0, |marker| marker == SHORT_MAP + 1).map(|_| true)
+    }
+
     /// Reads the next value if it is one of the expected names.
     #[inline]
     pub(super) fn expected_name(&mut self) -> Option<&'static str> {
