@@ -68,8 +68,8 @@ pub enum ReplayError {
     Unreadable(String),
     /// The index is outside the [range](Replay::range).
     #[error(
-        "the state at entry {index} is not available, only those at entries {} to {}; for an earlier \
-         one, {EARLIER}; {RETENTION}", range.start(), range.end()
+        "the state at entry {index} is not available, only those at entries {} to {}; {}",
+        range.start(), range.end(), advice_outside(range, *index)
     )]
     NotRetained {
         /// The index.
@@ -92,6 +92,14 @@ pub enum ReplayError {
 }
 
 error_from!(ReplayError);
+
+/// Says how to get the state at an index outside the range.
+fn advice_outside(range: &RangeInclusive<Index>, index: Index) -> String {
+    if index > *range.end() {
+        return "for a later one, read a node that has the entry, or open the replay again".into();
+    }
+    format!("for an earlier one, {EARLIER}; {RETENTION}")
+}
 
 impl<A: App> Replay<A> {
     /// Begins with the oldest saved state of the node from which this release arrives at the newest one. After

@@ -121,7 +121,9 @@ async fn a_replay_has_the_commands_that_took_effect_and_undoes_a_purge() {
     assert!(matches!(replay.find(|_| true), Err(ReplayError::HoldsAlready(_))));
     assert_eq!(replay.find(|_| false).expect("replayed"), None);
     let beyond = replay.range().end().next();
-    assert!(matches!(replay.seek(beyond), Err(ReplayError::NotRetained { .. })));
+    let error = replay.seek(beyond).expect_err("the log ends before it");
+    assert!(matches!(error, ReplayError::NotRetained { .. }));
+    assert!(error.to_string().contains("for a later one"), "{error}");
     assert!(before == contents(&site.path(1)), "a file has changed");
 
     replay.seek(executed[1].index).expect("retained");
