@@ -18,7 +18,7 @@ use crate::liveness::TlsMismatch;
 use crate::login::{Channel, Login, is_token_refused};
 use crate::name::Name;
 use crate::options::{Options, Timeouts};
-use crate::share::Share;
+use crate::share::{Share, timed_out};
 use crate::url::ClientUrl;
 
 /// Pause after a round in which every endpoint failed. It doubles with each round up to
@@ -328,6 +328,7 @@ impl Client {
         call: impl Future<Output = Result<Response<T>, Status>>,
     ) -> Attempt<T> {
         let started = Instant::now();
+        let received_bytes = connection.liveness.received_bytes();
         let (mut call, mut silence_max) = (pin!(call), connection.liveness.silence_max());
         let mut check_at = started + silence_max;
         let answer = loop {
@@ -353,8 +354,8 @@ impl Client {
                 (status, is_broken)
             }
             Err(_) => {
-                let waited = format!("no answer within {:.1?}", share.end() - started);
-                (Status::deadline_exceeded(waited), true)
+                let arrived_bytes = connection.liveness.received_bytes() - received_bytes;
+                (timed_out(share.end() - started, arrived_bytes), true)
             }
         };
         if is_broken {

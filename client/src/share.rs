@@ -12,8 +12,10 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Wake, Waker};
+use std::time::Duration;
 
 use tokio::time::Instant;
+use tonic::Status;
 
 use crate::liveness::Liveness;
 
@@ -72,6 +74,18 @@ impl Share {
         let now = Instant::now().min(self.deadline);
         self.end = now + (self.deadline - now) / self.endpoints;
     }
+}
+
+/// Returns the status of a call whose share has ended. Its connection has received `bytes` meanwhile.
+pub(crate) fn timed_out(waited: Duration, bytes: u64) -> Status {
+    Status::deadline_exceeded(if bytes < PROGRESS_BYTES_MIN {
+        format!("no answer within {waited:.1?}")
+    } else {
+        format!(
+            "no complete answer within {waited:.1?}, although {bytes} bytes have arrived; raise the \
+             command timeout, or ask for fewer keys"
+        )
+    })
 }
 
 /// Tells the wake-ups of one call from the others of its task.

@@ -111,6 +111,17 @@ async fn a_read_is_not_repeated_while_its_response_arrives() {
     assert_eq!(other.seen(), (0, 0));
 }
 
+/// The response would take over ten seconds.
+#[tokio::test]
+async fn a_read_that_outlasts_its_timeout_says_that_bytes_have_arrived() {
+    let (_fake, port) = Fake::start(Answer::Large(3 << 20)).await;
+    let proxy = Proxy::to(port).await;
+    proxy.slow_down(Duration::from_millis(150));
+    let read = client(&[proxy.port()], Duration::from_secs(5)).get("key").await;
+    let error = read.expect_err("too slow").to_string();
+    assert!(error.contains("bytes have arrived; raise the command timeout"), "{error}");
+}
+
 #[tokio::test]
 async fn the_events_of_a_watch_do_not_keep_a_read_waiting() {
     let (fake, port) = Fake::start(Answer::Never).await;
