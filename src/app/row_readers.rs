@@ -21,3 +21,34 @@ pub(super) fn offer(job: Box<dyn FnOnce() + Send>) -> bool {
     });
     true
 }
+
+#[cfg(test)]
+mod tests {
+    use std::sync::{Arc, Barrier};
+    use std::thread;
+
+    use super::*;
+
+    #[test]
+    fn all_threads_read_at_once_also_after_panics_and_no_job_waits() {
+        for _ in 0..2 {
+            let [running, released] = [(); 2].map(|()| Arc::new(Barrier::new(THREADS + 1)));
+            let job = || {
+                let barriers = [Arc::clone(&running), Arc::clone(&released)];
+                Box::new(move || {
+                    barriers.iter().for_each(|barrier| _ = barrier.wait());
+                    panic::resume_unwind(Box::new("as requested"));
+                })
+            };
+            for _ in 0..THREADS {
+                // The jobs of the round before may still be ending.
+                while !offer(job()) {
+                    thread::yield_now();
+                }
+            }
+            running.wait();
+            assert!(!offer(Box::new(|| {})), "no thread is free");
+            released.wait();
+        }
+    }
+}
