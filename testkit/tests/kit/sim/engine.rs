@@ -9,7 +9,7 @@ use kontiki_testkit::mutations;
 const PRESETS: [&str; 5] = ["placement", "beginnings", "growth", "runs", "tables"];
 /// The other families, each with some of its kinds. A seed of a whole family would play three episodes.
 const FAMILIES: &[(&str, &[&str])] = &[
-    ("absences", &["replace_majority", "miss_removal"]),
+    ("absences", &["replace_majority", "miss_removal", "miss_activation", "remove_silent"]),
     ("advice", &["one_address"]),
     ("calls", &["repeat_keys"]),
     ("clocks", &["preempt"]),
