@@ -7,11 +7,12 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 use bytes::Bytes;
 use engines_load::Error;
+use engines_orders::Order;
 use kontiki::codec::{decode, encode};
 use kontiki::machine::{Entry, Payload, StateMachine};
 use kontiki::{Builder, Index};
 
-use crate::orders::{Order, Shop};
+use crate::orders::Shop;
 use crate::{Counting, Proposing};
 
 pub async fn start(builder: Builder) -> Result<Proposing<Option<Order>>, Error> {
@@ -39,7 +40,7 @@ impl StateMachine for Machine {
     fn apply(&mut self, entries: &[Entry], responses: &mut Vec<Option<Order>>) -> io::Result<()> {
         for entry in entries {
             if let Payload::Command(command) = &entry.payload {
-                responses.push(self.shop.run(decode(command).map_err(io::Error::other)?));
+                responses.push(self.shop.0.run(decode(command).map_err(io::Error::other)?));
             }
             self.applied = entry.index;
         }
