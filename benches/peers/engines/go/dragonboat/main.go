@@ -1,5 +1,7 @@
 // A node of dragonboat, with NoOP sessions. Variants: the log store, `tan` or `pebble`.
 // With `tan:ROWS`, the state machine keeps so many rows on disk, and with `accounts:KEYS` so many accounts in memory.
+// With `updates:ROWS`, it reads each row before it writes it, and `slow-updates:ROWS` delays those reads.
+// With `orders`, it keeps orders.
 package main
 
 import (
@@ -22,6 +24,7 @@ import (
 
 	"engines/accounts"
 	"engines/load"
+	"engines/orders"
 )
 
 const timeout = 7 * time.Second
@@ -36,7 +39,7 @@ func main() {
 	expert := config.GetDefaultExpertConfig()
 	store, size, hasRows := strings.Cut(program.Variant, ":")
 	switch store {
-	case "tan", "accounts":
+	case "tan", "accounts", "orders", "updates", "slow-updates":
 		expert.LogDBFactory = tan.Factory
 	case "pebble":
 		// The groups of a shard share their syncs. The default of 16 shards suits larger machines.
@@ -79,6 +82,17 @@ func main() {
 			settings.CompactionOverhead = keys / 2
 			create := func(_, _ uint64) sm.IConcurrentStateMachine { return b }
 			load.Check(host.StartConcurrentReplica(addresses, false, create, settings))
+		} else if store == "orders" {
+			s := shop{m, orders.NewShop(&m.counter.Uint64)}
+			served = s
+			create := func(_, _ uint64) sm.IConcurrentStateMachine { return s }
+			load.Check(host.StartConcurrentReplica(addresses, false, create, settings))
+		} else if store == "updates" || store == "slow-updates" {
+			machine := fillForUpdates(program.Dir+"/rows", load.Must(strconv.ParseUint(size, 10, 64)), &m.counter)
+			areReadsSlow.Store(store == "slow-updates")
+			served = updater{m, machine.count}
+			create := func(_, _ uint64) sm.IOnDiskStateMachine { return machine }
+			load.Check(host.StartOnDiskReplica(addresses, false, create, settings))
 		} else if hasRows {
 			machine := fill(program.Dir+"/rows", load.Must(strconv.ParseUint(size, 10, 64)), &m.counter)
 			create := func(_, _ uint64) sm.IOnDiskStateMachine { return machine }
@@ -100,11 +114,16 @@ type member struct {
 	counter   counter
 }
 
-// Write and Read use the asynchronous calls, which need no context with a timer for each call.
 func (m *member) Write(command []byte) error {
+	_, err := m.propose(command)
+	return err
+}
+
+// propose and Read use the asynchronous calls, which need no context with a timer for each call.
+func (m *member) propose(command []byte) (sm.Result, error) {
 	request, err := m.host.Propose(m.session, command, timeout)
 	if err != nil {
-		return err
+		return sm.Result{}, err
 	}
 	defer request.Release()
 	return wait(request)
@@ -116,7 +135,7 @@ func (m *member) Read() (uint64, error) {
 		return 0, err
 	}
 	defer request.Release()
-	if err := wait(request); err != nil {
+	if _, err := wait(request); err != nil {
 		return 0, err
 	}
 	count, err := m.host.ReadLocalNode(request, nil)
@@ -126,11 +145,12 @@ func (m *member) Read() (uint64, error) {
 	return count.(uint64), nil
 }
 
-func wait(request *dragonboat.RequestState) error {
-	if result := <-request.AppliedC(); !result.Completed() {
-		return fmt.Errorf("not completed: timeout %t, dropped %t", result.Timeout(), result.Dropped())
+func wait(request *dragonboat.RequestState) (sm.Result, error) {
+	result := <-request.AppliedC()
+	if !result.Completed() {
+		return sm.Result{}, fmt.Errorf("not completed: timeout %t, dropped %t", result.Timeout(), result.Dropped())
 	}
-	return nil
+	return result.GetResult(), nil
 }
 
 func (m *member) Count() uint64 { return m.counter.Load() }

@@ -7,6 +7,7 @@ import (
 	"math/rand/v2"
 
 	"github.com/cockroachdb/pebble"
+	"github.com/cockroachdb/pebble/vfs"
 	sm "github.com/lni/dragonboat/v4/statemachine"
 
 	"engines/load"
@@ -20,8 +21,10 @@ type rows struct {
 }
 
 // fill creates the database with all of its rows. Pebble needs no log, because Raft has one.
-func fill(dir string, count uint64, bytes *counter) *rows {
+func fill(dir string, count uint64, bytes *counter, levels ...pebble.LevelOptions) *rows {
 	options := &pebble.Options{DisableWAL: true, MemTableSize: 32 << 20, Cache: pebble.NewCache(48 << 20)}
+	options.Levels = levels
+	options.FS = disk{vfs.Default}
 	db := load.Must(pebble.Open(dir, options))
 	noise := rand.NewChaCha8([32]byte{})
 	value := make([]byte, 256)
@@ -41,9 +44,14 @@ func (r *rows) Update(entries []sm.Entry) ([]sm.Entry, error) {
 	for _, entry := range entries {
 		load.Check(batch.Set(encode(rand.NewPCG(entry.Index, 0).Uint64()%r.count), entry.Cmd, nil))
 	}
+	commit(batch, entries)
+	return r.counter.Update(entries)
+}
+
+// commit writes a batch, together with the index of its last entry.
+func commit(batch *pebble.Batch, entries []sm.Entry) {
 	load.Check(batch.Set([]byte("applied"), encode(entries[len(entries)-1].Index), nil))
 	load.Check(batch.Commit(pebble.NoSync))
-	return r.counter.Update(entries)
 }
 
 func (r *rows) Open(<-chan struct{}) (uint64, error) { return 0, nil }
