@@ -2,7 +2,8 @@
 //! runs one in each group of a `Host`, `propose` runs a `StateMachine`, and `memory` is three such nodes
 //! without disk and network. `tables:ROWS`, `cached:ROWS` and `map:ROWS` keep so many rows, and
 //! `accounts:KEYS` and `standby:KEYS` so many accounts. `remote` calls through `Host::remote`, and
-//! `outside` through a `Caller`. `orders` and `orders-by-hand` replicate structs.
+//! `outside` through a `Caller`. `orders` and `orders-by-hand` replicate structs. `updates:ROWS` reads
+//! each row before it writes it, and `prefetch:ROWS` does so with a hint. `slow-` before either delays the reads.
 //!
 //! The driver also builds this program with an earlier release, so later API needs the feature `today`.
 
@@ -11,8 +12,10 @@ mod memory;
 mod orders;
 mod orders_by_hand;
 mod rows;
+mod slow_reads;
 #[cfg(feature = "today")]
 mod stream;
+mod updates;
 
 use std::io::{self, Cursor, Read};
 #[cfg(feature = "today")]
@@ -30,6 +33,7 @@ use kontiki::{Node, NodeId, Tables};
 use serde::{Deserialize, Serialize};
 
 use accounts::Bank;
+use updates::Updates;
 
 /// The longest wait for the other nodes.
 const START_MAX: Duration = Duration::from_secs(30);
@@ -57,6 +61,9 @@ fn main() -> Result<(), Error> {
             "standby" => program.serve(&[runtime.block_on(Bank::<true>::start(builder, size))?]),
             #[cfg(feature = "today")]
             "cached" => rows(builder.table_cache_bytes(LARGE_CACHE_BYTES), Some(Tables::default())),
+            "updates" | "slow-updates" => Updates::<false>::serve(&program, builder, size),
+            #[cfg(feature = "today")]
+            "prefetch" | "slow-prefetch" => Updates::<true>::serve(&program, builder, size),
             "tables" => rows(builder, Some(Tables::default())),
             _ => rows(builder, None),
         };

@@ -31,9 +31,7 @@ impl App for Rows {
     fn apply(&mut self, context: &Context, value: Bytes) -> u64 {
         if value.is_empty() {
             for key in self.filled..self.rows.min(self.filled + 1000) {
-                let words =
-                    (0..VALUE_BYTES / 8).map(|word| scramble(key << 8 | word).to_le_bytes());
-                self.put(key, &words.collect::<Vec<_>>().into_flattened().into());
+                self.put(key, &first_value(key));
                 self.filled += 1;
             }
         } else {
@@ -78,6 +76,12 @@ impl Rows {
             None => drop(self.map.insert(key, value[..].into())),
         }
     }
+}
+
+/// Returns the value with which a row is filled. It cannot be compressed.
+pub fn first_value(key: u64) -> Bytes {
+    let words = (0..VALUE_BYTES / 8).map(|word| scramble(key << 8 | word).to_le_bytes());
+    words.collect::<Vec<_>>().into_flattened().into()
 }
 
 pub fn scramble(number: u64) -> u64 {
