@@ -11,9 +11,11 @@ use std::time::{Duration, Instant};
 use tempfile::TempDir;
 
 use crate::Error;
-use crate::plan::{Call, Language, Setup, System, Workload};
+use crate::eviction::Eviction;
+use crate::plan::{Call, Setup, Workload};
 use crate::process::{Node, POLL, Process};
 use crate::programs::{command, with_slow_syncs};
+use crate::systems::{Language, System};
 
 /// The longest wait for anything but the load itself.
 const PATIENCE: Duration = Duration::from_secs(30);
@@ -141,6 +143,8 @@ impl Cluster {
             )?
             .bytes;
         File::open(self.dir.path())?.sync_all()?; // Commits the removal of the previous run's files.
+        let has_updates = self.workload.setup.has_updates();
+        let _eviction = has_updates.then(|| Eviction::start(self.dir.path())).transpose()?;
         let before = status(&self.nodes[0])?;
         let mut bytes = first;
         if self.system.language() == Language::Java {

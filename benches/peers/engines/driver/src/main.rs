@@ -2,11 +2,13 @@
 //! `benches/peers/README.md` describes the method.
 
 mod cluster;
+mod eviction;
 mod picture;
 mod plan;
 mod process;
 mod programs;
 mod results;
+mod systems;
 mod tables;
 
 use std::collections::BTreeSet;
@@ -19,8 +21,9 @@ use std::time::{Duration, Instant};
 use clap::{Parser, ValueEnum};
 
 use crate::cluster::{Cluster, Sample, Timing};
-use crate::plan::{Language, System, Workload};
+use crate::plan::Workload;
 use crate::results::{Results, number};
+use crate::systems::{Language, System};
 
 type Error = Box<dyn std::error::Error>;
 
@@ -34,6 +37,8 @@ const DURATION: Duration = Duration::from_millis(1200);
 /// libraries. A short run would measure either a stall or none, so these runs span several.
 const LARGE_BYTES: u64 = 1024;
 const LARGE_DURATION: Duration = Duration::from_secs(20);
+/// The databases write in the background, so a run must span several of their flushes.
+const UPDATES_DURATION: Duration = Duration::from_secs(10);
 const TMPFS_MAGIC: rustix::fs::FsWord = 0x0102_1994;
 
 /// Compares Kontiki's engine with other Raft libraries.
@@ -56,7 +61,7 @@ struct Options {
     systems: Vec<System>,
     /// Workloads or sets of them, separated by commas; see below
     #[arg(long, value_delimiter = ',', value_parser = Workload::parse_set)]
-    #[arg(default_value = "disk,slow,rate,follower,memory,groups")]
+    #[arg(default_value = "disk,orders,slow,rate,follower,memory,groups")]
     workloads: Vec<std::vec::Vec<Workload>>, // The full path makes clap parse a `Vec` as one value.
     /// The commit of the systems whose names begin with earlier, from 0e990a9 on
     #[arg(long, value_name = "COMMIT", default_value = "2077dad")]
@@ -68,7 +73,7 @@ struct Options {
     #[arg(long, value_name = "SECONDS", default_value = "0.4", value_parser = seconds)]
     warmup: Duration,
     /// The time of each measurement; both times double above 50,000 callers [default: 1.2, or
-    /// 20 for commands of 1,024 bytes or more]
+    /// 10 for updates and slow-reads, or 20 for commands of 1,024 bytes or more]
     #[arg(long, value_name = "SECONDS", value_parser = seconds)]
     duration: Option<Duration>,
     /// A directory on the disk to measure [default: the temporary directory]
@@ -207,7 +212,7 @@ fn run(
                 process::check_signals()?;
                 let text =
                     sample.as_ref().map_or_else(|error| format!("FAILED: {error}"), describe);
-                eprintln!("{:<16} {:<20} {text}", workload.to_string(), system.name());
+                eprintln!("{:<22} {:<20} {text}", workload.to_string(), system.name());
                 failures += u32::from(sample.is_err());
                 results.add(workload, system, sample.ok());
             }
@@ -218,7 +223,13 @@ fn run(
 }
 
 fn timing(options: &Options, workload: Workload) -> Timing {
-    let default = if workload.bytes() >= LARGE_BYTES { LARGE_DURATION } else { DURATION };
+    let default = if workload.bytes() >= LARGE_BYTES {
+        LARGE_DURATION
+    } else if workload.setup.has_updates() {
+        UPDATES_DURATION
+    } else {
+        DURATION
+    };
     let factor = if workload.callers > SLOW_CALLERS { 2 } else { 1 };
     Timing { warm: factor * options.warmup, measure: factor * options.duration.unwrap_or(default) }
 }

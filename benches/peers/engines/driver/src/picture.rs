@@ -1,7 +1,8 @@
 //! The time of a call against the load, as an SVG picture with logarithmic axes.
 
-use crate::plan::{Setup, System, Workload};
+use crate::plan::{Setup, Workload};
 use crate::results::{Figure, P50, P99, Results, grouped};
+use crate::systems::System;
 
 const SYSTEMS: [(System, &str); 3] =
     [(System::Execute, "#2f81f7"), (System::Dragonboat, "#d9730d"), (System::Hashicorp, "#8c959f")];

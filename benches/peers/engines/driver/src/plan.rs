@@ -1,8 +1,8 @@
-//! The systems, the workloads, and the program that runs each pair.
+//! The workloads, and the variant of the node program with which each system runs them.
 
 use std::fmt;
 
-use clap::ValueEnum;
+use crate::systems::System;
 
 /// A group serves about this many callers without a queue.
 pub const PEAK_CALLERS: u64 = 1024;
@@ -10,10 +10,11 @@ pub const PEAK_CALLERS: u64 = 1024;
 const STREAM_CALLERS: u64 = 8192;
 
 /// The sets of workloads, by their names.
-const SETS: [(&str, &str); 10] = [
+const SETS: [(&str, &str); 11] = [
     ("disk", "disk/16/1 disk/16/64 disk/16/1024 disk/1024/1024 disk/read/64"),
     ("stream", "disk/16/8192 disk/1024/8192"),
     ("orders", "orders/64 orders/1024"),
+    ("updates", "updates/1000000/256 slow-reads/1000000/256"),
     ("slow", "slow/16/8192"),
     ("rate", "rate/16/1000 rate/16/10000 rate/16/30000 rate/16/100000"),
     ("follower", "disk/16/1024 follower/16/1024 remote/16/1024 outside/16/1024"),
@@ -41,6 +42,9 @@ pub fn help() -> String {
   groups/GROUPS/CALLERS  like disk, with 16-byte commands that are spread over many groups
   orders/CALLERS         like disk, with an order of five lines as command and response
   rows/ROWS/CALLERS      like disk, with commands that replace random rows of 256 bytes
+  updates/ROWS/CALLERS   like rows, with commands that read the row first, and no page cache
+  slow-reads/ROWS/CALLERS
+                         like updates, with reads that are delayed by 0.5 ms
   accounts/KEYS/CALLERS  like disk, with commands that replace random accounts in a hash map
   arrivals/KEYS/RATE     like accounts, with so many calls per second that begin independently
   single/KEYS/CALLERS    like accounts, with one node
@@ -53,109 +57,6 @@ Sets of workloads:
 Each system runs each workload once per round, for --warmup plus --duration, after its election.
 With accounts, it continues until the leader has written two snapshots."
     )
-}
-
-/// A library, or one way to call it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, ValueEnum)]
-pub enum System {
-    /// Kontiki with an App and exactly-once calls: all but memory
-    Execute,
-    /// The same with execute_many: writes of disk
-    Many,
-    /// The same with execute_stream in one task: writes of disk and slow
-    Stream,
-    /// The same with App::STANDBY: accounts, arrivals and single
-    Standby,
-    /// The same with its rows in tables: rows
-    Tables,
-    /// Like tables, with a cache of 1 GiB
-    Cached,
-    /// Like execute, at the commit of --earlier
-    Earlier,
-    /// Like many, at that commit
-    EarlierMany,
-    /// Like tables, at that commit
-    EarlierTables,
-    /// Kontiki with a plain state machine: disk, orders and memory
-    Propose,
-    /// The Go library: all but orders, remote, outside and memory
-    Dragonboat,
-    /// The Go library hashicorp/raft: disk, rate, accounts, arrivals and single
-    Hashicorp,
-    /// The Java library SOFAJRaft: writes of disk
-    Jraft,
-    /// Aeron Cluster, in Java, whose threads poll: writes of disk
-    Aeron,
-    /// The Rust library: memory
-    Openraft,
-    /// No Raft, only sends and syncs the bytes: writes of disk
-    Limit,
-}
-
-impl System {
-    /// Returns the name in tables and in the picture.
-    pub fn name(self) -> &'static str {
-        match self {
-            Self::Execute => "execute",
-            Self::Many => "execute_many",
-            Self::Stream => "execute_stream",
-            Self::Standby => "STANDBY",
-            Self::Tables => "Tables",
-            Self::Cached => "table_cache_bytes",
-            Self::EarlierTables => "earlier Tables",
-            Self::Earlier => "earlier execute",
-            Self::EarlierMany => "earlier execute_many",
-            Self::Propose => "propose",
-            Self::Dragonboat => "dragonboat",
-            Self::Hashicorp => "hashicorp/raft",
-            Self::Jraft => "SOFAJRaft",
-            Self::Aeron => "Aeron",
-            Self::Openraft => "openraft",
-            Self::Limit => "limit",
-        }
-    }
-
-    /// Returns the file name of the node program. Those of `Language::Rust` are also packages.
-    pub fn program(self) -> &'static str {
-        match self {
-            Self::Execute
-            | Self::Many
-            | Self::Stream
-            | Self::Standby
-            | Self::Tables
-            | Self::Cached
-            | Self::Propose => "node-kontiki",
-            Self::Earlier | Self::EarlierMany | Self::EarlierTables => "node-earlier",
-            Self::Dragonboat => "dragonboat",
-            Self::Hashicorp => "hashicorp",
-            Self::Jraft => "engines/JRaftNode.class",
-            Self::Aeron => "engines/AeronNode.class",
-            Self::Openraft => "node-openraft",
-            Self::Limit => "node-limit",
-        }
-    }
-
-    pub fn language(self) -> Language {
-        match self {
-            Self::Dragonboat | Self::Hashicorp => Language::Go,
-            Self::Jraft | Self::Aeron => Language::Java,
-            Self::Earlier | Self::EarlierMany | Self::EarlierTables => Language::EarlierRust,
-            _ => Language::Rust,
-        }
-    }
-
-    pub fn is_kontiki(self) -> bool {
-        self.program() == Self::Execute.program()
-    }
-}
-
-#[derive(Clone, Copy, PartialEq)]
-pub enum Language {
-    Rust,
-    /// Rust, with the crates of an earlier commit.
-    EarlierRust,
-    Go,
-    Java,
 }
 
 /// The arrangement of the nodes.
@@ -181,6 +82,10 @@ pub enum Setup {
     Orders,
     /// Like `Disk`, with a state of so many rows.
     Rows(u64),
+    /// Like `Rows`, with commands that read the row first, and without the page cache.
+    Updates(u64),
+    /// The same, with delayed reads.
+    SlowReads(u64),
     /// Like `Disk`, with so many accounts in memory.
     Accounts(u64),
     /// The same, with calls that begin independently.
@@ -193,11 +98,18 @@ impl Setup {
     /// Returns the number of rows or accounts, unless the state is a counter.
     pub fn state_size(self) -> Option<u64> {
         match self {
-            Self::Rows(size) | Self::Accounts(size) | Self::Arrivals(size) | Self::Single(size) => {
-                Some(size)
-            }
+            Self::Rows(size)
+            | Self::Updates(size)
+            | Self::SlowReads(size)
+            | Self::Accounts(size)
+            | Self::Arrivals(size)
+            | Self::Single(size) => Some(size),
             _ => None,
         }
+    }
+
+    pub fn has_updates(self) -> bool {
+        matches!(self, Self::Updates(_) | Self::SlowReads(_))
     }
 
     pub fn has_accounts(self) -> bool {
@@ -255,6 +167,12 @@ impl Workload {
             ["orders", callers] => (Setup::Orders, Call::Write(26), callers),
             ["rows", rows, callers] => {
                 (Setup::Rows(number("ROWS", rows, 1 << 30)?), Call::Write(256), callers)
+            }
+            ["updates", rows, callers] => {
+                (Setup::Updates(number("ROWS", rows, 1 << 30)?), Call::Write(256), callers)
+            }
+            ["slow-reads", rows, callers] => {
+                (Setup::SlowReads(number("ROWS", rows, 1 << 30)?), Call::Write(256), callers)
             }
             ["accounts", keys, callers] => {
                 (Setup::Accounts(number("KEYS", keys, 1 << 30)?), Call::Write(100), callers)
@@ -318,12 +236,17 @@ impl Workload {
             {
                 Some("accounts")
             }
+            (Setup::Updates(_), System::Tables | System::Dragonboat) => Some("updates"),
+            (Setup::Updates(_), System::Prefetch) => Some("prefetch"),
+            (Setup::SlowReads(_), System::Tables | System::Dragonboat) => Some("slow-updates"),
+            (Setup::SlowReads(_), System::Prefetch) => Some("slow-prefetch"),
             (Setup::Remote, System::Execute) if is_plain => Some("remote"),
             (Setup::Outside, System::Execute) if is_plain => Some("outside"),
             (Setup::Disk | Setup::Rate | Setup::Follower, System::Execute) => Some("execute"),
             (Setup::Disk, System::Many) if is_plain => Some("many"),
             (Setup::Disk, System::Stream) if is_plain => Some("stream"),
             (Setup::Disk, System::Propose) => Some("propose"),
+            (Setup::Disk, System::Openraft) => Some("counter"),
             (Setup::Disk | Setup::Rate, System::Hashicorp) => Some("wal"),
             (Setup::Disk, System::Jraft | System::Aeron | System::Limit) if is_plain => {
                 Some("only")
@@ -333,7 +256,9 @@ impl Workload {
                 System::Dragonboat,
             ) => Some("tan"),
             (Setup::Groups(_), System::Dragonboat) => Some("pebble"),
-            (Setup::Orders, System::Execute) => Some("orders"),
+            (Setup::Orders, System::Execute | System::Dragonboat | System::Openraft) => {
+                Some("orders")
+            }
             (Setup::Orders, System::Propose) => Some("orders-by-hand"),
             (Setup::Rows(_), System::Dragonboat) => Some("tan"),
             (Setup::Rows(_), System::Execute) => Some("map"),
@@ -362,6 +287,8 @@ impl fmt::Display for Workload {
             Setup::Memory => write!(f, "memory/{call}/{}", self.callers),
             Setup::Orders => write!(f, "orders/{}", self.callers),
             Setup::Rows(rows) => write!(f, "rows/{rows}/{}", self.callers),
+            Setup::Updates(rows) => write!(f, "updates/{rows}/{}", self.callers),
+            Setup::SlowReads(rows) => write!(f, "slow-reads/{rows}/{}", self.callers),
             Setup::Accounts(keys) => write!(f, "accounts/{keys}/{}", self.callers),
             Setup::Arrivals(keys) => write!(f, "arrivals/{keys}/{}", self.callers),
             Setup::Single(keys) => write!(f, "single/{keys}/{}", self.callers),

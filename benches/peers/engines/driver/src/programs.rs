@@ -7,8 +7,8 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 use crate::Error;
-use crate::plan::{Language, System};
 use crate::process::Process;
+use crate::systems::{Language, System};
 
 const JVM_FLAGS: &[&str] = &[
     "-Xms1g",

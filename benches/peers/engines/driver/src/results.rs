@@ -3,7 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::cluster::Sample;
-use crate::plan::{System, Workload};
+use crate::plan::Workload;
+use crate::systems::System;
 
 /// One of the figures in a sample.
 pub type Figure = fn(&Sample) -> f64;

@@ -2,15 +2,16 @@
 
 use std::fmt;
 
-use crate::plan::System::{
-    Aeron, Cached, Dragonboat, Earlier, EarlierMany, EarlierTables, Execute, Hashicorp, Jraft,
-    Limit, Many, Openraft, Propose, Standby, Stream, Tables,
-};
-use crate::plan::{Call, PEAK_CALLERS, Setup, System, Workload};
+use crate::plan::{Call, PEAK_CALLERS, Setup, Workload};
 use crate::results::{Figure, P50, P99, Results, THROUGHPUT, grouped, number};
+use crate::systems::System;
+use crate::systems::System::{
+    Aeron, Cached, Dragonboat, Earlier, EarlierMany, EarlierTables, Execute, Hashicorp, Jraft,
+    Limit, Many, Openraft, Prefetch, Propose, Standby, Stream, Tables,
+};
 
 const CPU: Figure = |sample| sample.cpu_micros;
-const COLUMNS: [System; 11] = [
+const COLUMNS: [System; 12] = [
     Execute,
     Many,
     Stream,
@@ -21,6 +22,7 @@ const COLUMNS: [System; 11] = [
     Hashicorp,
     Jraft,
     Aeron,
+    Openraft,
     Limit,
 ];
 
@@ -31,8 +33,8 @@ pub struct Table {
 }
 
 /// Returns the tables that the page does not take from a default run.
-pub fn details(results: &Results) -> [Table; 4] {
-    [cpu, overload, rows, accounts].map(|table| table(results).without_empty_columns())
+pub fn details(results: &Results) -> [Table; 5] {
+    [cpu, overload, rows, updates, accounts].map(|table| table(results).without_empty_columns())
 }
 
 /// Returns the tables of the page. Those whose workloads have not run are empty.
@@ -45,7 +47,7 @@ fn throughput(results: &Results) -> Table {
 }
 
 fn latency(results: &Results) -> Table {
-    let systems = [Execute, Earlier, Propose, Dragonboat, Hashicorp, Jraft, Aeron, Limit];
+    let systems = [Execute, Earlier, Propose, Dragonboat, Hashicorp, Jraft, Aeron, Openraft, Limit];
     let mut table = Table::new("p50 / p99 of a call, µs", &systems, &[]);
     for workload in
         results.workloads(|it| is_ordinary(it) && it.callers == 1 || it.setup == Setup::Rate)
@@ -83,9 +85,16 @@ fn rows(results: &Results) -> Table {
     )
 }
 
+fn updates(results: &Results) -> Table {
+    let systems = [Prefetch, Tables, EarlierTables, Dragonboat];
+    let figures = [("calls per second", THROUGHPUT), ("CPU time for a call, µs", CPU)];
+    list(results, "rows that are read and written", &systems, |it| it.setup.has_updates(), &figures)
+}
+
 fn accounts(results: &Results) -> Table {
-    let figures: [(&str, Figure); 6] = [
+    let figures: [(&str, Figure); 7] = [
         ("calls per second", THROUGHPUT),
+        ("CPU time for a call, µs", CPU),
         ("failed per second", |sample| sample.failures_per_second),
         ("p99, ms", |sample| sample.p99_micros / 1e3),
         ("slowest call, ms", |sample| sample.slowest_micros / 1e3),
@@ -93,10 +102,21 @@ fn accounts(results: &Results) -> Table {
         ("snapshots", |sample| sample.snapshots),
     ];
     let systems = [Execute, Standby, Earlier, Dragonboat, Hashicorp];
-    let mut table = Table::new("accounts", &systems, &[]);
-    for workload in results.workloads(|it| it.setup.has_accounts()) {
-        for (name, figure) in figures {
-            let cells = systems.map(|system| results.cell(workload, system, figure));
+    list(results, "accounts", &systems, |it| it.setup.has_accounts(), &figures)
+}
+
+/// Returns several figures for each system and workload, each in its own row.
+fn list(
+    results: &Results,
+    name: &str,
+    systems: &[System],
+    filter: fn(&Workload) -> bool,
+    figures: &[(&str, Figure)],
+) -> Table {
+    let mut table = Table::new(name, systems, &[]);
+    for workload in results.workloads(filter) {
+        for &(name, figure) in figures {
+            let cells = systems.iter().map(|system| results.cell(workload, *system, figure));
             table.row(format!("{}: {name}", label(workload)), cells);
         }
     }
@@ -136,7 +156,7 @@ fn overload(results: &Results) -> Table {
             callers: PEAK_CALLERS,
         });
     }
-    for system in [Execute, Earlier, Propose, Dragonboat, Hashicorp] {
+    for system in [Execute, Earlier, Propose, Dragonboat, Hashicorp, Openraft] {
         let median = |workload: &Workload| results.median(*workload, system, THROUGHPUT);
         let peak = workloads.iter().filter_map(median).reduce(f64::max);
         for &workload in workloads.iter().filter(|it| !results.rounds(**it, system).is_empty()) {
@@ -172,7 +192,9 @@ fn label(workload: Workload) -> String {
     let work = match (workload.setup, workload.call) {
         (Setup::Groups(groups), _) => count(groups, "group"),
         (Setup::Orders, _) => "orders".into(),
-        (Setup::Rows(rows), _) => count(rows, "row"),
+        (Setup::Rows(rows) | Setup::Updates(rows) | Setup::SlowReads(rows), _) => {
+            count(rows, "row")
+        }
         (Setup::Accounts(keys) | Setup::Arrivals(keys) | Setup::Single(keys), _) => {
             count(keys, "key")
         }
@@ -181,9 +203,15 @@ fn label(workload: Workload) -> String {
     };
     let callers = count(workload.callers, "caller");
     match workload.setup {
-        Setup::Disk | Setup::Orders | Setup::Groups(_) | Setup::Rows(_) | Setup::Accounts(_) => {
+        Setup::Disk
+        | Setup::Orders
+        | Setup::Groups(_)
+        | Setup::Rows(_)
+        | Setup::Updates(_)
+        | Setup::Accounts(_) => {
             format!("{work}, {callers}")
         }
+        Setup::SlowReads(_) => format!("{work}, {callers}, reads of 0.5 ms"),
         Setup::Single(_) => format!("{work}, {callers}, one node"),
         Setup::Slow => format!("{work}, {callers}, syncs of 10 ms"),
         Setup::Rate | Setup::Arrivals(_) => {
@@ -284,7 +312,7 @@ mod tests {
         ]);
         let row =
             ["16 bytes, 64 callers", "6,000", "–", "–", "3,000", "–", "failed", "2,000", "2,400"];
-        assert_eq!(throughput(&results).rows, [[&row[..], &["–"; 3]].concat()]);
+        assert_eq!(throughput(&results).rows, [[&row[..], &["–"; 4]].concat()]);
     }
 
     #[test]
