@@ -36,7 +36,7 @@ pub(crate) async fn check(cluster: &Cluster) {
         match *group {
             GroupId::ROOT => check_root(&status, members),
             EVERYWHERE => {}
-            _ => check_group(&status, *group, members),
+            _ => check_group(cluster, &status, *group, members),
         }
     }
     let at_risk = members.iter().filter(|(_, members)| is_at_risk(&status, members));
@@ -58,16 +58,16 @@ fn check_balance(status: &PlacementStatus) {
     }
 }
 
-fn check_group(status: &PlacementStatus, group: GroupId, members: &Members) {
-    let zones: BTreeSet<_> = up(status).map(|host| &host.zone).collect();
+fn check_group(cluster: &Cluster, status: &PlacementStatus, group: GroupId, members: &Members) {
     let voters = working_voters(status, members);
-    let used: BTreeSet<_> = voters.iter().map(|host| &host.zone).collect();
-    let found = (members.membership.members().len(), voters.len(), used.len());
-    assert_eq!(
-        found,
-        (REPLICAS, REPLICAS, zones.len().min(REPLICAS)),
-        "group {group}: {members:?}"
-    );
+    let found = (members.membership.members().len(), voters.len());
+    assert_eq!(found, (REPLICAS, REPLICAS), "group {group}: {members:?}");
+    // A group whose hosts the operator has named is pinned, and stays in their zones.
+    if cluster.facts().groups.get(&group).is_none_or(|known| known.founders.is_empty()) {
+        let zones: BTreeSet<_> = up(status).map(|host| &host.zone).collect();
+        let used: BTreeSet<_> = voters.iter().map(|host| &host.zone).collect();
+        assert_eq!(used.len(), zones.len().min(REPLICAS), "the zones of {group}: {members:?}");
+    }
 }
 
 /// Checks that no learner could take a vote from a zone with at least two more.
