@@ -247,6 +247,8 @@ impl Workload {
             (Setup::Disk, System::Stream) if is_plain => Some("stream"),
             (Setup::Disk, System::Propose) => Some("propose"),
             (Setup::Disk, System::Openraft) => Some("counter"),
+            (Setup::Disk, System::OpenraftLinger) => Some("linger-counter"),
+            (Setup::Orders, System::OpenraftLinger) => Some("linger-orders"),
             (Setup::Disk | Setup::Rate, System::Hashicorp) => Some("wal"),
             (Setup::Disk, System::Jraft | System::Aeron | System::Limit) if is_plain => {
                 Some("only")

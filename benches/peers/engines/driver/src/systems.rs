@@ -37,6 +37,8 @@ pub enum System {
     Aeron,
     /// The Rust library: disk, slow, orders and memory
     Openraft,
+    /// The same, waiting 1 ms for further commands: disk, slow and orders
+    OpenraftLinger,
     /// No Raft, only sends and syncs the bytes: writes of disk
     Limit,
 }
@@ -61,6 +63,7 @@ impl System {
             Self::Jraft => "SOFAJRaft",
             Self::Aeron => "Aeron",
             Self::Openraft => "openraft",
+            Self::OpenraftLinger => "openraft, lingering",
             Self::Limit => "limit",
         }
     }
@@ -81,7 +84,7 @@ impl System {
             Self::Hashicorp => "hashicorp",
             Self::Jraft => "engines/JRaftNode.class",
             Self::Aeron => "engines/AeronNode.class",
-            Self::Openraft => "node-openraft",
+            Self::Openraft | Self::OpenraftLinger => "node-openraft",
             Self::Limit => "node-limit",
         }
     }

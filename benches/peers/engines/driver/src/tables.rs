@@ -7,11 +7,11 @@ use crate::results::{Figure, P50, P99, Results, THROUGHPUT, grouped, number};
 use crate::systems::System;
 use crate::systems::System::{
     Aeron, Cached, Dragonboat, Earlier, EarlierMany, EarlierTables, Execute, Hashicorp, Jraft,
-    Limit, Many, Openraft, Prefetch, Propose, Standby, Stream, Tables,
+    Limit, Many, Openraft, OpenraftLinger, Prefetch, Propose, Standby, Stream, Tables,
 };
 
 const CPU: Figure = |sample| sample.cpu_micros;
-const COLUMNS: [System; 12] = [
+const COLUMNS: [System; 13] = [
     Execute,
     Many,
     Stream,
@@ -23,6 +23,7 @@ const COLUMNS: [System; 12] = [
     Jraft,
     Aeron,
     Openraft,
+    OpenraftLinger,
     Limit,
 ];
 
@@ -47,7 +48,18 @@ fn throughput(results: &Results) -> Table {
 }
 
 fn latency(results: &Results) -> Table {
-    let systems = [Execute, Earlier, Propose, Dragonboat, Hashicorp, Jraft, Aeron, Openraft, Limit];
+    let systems = [
+        Execute,
+        Earlier,
+        Propose,
+        Dragonboat,
+        Hashicorp,
+        Jraft,
+        Aeron,
+        Openraft,
+        OpenraftLinger,
+        Limit,
+    ];
     let mut table = Table::new("p50 / p99 of a call, µs", &systems, &[]);
     for workload in
         results.workloads(|it| is_ordinary(it) && it.callers == 1 || it.setup == Setup::Rate)
@@ -312,7 +324,7 @@ mod tests {
         ]);
         let row =
             ["16 bytes, 64 callers", "6,000", "–", "–", "3,000", "–", "failed", "2,000", "2,400"];
-        assert_eq!(throughput(&results).rows, [[&row[..], &["–"; 4]].concat()]);
+        assert_eq!(throughput(&results).rows, [[&row[..], &["–"; 5]].concat()]);
     }
 
     #[test]

@@ -1,5 +1,5 @@
 //! A node of openraft. Variants: `counter` and `orders` have a synced log and TCP, and `memory` is three
-//! counters in one process.
+//! counters in one process. With `linger-` before the first two, the leader waits for further commands.
 
 mod log;
 mod machine;
@@ -29,6 +29,8 @@ openraft::declare_raft_types!(Types: D = Command, R = Response, Node = ());
 
 type Raft = openraft::Raft<Types, Machine>;
 
+const LINGER_PREFIX: &str = "linger-";
+
 fn main() -> Result<(), Error> {
     let program = Program::start()?;
     let runtime = &program.runtime;
@@ -39,7 +41,7 @@ fn main() -> Result<(), Error> {
         }
         program.serve(nodes)
     };
-    let service = match program.variant.as_str() {
+    let service = match program.variant.trim_start_matches(LINGER_PREFIX) {
         "memory" => return serve(runtime.block_on(memory::start())?),
         "counter" => Service::Counter,
         "orders" => Service::Orders,
@@ -53,7 +55,9 @@ async fn start_on_disk(program: &Program, service: Service) -> Result<Node, Erro
     let network = Network { addresses: program.addresses.clone() };
     let log = Log::create(&program.dir.join("log"))?;
     let machine = Machine::new(service, Some(program.dir.clone()));
-    let node = Node::start(program.id, network, log, machine).await?;
+    // The shortest wait that can be set. It helps many callers, and slows down few.
+    let linger_ms = program.variant.starts_with(LINGER_PREFIX).then_some(1);
+    let node = Node::start(program.id, network, log, machine, linger_ms).await?;
     tokio::spawn(network::serve(listener, node.raft.clone()));
     Ok(node)
 }
@@ -71,6 +75,7 @@ impl Node {
         network: impl RaftNetworkFactory<Types, Network: NetSnapshot<Types, SnapshotData = Bytes>>,
         log: impl RaftLogStorage<Types>,
         machine: Machine,
+        linger_ms: Option<u64>,
     ) -> Result<Self, Error> {
         let config = Config {
             heartbeat_interval: 100,
@@ -82,6 +87,7 @@ impl Node {
             // As for Kontiki. The default is a snapshot every 5,000 entries.
             snapshot_policy: SnapshotPolicy::LogsSinceLast(100_000),
             max_in_snapshot_log_to_keep: 100_000,
+            api_batch_linger_ms: linger_ms,
             ..Config::default()
         };
         let service = machine.service();

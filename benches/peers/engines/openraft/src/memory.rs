@@ -29,7 +29,7 @@ pub async fn start() -> Result<&'static [Node], Error> {
     let mut nodes = Vec::new();
     for id in 1..=3 {
         let machine = Machine::new(Service::Counter, None);
-        nodes.push(Node::start(id, Network, Log::default(), machine).await?);
+        nodes.push(Node::start(id, Network, Log::default(), machine, None).await?);
     }
     Ok(NODES.get_or_init(|| nodes))
 }
