@@ -19,7 +19,7 @@ mod unreadable;
 pub use error::DiskError;
 pub use real::RealDisk;
 pub use unreadable::{OnDevice, read_stored};
-pub(crate) use unreadable::{has_unreadable_page, is_unreadable};
+pub(crate) use unreadable::{has_unreadable_page, is_unreadable, pages};
 
 /// A file system.
 pub trait Disk: Debug + Send + Sync + 'static {

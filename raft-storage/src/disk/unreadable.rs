@@ -5,6 +5,8 @@
 //! An outage of the whole disk arrives here as another error (`files/witness.rs`).
 
 use std::io;
+use std::iter::successors;
+use std::ops::Range;
 
 use super::{DiskFile, read_full};
 
@@ -24,21 +26,27 @@ pub fn read_stored(file: &dyn DiskFile, buffer: &mut [u8], offset: u64) -> io::R
     };
     let len = file.len()?.saturating_sub(offset).min(buffer.len() as u64) as usize;
     let mut has_damage = false;
-    let mut done = 0;
-    while done < len {
-        let at = offset + done as u64;
-        let end = len.min(done + (PAGE_BYTES - at % PAGE_BYTES) as usize);
-        match read_full(file, &mut buffer[done..end], at) {
+    for page in pages(offset, len) {
+        let at = offset + page.start as u64;
+        match read_full(file, &mut buffer[page.clone()], at) {
             Err(error) if is_unreadable(&error) => {
                 tracing::error!(offset = at, %error, "the disk cannot read a page; it counts as damaged");
-                buffer[done..end].fill(FILLING);
+                buffer[page].fill(FILLING);
                 has_damage = true;
             }
             read => drop(read?),
         }
-        done = end;
     }
     if has_damage { Ok(len) } else { Err(error) }
+}
+
+/// Splits a buffer for `len` bytes at `offset` into the ranges that lie in one page each.
+pub(crate) fn pages(offset: u64, len: usize) -> impl Iterator<Item = Range<usize>> {
+    let page_from = move |start: usize| {
+        let left_in_page = PAGE_BYTES - (offset + start as u64) % PAGE_BYTES;
+        (start < len).then(|| start..len.min(start + left_in_page as usize))
+    };
+    successors(page_from(0), move |page| page_from(page.end))
 }
 
 /// Reads all of a small file, and returns whether the disk fails at that.

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use kontiki_core::LogPosition;
 
-use crate::disk::{DiskError, read_full, write_full};
+use crate::disk::{DiskError, is_unreadable, pages, read_full, write_full};
 use crate::files::segment::{Segment, chunks};
 use crate::format::sector::SECTOR_BYTES;
 
@@ -59,12 +59,27 @@ fn rewrite_last_batch(last: &ReplayedSegment) -> Result<(), DiskError> {
     let mut chunk = Vec::new();
     for (offset, length) in chunks(last.last_batch, last.end) {
         chunk.resize(length, 0);
-        let read = read_full(&*segment.file, &mut chunk, offset)
-            .map_err(|error| segment.error("read", offset, error))?;
-        write_full(&*segment.file, &chunk[..read], offset)
-            .map_err(|error| segment.error("write", offset, error))?;
+        if rewrite(segment, &mut chunk, offset)? {
+            continue;
+        }
+        // An unreadable page is in no cache. It stays as it is, because it may become readable.
+        for page in pages(offset, length) {
+            let at = offset + page.start as u64;
+            rewrite(segment, &mut chunk[page], at)?;
+        }
     }
     Ok(())
+}
+
+/// Reads bytes into `buffer`, and writes them back. Returns false if the disk cannot read them.
+fn rewrite(segment: &Segment, buffer: &mut [u8], offset: u64) -> Result<bool, DiskError> {
+    let read = match read_full(&*segment.file, buffer, offset) {
+        Err(error) if is_unreadable(&error) => return Ok(false),
+        read => read.map_err(|error| segment.error("read", offset, error))?,
+    };
+    write_full(&*segment.file, &buffer[..read], offset)
+        .map_err(|error| segment.error("write", offset, error))?;
+    Ok(true)
 }
 
 /// Overwrites a torn tail with zeros. Returns a description of the repair.

@@ -124,6 +124,25 @@ fn a_segment_that_is_truncated_in_its_middle_keeps_its_unreadable_page() {
 }
 
 #[test]
+fn a_shared_log_opens_with_an_unreadable_page_in_its_last_batch_and_keeps_that_page() {
+    let disk = SimDisk::new();
+    let options = Options { segment_bytes: 64 << 10, ..options(&disk) };
+    let (mut wal, _) =
+        Wal::create(dir(), crate::model::identity(), &voters(), &options).expect("new");
+    let id = replica(1, 0);
+    let mut world = World::default();
+    world.persist(&mut wal, &Call::of([created(id)]));
+    world.persist(&mut wal, &Call::of([written(id, entries([command(1, 1, &[7; 20_000])]))]));
+    disk.make_unreadable(files(&disk, &[".seg"]).last().expect("a segment"), 10_000);
+    let disk = disk.power_cut(0);
+    let (wal, recovered) = try_open(&disk).expect("the state of the log is intact");
+    assert!(recovered.repairs.iter().any(|repair| repair.contains("group 1 has lost entries")));
+    drop(wal);
+    disk.make_readable();
+    assert_complete(&disk, &world);
+}
+
+#[test]
 fn taking_back_survives_a_power_cut_at_any_operation() {
     for (intact, world) in [0, 1].map(log) {
         for snapshot in files(&intact, &[".snap"]) {
