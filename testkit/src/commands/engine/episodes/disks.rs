@@ -58,6 +58,9 @@ pub(super) async fn damage(episode: &Episode) {
         episode.snapshot(machine, group).await;
     }
     let (extension, count) = episode.pick([("snap", 9), ("snap", 9), (log_extension(episode), 1)]);
+    if extension == "seg" && episode.chance(500) {
+        return damage_last_write(episode).await;
+    }
     damage_files(episode, extension, count);
     if extension == "snap" && episode.chance(500) {
         groups::move_away(episode, machine, None).await;
@@ -68,6 +71,25 @@ pub(super) async fn damage(episode: &Episode) {
     // A start without the cache finds all damage, so none is left for a later episode.
     episode.facts().casualties.insert(machine.id());
     machine.cut_power();
+    drop(machine.start().await);
+    episode.work().await;
+}
+
+/// Starts a host with a bad sector in a large entry that it has just written.
+async fn damage_last_write(episode: &Episode) {
+    const ENTRY_BYTES: u64 = 30_000;
+    let machine = &episode.machine;
+    let command = Command::Discard("x".repeat(ENTRY_BYTES as usize));
+    drop(episode.execute(machine, GroupId::ROOT, command).await);
+    machine.cut_power();
+    let files = machine.disk().files().into_iter();
+    let segments = files.filter(|(path, _)| path.extension().is_some_and(|end| end == "seg"));
+    let Some((path, bytes)) = segments.max() else { return };
+    let offset = last_used(&bytes).saturating_sub(episode.below(ENTRY_BYTES));
+    episode.world.note(format_args!("{path:?} of {machine:?} fails at {offset}"));
+    episode.facts().casualties.insert(machine.id());
+    machine.disk().make_unreadable(&path, offset);
+    machine.cut_power(); // Empties the cache.
     drop(machine.start().await);
     episode.work().await;
 }
@@ -90,8 +112,12 @@ pub(super) fn damage_files(episode: &Episode, extension: &str, count: usize) {
 fn used_bytes(episode: &Episode, machine: &Machine, extension: &str) -> Vec<(PathBuf, u64)> {
     let mut files = episode.shuffled(machine.disk().files());
     files.retain(|(path, _)| path.extension().is_some_and(|end| end == extension));
-    let used = |bytes: &[u8]| bytes.iter().rposition(|byte| *byte != 0).unwrap_or(0) as u64;
-    files.into_iter().map(|(path, bytes)| (path, episode.below(used(&bytes)))).collect()
+    files.into_iter().map(|(path, bytes)| (path, episode.below(last_used(&bytes)))).collect()
+}
+
+/// Returns the offset of the last byte that is not zero.
+fn last_used(bytes: &[u8]) -> u64 {
+    bytes.iter().rposition(|byte| *byte != 0).unwrap_or(0) as u64
 }
 
 fn log_extension(episode: &Episode) -> &'static str {
