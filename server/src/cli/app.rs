@@ -4,7 +4,10 @@ use std::process::ExitCode;
 
 use clap::{Args, Subcommand, value_parser};
 use futures_util::future::join_all;
-use kontiki::kontiki_grpc::internal::operator::{ActivateRequest, ForceRequest, NodeState};
+use kontiki::NodeId;
+use kontiki::kontiki_grpc::internal::operator::{
+    ActivateRequest, ForceRequest, GroupState, NodeState,
+};
 
 use super::ids::{MemberArg, in_group, is_named};
 use super::{Connect, Failure, block_on, show};
@@ -73,16 +76,16 @@ async fn force(ForceArgs { member, target, .. }: ForceArgs) -> Result<ExitCode, 
     let nodes = connect.nodes()?;
     let asked = nodes.iter().map(async |node| Some((node, node.inspect().await.ok()?)));
     let answers: Vec<_> = join_all(asked).await.into_iter().flatten().collect();
-    let is_chosen = |state: &NodeState| {
-        state.members.iter().any(|member| member.id == state.node && is_named(member, id))
-    };
-    let Some((node, chosen)) = answers.iter().find(|(_, state)| is_chosen(state)) else {
+    let Some((node, chosen)) = answers.iter().find(|(_, state)| has_id(state, id)) else {
         return Err(Failure::new(format!(
             "no endpoint answers as member {member}; start it, and pass its address in --endpoints"
         )));
     };
-    let has = |verdict| answers.iter().find(|(_, state)| soundness(state, group) == Some(verdict));
-    let is_sound = soundness(chosen, group) == Some(true);
+    let replicas = answers.iter().filter_map(|(_, state)| listed(state, group));
+    let hosts = Vec::from_iter(replicas.flat_map(|replica| replica.hosts.iter().copied()));
+    let verdict_on = |state: &NodeState| soundness(state, group, &hosts);
+    let has = |verdict| answers.iter().find(|(_, state)| verdict_on(state) == Some(verdict));
+    let is_sound = verdict_on(chosen) == Some(true);
     if is_sound && has(false).is_none() {
         return Err(Failure::new(format!(
             "no replica of group {group} at these endpoints has diverged; pass all endpoints, and on hosts --group"
@@ -99,11 +102,54 @@ async fn force(ForceArgs { member, target, .. }: ForceArgs) -> Result<ExitCode, 
     show(format!("The group takes the state of member {name}\n").as_bytes())
 }
 
-/// Returns whether the replica of the group on a node is sound, if the node reports one.
-fn soundness(node: &NodeState, group: u64) -> Option<bool> {
+/// Returns whether the replica of the group on a node is sound, if the node has one. `hosts` are those of
+/// the group, if any endpoint has named them.
+fn soundness(node: &NodeState, group: u64, hosts: &[u64]) -> Option<bool> {
     if group == 0 {
         return node.app.as_ref().map(|app| app.divergence.is_none());
     }
-    let mut listed = node.host.iter().flat_map(|host| &host.listed);
-    listed.find(|replica| replica.id == group).map(|replica| replica.failure.is_none())
+    if let Some(replica) = listed(node, group) {
+        return Some(replica.failure.is_none());
+    }
+    // A host lists only some of many replicas, and the failed ones first.
+    let is_cut = node.host.as_ref().is_some_and(|host| host.groups > host.listed.len() as u64);
+    let may_have_replica = hosts.is_empty()
+        || hosts.iter().copied().filter_map(NodeId::new).any(|id| has_id(node, id));
+    (is_cut && may_have_replica).then_some(true)
+}
+
+fn listed(node: &NodeState, group: u64) -> Option<&GroupState> {
+    node.host.as_ref()?.listed.iter().find(|replica| replica.id == group)
+}
+
+fn has_id(node: &NodeState, id: NodeId) -> bool {
+    node.members.iter().any(|member| member.id == node.node && is_named(member, id))
+}
+
+#[cfg(test)]
+mod tests {
+    use kontiki::kontiki_grpc::internal::operator::{HostState, MemberView};
+
+    use super::*;
+
+    /// Returns host 2, which has so many replicas, and lists only the failed one of group 7.
+    fn host(groups: u64) -> NodeState {
+        let failed =
+            GroupState { id: 7, failure: Some("diverged".into()), ..GroupState::default() };
+        NodeState {
+            node: 2,
+            members: vec![MemberView { id: 2, ..MemberView::default() }],
+            host: Some(HostState { groups, listed: vec![failed], ..HostState::default() }),
+            ..NodeState::default()
+        }
+    }
+
+    #[test]
+    fn a_replica_that_its_host_does_not_list_counts_as_sound() {
+        assert_eq!(soundness(&host(3000), 7, &[1, 2, 3]), Some(false));
+        assert_eq!(soundness(&host(3000), 8, &[1, 2, 3]), Some(true));
+        assert_eq!(soundness(&host(3000), 8, &[]), Some(true));
+        assert_eq!(soundness(&host(3000), 8, &[1, 3, 4]), None);
+        assert_eq!(soundness(&host(1), 8, &[1, 2, 3]), None);
+    }
 }
