@@ -63,8 +63,8 @@ pub(crate) struct Node {
     pub(crate) released: Untracked<Index>,
     /// Peers get a snapshot instead of the entries up to this index, once a snapshot covers them.
     pub(crate) withheld: Untracked<Index>,
-    /// True while no entry expires by its age.
-    pub(crate) keeps_old_entries: Untracked<bool>,
+    /// While this is set, no entry expires by its age, and none after this index by the size of the log.
+    pub(crate) history_after: Untracked<Option<Index>>,
     pub(crate) commit: Index,
     /// The applied index of the state machine at the start. These entries are committed, even if a
     /// damaged log no longer has them.
@@ -166,7 +166,7 @@ impl Node {
             commit_pace: Untracked::default(),
             retention: Untracked(retention),
             released: Untracked(Index::ZERO),
-            keeps_old_entries: Untracked(false),
+            history_after: Untracked(None),
             withheld: Untracked(Index::ZERO),
             snapshot: saved.snapshot.max(base),
             repair_target: saved.repair_target,

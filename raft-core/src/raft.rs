@@ -195,10 +195,11 @@ impl Raft {
         self.node.withheld.0 = index;
     }
 
-    /// Sets whether snapshots leave entries in the log whatever their age. The limit in bytes still holds.
+    /// Lets snapshots keep all entries after an index, and the earlier ones within the limit in bytes, whatever
+    /// their age. `None` returns to the usual retention.
     #[doc(hidden)]
-    pub fn keep_old_entries(&mut self, keeps: bool) {
-        self.node.keeps_old_entries.0 = keeps;
+    pub fn keep_history_after(&mut self, index: Option<Index>) {
+        self.node.history_after.0 = index;
     }
 
     /// Returns whether this leader keeps entries for a peer that gets a snapshot, or catches up after one.

@@ -132,17 +132,30 @@ async fn tables_and_hosted_groups_keep_their_history_too() {
 
 #[tokio::test]
 async fn frequent_backups_do_not_let_the_log_grow() {
-    let limits: [fn(Builder) -> Builder; 2] =
-        [|node| node.snapshot_entries(10), |node| node.log_retention_bytes(500)];
-    for limit in limits {
-        let site = Site::new(1);
-        let node = start::<1>(limit(site.founder(1))).await;
-        for _ in 0..40 {
-            add_and(&node, 1, node.backup(site.path("backup"))).await;
-        }
-        let status = node.status();
-        assert!(status.last.0 - status.base.0 < 20, "{status:?}");
+    let site = Site::new(1);
+    let node = start::<1>(site.founder(1).snapshot_entries(10)).await;
+    for _ in 0..40 {
+        add_and(&node, 1, node.backup(site.path("backup"))).await;
     }
+    let status = node.status();
+    assert!(status.last.0 - status.base.0 < 20, "{status:?}");
+}
+
+#[tokio::test]
+async fn a_backup_keeps_a_history_beyond_the_retained_bytes_until_a_restart() {
+    let site = Site::new(1);
+    let builder = || site.founder(1).log_retention_bytes(500);
+    let node = start::<1>(builder()).await;
+    for amount in 1..=20 {
+        add_and(&node, amount, node.backup(site.path("backup"))).await;
+    }
+    assert_eq!(commands::<1>(site.path(1)), Vec::from_iter(1..=20));
+    node.shutdown().await;
+
+    // Otherwise the log of a node that restarts after each backup would grow for ever.
+    let node = start::<1>(builder()).await;
+    add_and(&node, 21, node.backup(site.path("backup"))).await;
+    assert_eq!(commands::<1>(site.path(1)), [21]);
 }
 
 #[test]

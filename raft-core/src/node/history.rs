@@ -77,10 +77,11 @@ impl Node {
     fn compact(&mut self, snapshot: Snapshot, keep_after: Option<Index>) {
         let (begin, last) = (self.log.base().index, snapshot.last);
         let mut limits = crate::Config::clone(&self.config);
-        if self.keeps_old_entries.0 {
+        if self.history_after.0.is_some() {
             limits.log_retention = core::time::Duration::MAX;
         }
         let expired = self.retention.expired(begin, self.now.0, &limits);
+        let expired = self.history_after.0.map_or(expired, |after| after.min(expired));
         let expired = expired.max(self.released.0).min(last.index);
         let base = keep_after.map_or(expired, |after| after.min(expired));
         let base = base.max(begin).min(self.log.durable());

@@ -143,9 +143,9 @@ impl<W> Driver<W> {
     }
 
     fn record_snapshot(&mut self, now: Instant, snapshot: Snapshot, work: &mut Work<W>) {
-        self.raft.keep_old_entries(self.snapshots.is_extra(snapshot.last.index));
+        self.raft.keep_history_after(self.snapshots.history_of(snapshot.last.index));
         self.handle_event(now, Event::SnapshotTaken(snapshot), work);
-        self.raft.keep_old_entries(false);
+        self.raft.keep_history_after(None);
     }
 
     /// Answers the callers once the log has recorded the newest snapshot. Until then, a restart

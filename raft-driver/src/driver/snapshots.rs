@@ -12,7 +12,9 @@
 //! peer has needed it for a while.
 //!
 //! An *extra* snapshot serves a backup or a change of an `App`, and must not shorten the history. It removes
-//! no entry for its age, and the policy does not count it, so the log is compacted when it would have been.
+//! no entry for its age, and none after the last regular snapshot. The policy does not count it, so the log is
+//! compacted when it would have been. A start takes its newest snapshot for a regular one, so the limit in bytes
+//! bounds the log of a node that restarts before the policy is due.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::error::Error;
@@ -238,6 +240,11 @@ impl Snapshots {
     /// Returns whether only extra snapshots cover this index.
     pub(crate) fn is_extra(&self, index: Index) -> bool {
         self.compacted < index && index <= self.taken.max(self.extra.unwrap_or_default())
+    }
+
+    /// Returns the index after which the snapshot at `last` must keep all entries, if it is an extra one.
+    pub(crate) fn history_of(&self, last: Index) -> Option<Index> {
+        self.is_extra(last).then_some(self.compacted)
     }
 
     fn must_begin(&self, applied: Index) -> Result<bool, Index> {

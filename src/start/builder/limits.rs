@@ -97,7 +97,8 @@ impl Builder {
     ///
     /// A [`Replay`](crate::replay::Replay) from a backup needs the entries after that backup, so set more than
     /// the time between two backups. The snapshots that an `App` takes for a backup, an activation or a forced
-    /// state remove only the entries beyond [`log_retention_bytes`](Self::log_retention_bytes).
+    /// state remove only entries beyond [`log_retention_bytes`](Self::log_retention_bytes), and none after the
+    /// last regular snapshot, or after the one with which the node has started.
     #[must_use]
     pub fn log_retention(mut self, time: Duration) -> Self {
         self.settings.engine.log_retention = Some(time);
