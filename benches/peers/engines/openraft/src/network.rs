@@ -2,7 +2,7 @@
 //!
 //! Each client keeps one connection for its appends, and sends them without waiting for replies. The
 //! replies return in the same order. Votes and snapshots are rare, so each gets a new connection.
-//! There are no timeouts, because a loopback connection breaks when its peer ends.
+//! Calls have no timeouts, because a loopback connection breaks when its peer ends.
 
 use std::io;
 use std::pin::pin;
