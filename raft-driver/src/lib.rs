@@ -9,11 +9,11 @@
 //! and the simulator (`kontiki-testkit`) can run it.
 //!
 //! ```text
-//!            ┌──────────── engine, or simulator ────────────┐
-//!   Input ──▶│ Driver ─▶ Work ─▶ log, transport, files      │
-//!            │    ▲       └──▶ Task ─▶ Applier ─▶ TaskOutput ──┐  │
-//!            │    └──────────────────────────────────────┘  │
-//!            └──────────────────────────────────────────────┘
+//!            ┌────────────── engine, or simulator ──────────────┐
+//!   Input ──▶│ Driver ─▶ Work ─▶ log, transport, files          │
+//!            │    ▲       └──▶ Task ─▶ Applier ─▶ TaskOutput ─┐ │
+//!            │    └───────────────────────────────────────────┘ │
+//!            └──────────────────────────────────────────────────┘
 //! ```
 //!
 //! Most users want the crate `kontiki`, which exports [`App`], [`StateMachine`] and the sessions. The
