@@ -38,6 +38,10 @@ pub struct Parts<L, T, S> {
 /// has recovered. [`Builder`](crate::Builder) does all this with the store and the transport of
 /// this crate.
 ///
+/// **This function does not refuse a node that has lost its disk**, as a `Builder` does. With an
+/// empty log under its old id, such a node can vote twice in a term, and the group can lose
+/// acknowledged writes. Add the node as a member with a new id, or let your transport refuse it.
+///
 /// # Errors
 /// Returns an error if the settings or the recovered state are invalid; see [`StartError`].
 ///

@@ -37,8 +37,13 @@ pub struct Builder {
 }
 
 impl Node<()> {
-    /// Returns the settings of the node `id`, to start it with. Zero is not an id. Never give an id
-    /// to a second node of the group, not even that of a removed one.
+    /// Returns the settings of the node `id`, to start it with. Zero is not an id, and no two
+    /// running nodes of a group may have the same id.
+    ///
+    /// A node that has lost its disk, or was removed, never counts as the old member again. It can
+    /// keep its id if the group adds it as the next [generation](crate::status::GivenId) of that id:
+    /// see [`rejoin`](Builder::rejoin), [`auto_join`](Builder::auto_join) and
+    /// [`return_after_removal`](Builder::return_after_removal). Otherwise, give it an unused id.
     pub fn builder(id: u64) -> Builder {
         Builder::new(id)
     }
