@@ -1,6 +1,7 @@
 //! cargo run --example counter
 //!
-//! A replicated counter: three nodes in one process. It goes on counting when it is run again.
+//! A replicated counter: three nodes in one process. The first run founds (bootstraps) the group.
+//! Add `-- --existing` to each later run, which goes on counting.
 
 use kontiki::{App, Context, Node};
 use serde::{Deserialize, Serialize};
@@ -15,7 +16,7 @@ impl App for Counter {
     type Response = i64;
 
     fn apply(&mut self, _: &Context, amount: i64) -> i64 {
-        self.value += amount;
+        self.value = self.value.wrapping_add(amount);
         self.value
     }
 }
@@ -24,17 +25,16 @@ impl App for Counter {
 async fn main() -> Result<(), kontiki::Error> {
     let members = [(1, "127.0.0.1:7001"), (2, "127.0.0.1:7002"), (3, "127.0.0.1:7003")];
     let data = std::env::temp_dir().join("kontiki-counter");
-    let start = |id: u64| Node::builder(id).members(members).data_dir(data.join(id.to_string()));
-    let node = start(1).start(Counter::default()).await?;
-    let two = start(2).start(Counter::default()).await?;
-    let three = start(3).start(Counter::default()).await?;
-
-    let value = node.execute(42).await?;
-    println!("node 1 adds 42: {value}");
-    for node in [&two, &three] {
-        let value = node.read(|counter| counter.value).await?;
-        println!("another node reads {value}");
+    let mut nodes = Vec::new();
+    for (id, _) in members {
+        let mut builder = Node::builder(id).members(members).data_dir(data.join(id.to_string()));
+        if std::env::args().any(|argument| argument == "--existing") {
+            builder = builder.never_found(); // Empty disks must not found a second group.
+        }
+        nodes.push(builder.start(Counter::default()).await?);
     }
+    println!("{}", nodes[0].execute(42).await?); // exactly once, from any node
+    println!("{}", nodes[1].read(|counter| counter.value).await?); // sees every earlier write
     Ok(())
 }
 
