@@ -4,7 +4,7 @@
 //! it. The root comes first in every turn, and has its own threads and budgets, so that the other
 //! groups cannot starve it.
 
-pub(crate) mod batching;
+mod apply_wait;
 pub(crate) mod blocking;
 pub(crate) mod callers;
 pub(crate) mod commits;
@@ -24,7 +24,6 @@ pub(crate) mod replica;
 mod root;
 pub(crate) mod slots;
 mod sources;
-mod window;
 
 use std::convert::Infallible;
 use std::future::{poll_fn, ready};

@@ -210,7 +210,8 @@ pub struct AppStatus {
     pub repairs: u64,
     /// The number of commands that this node has rejected since it started.
     pub rejected_commands: u64,
-    /// The approximate size of the encoded state at the last comparison of the replicas.
+    /// The approximate size of the encoded state at the last comparison of the replicas, with the responses
+    /// that sessions keep for retries.
     pub state_bytes: u64,
     /// The time for which captures of the state have held commands back since this node started, in
     /// milliseconds. See [`STANDBY`](crate::App::STANDBY).

@@ -12,8 +12,12 @@
 //! ```
 
 pub mod client;
+mod closing;
 mod commands;
 mod frame;
+#[doc(hidden)]
+#[allow(missing_docs, missing_debug_implementations)]
+pub mod linger;
 mod responses;
 mod run;
 mod secret;
@@ -27,6 +31,9 @@ use bytes::Bytes;
 use kontiki_core::{Entry, Index, Payload, Term};
 use serde::{Deserialize, Serialize};
 
+pub(crate) use closing::Closing;
+#[doc(hidden)]
+pub use closing::needs_format_5;
 pub use frame::{Frame, Request};
 pub(crate) use frame::{Head, Order};
 use responses::Responses;
@@ -109,6 +116,10 @@ pub struct Sessions {
     /// changes.
     #[serde(skip)]
     changed: Option<BTreeSet<Key>>,
+    /// The time of the last use and the id of the sessions that a full table ends next, the first one last.
+    /// An element is void if its session was used since.
+    #[serde(skip)]
+    eviction_order: Vec<(u64, u64)>,
 }
 
 /// Invariant: a session keeps the responses to numbers from `answered` on, and to no others.
@@ -242,9 +253,10 @@ impl Sessions {
         if let Some(frame) = Frame::decode(bytes) {
             return Ok(Some(self.apply_request(entry, &frame)));
         }
-        let outcome = match SecretOpening::decode(bytes) {
-            Some(opening) => self.open_secret(entry.index, opening),
-            None => self.activate(bytes).unwrap_or(Outcome::Foreign),
+        let outcome = match (SecretOpening::decode(bytes), Closing::decode(bytes)) {
+            (Some(opening), _) => self.open_secret(entry.index, opening),
+            (_, Some(closing)) => self.close(closing),
+            (None, None) => self.activate(bytes).unwrap_or(Outcome::Foreign),
         };
         Ok(Some(self.answer(outcome)))
     }
@@ -265,6 +277,11 @@ impl Sessions {
 
     pub(crate) fn clock_ms(&self) -> u64 {
         self.clock_ms
+    }
+
+    /// Returns the size of the responses that the table keeps.
+    pub(crate) fn response_bytes(&self) -> u64 {
+        self.sessions.values().map(|session| session.responses.size_bytes()).sum()
     }
 
     pub(crate) fn answer(&self, outcome: Outcome) -> Answer {
@@ -289,10 +306,7 @@ impl Sessions {
     /// Opens a session with an id that no other session ever has.
     fn open(&mut self, id: u64, lifetime_ms: u64) {
         if self.sessions.len() >= SESSIONS_MAX.get() {
-            let oldest = self.sessions.iter().min_by_key(|(id, it)| (it.used_at_ms, **id));
-            if let Some(oldest) = oldest.map(|(id, _)| *id) {
-                self.remove(oldest);
-            }
+            self.evict();
         }
         let (used_at_ms, responses) = (self.clock_ms, Responses::default());
         self.sessions.insert(id, Session { lifetime_ms, used_at_ms, answered: 0, responses });

@@ -2,15 +2,18 @@
 //! them, and decodes their responses.
 
 mod feed;
-mod pace;
 
+use std::mem;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use kontiki_core::Index;
-use kontiki_driver::protocol::{Format, KeyRefusal, Prepared, Response, is_valid_key};
+use kontiki_driver::protocol::{
+    Format, FormatNumber, KeyRefusal, Prepared, Response, is_valid_key,
+};
+use kontiki_driver::sessions::client::Commands;
 use kontiki_driver::{App, Rejected};
 use kontiki_platform::Boxed;
 use tokio::task::coop::consume_budget;
@@ -18,7 +21,7 @@ use tokio::time::{Instant, sleep};
 
 use super::service::Serving;
 use crate::error::{ExecuteError, NotExecuted};
-use crate::handle::sessions::{Batches, End, Ticket, response_of};
+use crate::handle::sessions::Sender;
 pub(crate) use feed::{execute_many, execute_stream};
 
 /// The pause between two looks at the format of a group.
@@ -37,7 +40,7 @@ pub(crate) struct Key<'a> {
 
 /// A group, as one of its callers sees it.
 pub(crate) trait Destination: Sync {
-    fn batches(&self) -> &Arc<Batches>;
+    fn sender(&self) -> &Arc<Sender>;
 
     /// Returns when a call that begins now ends at the latest.
     fn deadline(&self) -> Instant;
@@ -69,20 +72,16 @@ pub(crate) trait Destination: Sync {
     fn reject(&self, index: Index, deadline: Instant) -> Boxed<'_, ExecuteError>;
 }
 
-/// The state of one command. It is small, because the task of each caller is seldom in the CPU's cache.
-enum Progress<F> {
-    /// The command cannot join a batch at once.
-    Held(Pin<Box<F>>),
-    Sent(Sent),
+/// A command that has passed its checks, and the format of its group.
+type Checked = (Commands, FormatNumber);
+
+/// The future of a call is small, because the task of each caller is seldom in the CPU's cache.
+enum Preparation<F> {
+    Done(Checked),
+    Waiting(Pin<Box<F>>),
 }
 
-/// A command in a batch.
-struct Sent {
-    ticket: Ticket,
-    format: Format,
-}
-
-/// Begins to execute one command, with a key if there is one.
+/// Executes one command, with a key if there is one.
 #[inline]
 pub(crate) fn execute<'a, A: App>(
     to: &'a dyn Destination,
@@ -90,57 +89,49 @@ pub(crate) fn execute<'a, A: App>(
     command: A::Command,
 ) -> impl Future<Output = Outcome<A>> + use<'a, A> {
     let deadline = to.deadline();
-    let sent = if key.is_none() { send_at_once::<A>(to, &command, deadline) } else { None };
-    let mut progress = match sent {
-        Some(sent) => Progress::Sent(sent),
-        None => Progress::Held(Box::pin(send::<A>(to, key, command, deadline))),
+    let checked = if key.is_none() { prepare_at_once::<A>(to, &command, deadline) } else { None };
+    let preparation = match checked {
+        Some(checked) => Preparation::Done(checked),
+        None => Preparation::Waiting(Box::pin(prepare::<A>(to, key, command, deadline))),
     };
     async move {
-        let error = loop {
-            let Sent { ticket, format } = match &mut progress {
-                Progress::Sent(sent) => &*sent,
-                Progress::Held(sending) => {
-                    match sending.await {
-                        Ok(sent) => progress = Progress::Sent(sent),
-                        Err(reason) => break reason.into(),
-                    }
-                    continue;
-                }
-            };
-            ticket.wait().await;
-            let panicked = match decode::<A>(*format, ticket.end(0)) {
-                Ok(Ok(response)) => return Ok(response),
-                Ok(Err(error)) => break error,
-                Err(panicked) => panicked,
-            };
-            break to.reject(panicked, ticket.deadline()).await;
+        let (command, format) = match preparation {
+            Preparation::Done(checked) => checked,
+            Preparation::Waiting(preparing) => {
+                // A check may fail at once, and a loop of retries must let other tasks run.
+                consume_budget().await;
+                preparing.await?
+            }
         };
-        // A call may fail at once, and a loop of retries must let other tasks run.
-        consume_budget().await;
-        Err(error)
+        let response = to.sender().execute(command, format, deadline).await;
+        let panicked = match decode::<A>(format.values(), response) {
+            Ok(outcome) => return outcome,
+            Err(index) => index,
+        };
+        Err(to.reject(panicked, deadline).await)
     }
 }
 
-/// Adds a command to the open batch, unless it must wait or fails.
+/// Encodes and checks a command, unless it must wait or fails.
 #[inline]
-fn send_at_once<A: App>(
+fn prepare_at_once<A: App>(
     to: &dyn Destination,
     command: &A::Command,
     deadline: Instant,
-) -> Option<Sent> {
+) -> Option<Checked> {
     let group = to.known()?;
     let mut prepared = Prepared::default();
     prepared.encode::<A>(command, group.format.values()).ok()?.ok()?;
     let is_checked = to.check(A::version_of(command), &prepared, group, deadline).is_none();
-    is_checked.then(|| submit(to, &mut prepared, group, deadline))
+    is_checked.then(|| (mem::take(prepared.encoded()), group.format))
 }
 
-async fn send<A: App>(
+async fn prepare<A: App>(
     to: &dyn Destination,
     key: Option<Key<'_>>,
     command: A::Command,
     deadline: Instant,
-) -> Result<Sent, NotExecuted> {
+) -> Result<Checked, NotExecuted> {
     let group = match (key, to.known()) {
         (Some(key), _) if !is_valid_key(key.name) => return Err(NotExecuted::InvalidKey),
         (Some(_), _) => wait_for_keys(to, deadline).await?,
@@ -156,13 +147,7 @@ async fn send<A: App>(
     if let Some(verdict) = key.and_then(|_| to.admits_key(deadline)) {
         prepared.admit_key(verdict.await);
     }
-    Ok(submit(to, &mut prepared, group, deadline))
-}
-
-#[inline]
-fn submit(to: &dyn Destination, command: &mut Prepared, group: Serving, deadline: Instant) -> Sent {
-    let ticket = to.batches().submit(command.encoded(), group.format, deadline);
-    Sent { ticket, format: group.format.values() }
+    Ok((mem::take(prepared.encoded()), group.format))
 }
 
 /// Returns the facts for a command that needs format 4 if the group has it.
@@ -217,13 +202,16 @@ fn encode<A: App>(
 
 /// Returns the outcome of a command that was encoded in this format, or the index at which it has panicked.
 #[inline]
-fn decode<A: App>(format: Format, end: &End) -> Result<Outcome<A>, Index> {
-    let decode = |response: &Bytes| match KeyRefusal::in_response(response) {
+fn decode<A: App>(
+    format: Format,
+    response: Result<Bytes, ExecuteError>,
+) -> Result<Outcome<A>, Index> {
+    let decode = |response: Bytes| match KeyRefusal::in_response(&response) {
         Some(KeyRefusal::Reused) => Err(NotExecuted::KeyReused.into()),
         Some(_) => Err(NotExecuted::KeysFull.into()),
-        None => Response::decode::<A>(format, response).map_err(ExecuteError::Executed),
+        None => Response::decode::<A>(format, &response).map_err(ExecuteError::Executed),
     };
-    Ok(match response_of(end).and_then(decode) {
+    Ok(match response.and_then(decode) {
         Ok(Response::Executed(response)) => Ok(response),
         Ok(Response::Rejected(reason)) => Err(NotExecuted::Rejected(reason).into()),
         Ok(Response::Panicked(index)) => return Err(index),

@@ -14,16 +14,18 @@ use super::calls::{self, Checking, Destination, Key};
 use super::deployment::Deployment;
 use super::service::{Service, Serving};
 use crate::error::{ExecuteError, NotExecuted};
-use crate::handle::sessions::Batches;
+use crate::handle::sessions::Sender;
 
 impl<A: App> Node<A> {
     /// Executes a command exactly once, and returns the response of [`App::apply`].
     ///
     /// The call waits for a leader, and retries automatically until the outcome is known or the
     /// call times out. Once it has returned, the effect survives the loss of any minority of the
-    /// voters. While this node has more commands in flight than `apply` takes in a sixteenth of the
-    /// call timeout, the call waits. It fails as [`Overloaded`](NotExecuted::Overloaded) if it could no
-    /// longer end in time.
+    /// voters.
+    ///
+    /// While `apply` cannot keep up, the call waits before it is proposed. It fails as
+    /// [`Overloaded`](NotExecuted::Overloaded) once it could no longer end in time. If callers give up or
+    /// are refused, newer calls go first.
     ///
     /// Commands of concurrent calls may be executed in any order. Dropping the future leaves open
     /// whether the command is executed.
@@ -164,8 +166,8 @@ impl<A: App> Node<A> {
 }
 
 impl Destination for Service {
-    fn batches(&self) -> &Arc<Batches> {
-        &self.session.batches
+    fn sender(&self) -> &Arc<Sender> {
+        &self.session.sender
     }
 
     fn deadline(&self) -> Instant {

@@ -9,8 +9,8 @@ use kontiki_core::NodeId;
 use kontiki_driver::protocol::{
     FormatNumber, Stamp, admit_key, has_key, is_command, is_in_format_4,
 };
-use kontiki_driver::sessions::Answer;
 use kontiki_driver::sessions::client::{NoAnswer, Retry};
+use kontiki_driver::sessions::{Answer, needs_format_5};
 use kontiki_platform::Boxed;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
@@ -126,8 +126,10 @@ pub(crate) struct Relayed {
     pub(crate) sender: Sender,
     pub(crate) app: AppId,
     pub(crate) entries: Vec<Bytes>,
-    /// The time for which they may still wait for others.
-    pub(crate) patience: Duration,
+    /// The time for which they may still wait for a group commit.
+    pub(crate) linger: Duration,
+    /// The format of the root, as far as this node knows it.
+    pub(crate) format: FormatNumber,
     /// The time for which the sender waits, if it has named one.
     pub(crate) time_left: Option<Duration>,
 }
@@ -169,30 +171,33 @@ pub(crate) trait Relay: Any + Send + Sync {
 }
 
 impl dyn Relay {
-    /// Proposes the entries that pass their checks, once. Returns a result for each entry.
-    pub(crate) async fn propose(&self, relayed: Relayed) -> Vec<Attempt> {
-        let Relayed { sender, app, entries, patience, time_left } = relayed;
+    /// Proposes the entries that pass their checks, once. Returns a result for each entry, and the time
+    /// for which they have waited for `apply`.
+    pub(crate) async fn propose(&self, relayed: Relayed) -> (Vec<Attempt>, Duration) {
+        let Relayed { sender, app, entries, linger, format, time_left } = relayed;
         if !sender.accepts(app, self.app_id()) {
-            return vec![Attempt::OtherApp(self.rust_type().1.to_owned()); entries.len()];
+            let refusal = Attempt::OtherApp(self.rust_type().1.to_owned());
+            return (vec![refusal; entries.len()], Duration::ZERO);
         }
         let link = self.session().link();
         let deadline = deadline(link.call_timeout.min(time_left.unwrap_or(Duration::MAX)));
         let mut admitted = self.admit_all(sender, entries, deadline).await;
+        for entry in admitted.iter_mut().filter(|_| format < FormatNumber::FIVE) {
+            if entry.as_ref().is_ok_and(|entry| needs_format_5(entry)) {
+                *entry = Err(NotExecuted::Unavailable); // The sender knows the format from another node.
+            }
+        }
         let entries: Vec<_> = admitted.iter_mut().flatten().map(std::mem::take).collect();
         if let Some(arrivals) = self.arrivals() {
             arrivals.wait_for_turn(&entries).await;
         }
         let last = self.arrivals().zip(entries.last().cloned());
         let has_commands = entries.first().is_some_and(|entry| is_command(entry));
-        let proposing = self.session().batches.route().propose(Proposal {
-            entries,
-            has_commands,
-            patience,
-            deadline,
-            indexes: None,
-        });
+        let proposal = Proposal { entries, has_commands, is_relayed: true, linger, deadline };
+        let proposing = self.session().sender.route.propose(proposal);
         let noting = async { last.inspect(|(arrivals, last)| arrivals.on_proposed(last)) };
-        let mut results = tokio::join!(biased; proposing, noting).0.into_iter();
+        let (replies, _) = tokio::join!(biased; proposing, noting);
+        let mut results = replies.results.into_iter();
         let has_diverged = self.has_diverged();
         let attempts = admitted.into_iter().map(|admitted| match admitted {
             Ok(_) => match results.next().expect("each entry has a result") {
@@ -203,7 +208,7 @@ impl dyn Relay {
             },
             Err(refusal) => refusal.into(),
         });
-        attempts.collect()
+        (attempts.collect(), replies.apply_wait)
     }
 
     pub(crate) async fn query(&self, sender: Sender, app: AppId, call: QueryCall) -> Queried {

@@ -6,9 +6,10 @@
 
 use std::sync::atomic::Ordering::{Acquire, Relaxed};
 use std::sync::{Arc, Weak};
+use std::time::Duration;
 
 use kontiki_core::Index;
-use kontiki_driver::protocol::{Response, Standing};
+use kontiki_driver::protocol::{FormatNumber, Response, Standing};
 use kontiki_driver::sessions::{Answer, Outcome};
 use kontiki_platform::Boxed;
 use tokio::time::{Instant, sleep_until};
@@ -17,7 +18,7 @@ use tracing::Instrument;
 use super::service::{Facts, Service};
 use crate::engine::link::Link;
 use crate::error::NotExecuted;
-use crate::handle::sessions::{Proposal, Route, Unanswered};
+use crate::handle::sessions::{Proposal, Replies, Route, Unanswered};
 
 pub(super) struct ReplicaRoute {
     pub(super) link: Link<Answer>,
@@ -35,8 +36,8 @@ enum Verdict {
 }
 
 impl Route for ReplicaRoute {
-    fn now(&self) -> kontiki_core::Instant {
-        Route::now(&self.link)
+    fn call_timeout(&self) -> Duration {
+        self.link.call_timeout
     }
 
     fn root_clock_ms(&self) -> Option<u64> {
@@ -51,27 +52,29 @@ impl Route for ReplicaRoute {
         Route::spawn(&self.link, task);
     }
 
-    fn propose(&self, proposal: Proposal) -> Boxed<'_, Vec<Result<Answer, Unanswered>>> {
+    fn propose(&self, proposal: Proposal) -> Boxed<'_, Replies> {
         Box::pin(async move {
             let Some(service) = self.service.upgrade() else {
-                return proposal
-                    .entries
-                    .iter()
-                    .map(|_| Err(Unanswered::refused(NotExecuted::Stopped)))
-                    .collect();
+                return proposal.refuse(NotExecuted::Stopped);
             };
             let host = &service.host;
             let deadline = proposal.deadline;
             // The state can be replaced between two entries of one proposal.
             let discarded = host.discarded_states.load(Relaxed);
-            let mut results = Route::propose(&self.link, proposal).await;
+            let mut replies = Route::propose(&self.link, proposal).await;
+            let results = &mut replies.results;
             if (host.is_in_doubt.load(Acquire) || host.discarded_states.load(Relaxed) != discarded)
                 && results.iter().any(|result| response_in(result).is_some())
             {
-                Box::pin(service.confirm(&mut results, discarded, deadline)).await;
+                Box::pin(service.confirm(results, discarded, deadline)).await;
             }
-            results
+            replies
         })
+    }
+
+    fn can_close_sessions(&self) -> bool {
+        let format = self.service.upgrade().map(|service| service.facts.borrow().format);
+        format >= Some(FormatNumber::FIVE)
     }
 
     fn obstacle(&self) -> NotExecuted {

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use kontiki_driver::sessions::linger::Callers;
 use kontiki_driver::threshold::Threshold;
 use kontiki_driver::trace::Sink;
 
@@ -38,15 +39,6 @@ pub struct Config {
     pub(crate) key_memory_bytes: Option<u64>,
     /// True if the transport reports the disk of every peer, and refuses all but the recorded one.
     pub(crate) identifies_disks: bool,
-}
-
-/// The place from which a caller's next command comes.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) enum Callers {
-    #[default]
-    Local,
-    /// Clients across a network, each of which waits for its answer.
-    Remote,
 }
 
 impl Config {

@@ -15,16 +15,13 @@ use tokio::task::coop::consume_budget;
 use tokio::time::{Instant, timeout_at};
 
 use crate::clock::Clock;
-use crate::engine::batching::Crowd;
 use crate::engine::blocking::Blocking;
-use crate::engine::config::Callers;
 use crate::engine::mailbox::Mailbox;
 use crate::engine::pacer::Pacer;
 use crate::engine::proposing::Run;
 use crate::engine::reads::{Consistency, ReadPermit};
 use crate::engine::removal;
 use crate::engine::sources::Sources;
-use crate::engine::window::Window;
 use crate::error::{
     ChangeMembershipError, InGroup, NamesMember, NotExecuted, ReadError, ReplicaDown,
     SnapshotError, StopReason, Symptom, TransferLeadershipError,
@@ -33,6 +30,8 @@ use crate::peers::Questions;
 use crate::status::{FencingToken, GivenId, Leadership, LeadershipWatch, Members, Status};
 use crate::sync::lock;
 use crate::sync::watch;
+use kontiki_driver::sessions::linger::Callers;
+use kontiki_driver::sessions::linger::HostLoad;
 
 /// Sends requests to the driver of a node. Clones share the connection.
 pub(crate) struct Link<R>(Arc<Shared<R>>);
@@ -51,9 +50,8 @@ pub(crate) struct Shared<R> {
     pub(crate) budget: Arc<Semaphore>,
     /// The number of all those permits.
     pub(crate) budget_bytes: usize,
-    pub(super) window: Arc<Window>,
     pub(crate) callers: Callers,
-    pub(crate) crowd: Crowd,
+    pub(crate) host_load: HostLoad,
     /// A permit for each state that may still be fetched from another replica.
     pub(crate) fetching: Arc<Semaphore>,
     pub(crate) entry_bytes_max: usize,

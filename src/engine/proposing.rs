@@ -1,7 +1,6 @@
 //! Proposes a run of commands with one request, within the budget of pending bytes, and returns their
-//! results together. The commands of sessions also wait for their places in the [window](super::window).
+//! results together.
 
-use std::mem;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -10,39 +9,43 @@ use slab::Slab;
 use tokio::sync::{OwnedSemaphorePermit, oneshot};
 use tokio::time::{Instant, timeout_at};
 
-use crate::engine::batching::WAIT_MAX;
 use crate::engine::link::{Link, NoAnswer, Request, answer_of};
-use crate::engine::window::Places;
 use crate::error::{ProposeError, Refused};
+use kontiki_driver::sessions::linger::LINGER_MAX;
 
 pub(crate) type Proposed<R> = Result<Applied<R>, ProposeError>;
 
 /// Commands that are to become consecutive entries.
 pub(crate) struct Run<R> {
     pub(super) commands: Vec<Bytes>,
-    /// The time for which the run may still wait for others.
-    pub(super) patience: Duration,
+    /// The time for which the run may still wait for a group commit.
+    pub(super) linger: Duration,
     pub(super) caller: RunCaller<R>,
 }
 
-/// The caller of a run. The engine keeps it, with its permits and places, until the run has ended.
+/// The caller of a run. The engine keeps it, with its permits, until the run has ended.
 pub(super) struct RunCaller<R> {
-    answer: oneshot::Sender<Vec<Proposed<R>>>,
+    answer: oneshot::Sender<RunResults<R>>,
+    /// True for the commands of a session in another process.
+    pub(super) is_relayed: bool,
     _permits: OwnedSemaphorePermit,
-    _places: Option<Places>,
 }
 
-/// A run that was passed to the engine, or could not be.
-struct SentRun<R> {
-    len: usize,
-    answer: Result<oneshot::Receiver<Vec<Proposed<R>>>, NoAnswer>,
+pub(crate) struct RunResults<R> {
+    pub(crate) results: Vec<Proposed<R>>,
+    /// The longest time from the commit of one of the commands to its result.
+    pub(crate) apply_wait: Duration,
 }
 
 /// The runs of a replica in which some command has no result yet.
-pub(super) struct OpenRuns<R>(Slab<OpenRun<R>>);
+pub(super) struct OpenRuns<R> {
+    runs: Slab<OpenRun<R>>,
+    /// The number of commands in the relayed runs.
+    pub(super) relayed: usize,
+}
 
 struct OpenRun<R> {
-    results: Vec<Proposed<R>>,
+    results: RunResults<R>,
     missing: usize,
     caller: RunCaller<R>,
 }
@@ -55,98 +58,45 @@ pub(crate) struct Seat {
 
 impl<R: Send + 'static> Link<R> {
     pub(crate) async fn propose(&self, command: Bytes) -> Proposed<R> {
-        let mut results = self.propose_run(vec![command], WAIT_MAX, self.deadline()).await;
-        results.pop().expect("each command has a result").map_err(|error| self.explain(error))
+        let mut run = self.propose_run(vec![command], false, LINGER_MAX, self.deadline()).await;
+        run.results.pop().expect("each command has a result").map_err(|error| self.explain(error))
     }
 
     /// Proposes commands once. Returns their results in the same order.
     pub(crate) async fn propose_run(
         &self,
         commands: Vec<Bytes>,
-        patience: Duration,
+        is_relayed: bool,
+        linger: Duration,
         deadline: Instant,
-    ) -> Vec<Proposed<R>> {
-        if commands.is_empty() {
-            return Vec::new();
-        }
-        self.send_run(commands, None, patience, deadline).await.results(deadline).await
-    }
-
-    /// Proposes commands once, as they get places in the window. Returns the results of the first ones.
-    /// The others were not proposed, because they would not have ended by the deadline.
-    pub(crate) async fn propose_in_window(
-        &self,
-        mut commands: Vec<Bytes>,
-        patience: Duration,
-        deadline: Instant,
-    ) -> Vec<Proposed<R>> {
-        let free_turn = self.window.turn.try_lock().ok();
-        let mut has_waited = free_turn.is_none();
-        let turn = match free_turn {
-            Some(turn) => Some(turn),
-            None => timeout_at(deadline, self.window.turn.lock()).await.ok(),
-        };
-        let mut runs = Vec::new();
-        while turn.is_some()
-            && !commands.is_empty()
-            && let Some(places) = self.places(commands.len(), &mut has_waited, deadline).await
-        {
-            let rest = commands.split_off(places.len);
-            let first = mem::replace(&mut commands, rest);
-            runs.push(self.send_run(first, Some(places), patience, deadline).await);
-        }
-        drop(turn);
-        let mut runs = runs.into_iter();
-        let Some(first) = runs.next() else { return Vec::new() };
-        let mut results = first.results(deadline).await;
-        for run in runs {
-            results.extend(run.results(deadline).await);
-        }
-        results
-    }
-
-    /// Waits for up to `wanted` places. Returns `None` if the wait has left too little time.
-    async fn places(
-        &self,
-        wanted: usize,
-        has_waited: &mut bool,
-        deadline: Instant,
-    ) -> Option<Places> {
-        loop {
-            if *has_waited {
-                // The engine would keep the commands beyond their deadline, and their outcome would be unknown.
-                let mut leadership = self.leadership();
-                let elected = leadership.wait_for(|now| now.leader.is_some());
-                timeout_at(deadline, elected).await.ok()??;
-                if deadline - Instant::now() <= self.window.time_needed() {
-                    return None;
-                }
-            }
-            if let Some(places) = self.window.take(self.clock.now(), wanted) {
-                return Some(places);
-            }
-            *has_waited = true;
-            timeout_at(deadline, self.window.has_room.notified()).await.ok()?;
-        }
-    }
-
-    async fn send_run(
-        &self,
-        commands: Vec<Bytes>,
-        _places: Option<Places>,
-        patience: Duration,
-        deadline: Instant,
-    ) -> SentRun<R> {
+    ) -> RunResults<R> {
         let len = commands.len();
-        let answer = async {
+        let proposing = async {
             let _permits = self.reserve_bytes(&commands, deadline).await?;
             let request = |answer| {
-                let caller = RunCaller { answer, _permits, _places };
-                Request::Propose(Run { commands, patience, caller })
+                let caller = RunCaller { answer, is_relayed, _permits };
+                Request::Propose(Run { commands, linger, caller })
             };
-            self.submit(request, deadline).await
+            answer_of(self.submit(request, deadline).await?, deadline).await
         };
-        SentRun { len, answer: answer.await }
+        let failed = |reason| RunResults {
+            results: (0..len).map(|_| Err(error_of(&reason))).collect(),
+            apply_wait: Duration::ZERO,
+        };
+        if len == 0 { failed(NoAnswer::NotSent) } else { proposing.await.unwrap_or_else(failed) }
+    }
+
+    /// Waits for a leader if the engine would otherwise keep a proposal beyond this deadline, which would
+    /// leave its outcome unknown. Returns false if there is no leader in time.
+    pub(crate) async fn can_answer_by(&self, deadline: Instant) -> bool {
+        let leader_wait = self.call_timeout.saturating_sub(self.election_timeout);
+        if deadline - Instant::now() >= leader_wait || self.leadership.borrow().leader.is_some() {
+            return true;
+        }
+        self.requests.ring(); // A replica with a caller does not wait for its turn to wake.
+        let mut leadership = self.leadership();
+        let elected = leadership.wait_for(|now| now.leader.is_some());
+        matches!(timeout_at(deadline, elected).await, Ok(Some(_)))
     }
 
     /// A run above the whole budget passes alone. A command that is too large is never pending.
@@ -165,16 +115,9 @@ impl<R: Send + 'static> Link<R> {
     }
 }
 
-impl<R> SentRun<R> {
-    async fn results(self, deadline: Instant) -> Vec<Proposed<R>> {
-        let results = async { answer_of(self.answer?, deadline).await }.await;
-        results.unwrap_or_else(|reason| (0..self.len).map(|_| Err(error_of(&reason))).collect())
-    }
-}
-
 impl<R> OpenRuns<R> {
     pub(super) fn new() -> Self {
-        Self(Slab::new())
+        Self { runs: Slab::new(), relayed: 0 }
     }
 
     /// Adds a run of so many commands. Pass each seat to [`answer`](Self::answer).
@@ -184,21 +127,25 @@ impl<R> OpenRuns<R> {
         count: usize,
     ) -> impl Iterator<Item = Seat> + use<R> {
         let results = (0..count).map(|_| Err(ProposeError::Unknown)).collect();
+        let results = RunResults { results, apply_wait: Duration::ZERO };
+        self.relayed += if caller.is_relayed { count } else { 0 };
         // The mailbox and the driver limit the number of runs.
-        let run = self.0.insert(OpenRun { results, missing: count, caller }) as u32;
+        let run = self.runs.insert(OpenRun { results, missing: count, caller }) as u32;
         (0..count as u32).map(move |position| Seat { run, position })
     }
 
     /// Notes the result of a command. The last one of a run wakes its caller.
     #[inline]
-    pub(super) fn answer(&mut self, seat: Seat, result: Proposed<R>) {
-        let run = &mut self.0[seat.run as usize];
+    pub(super) fn answer(&mut self, seat: Seat, result: Proposed<R>, apply_wait: Duration) {
+        let OpenRun { results: run, missing, .. } = &mut self.runs[seat.run as usize];
         run.results[seat.position as usize] = result;
-        run.missing -= 1;
-        if run.missing == 0 {
-            let OpenRun { results, caller, .. } = self.0.remove(seat.run as usize);
-            if self.0.is_empty() {
-                self.0 = Slab::new(); // Most replicas of a host stay idle.
+        run.apply_wait = run.apply_wait.max(apply_wait);
+        *missing -= 1;
+        if *missing == 0 {
+            let OpenRun { results, caller, .. } = self.runs.remove(seat.run as usize);
+            self.relayed -= if caller.is_relayed { results.results.len() } else { 0 };
+            if self.runs.is_empty() {
+                self.runs = Slab::new(); // Most replicas of a host stay idle.
             }
             drop(caller.answer.send(results)); // Ignore the error: the caller has stopped waiting.
         }

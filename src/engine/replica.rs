@@ -27,7 +27,7 @@ use kontiki_core::{Index, Instant, NodeId, RoleKind, SnapshotStore};
 use kontiki_driver::{Applied, Driver, Input, RequestResult, Work};
 use tokio::sync::oneshot;
 
-use crate::engine::batching::Batching;
+use crate::engine::apply_wait::ApplyWait;
 use crate::engine::callers::Caller;
 use crate::engine::commits::CommitTimer;
 use crate::engine::completion::{Completion, Completions};
@@ -36,7 +36,6 @@ use crate::engine::erased::AnyReader;
 use crate::engine::link::Request;
 use crate::engine::mailbox::Mailbox;
 use crate::engine::proposing::OpenRuns;
-use crate::engine::window::Window;
 use crate::error::StopReason;
 use crate::peers::Peers;
 use crate::status::transfers::Transfers;
@@ -44,6 +43,7 @@ use crate::status::{Leadership, Members, Status};
 use crate::sync::lock;
 use crate::sync::watch;
 use forwarded::Forwarded;
+use kontiki_driver::sessions::linger::Linger;
 pub(crate) use start::{Facilities, Seed};
 use tasks::Worker;
 
@@ -67,14 +67,14 @@ pub(crate) struct Replica<R> {
     queued: usize,
     /// The time at which the first of them has begun.
     busy_since: Instant,
-    window: Arc<Window>,
+    apply_wait: ApplyWait,
     runs: OpenRuns<R>,
     /// Decides when `proposed` and `forwarded` go to the driver.
-    proposals: Batching,
+    proposals: Linger,
     proposed: Vec<(Bytes, Caller)>,
     forwarded: Forwarded,
     /// Decides when `readers` go to the driver.
-    reads: Batching,
+    reads: Linger,
     readers: Vec<Caller>,
     snapshots: Arc<dyn SnapshotStore>,
     transfers: Transfers,
@@ -203,6 +203,7 @@ impl<R: Send + 'static> Replica<R> {
         let raft = self.driver.raft();
         let leading = (raft.role() == RoleKind::Leader).then(|| raft.term());
         self.commits.on_turn(now, leading, raft.last().index, raft.commit_index());
+        self.apply_wait.on_turn(now, raft.commit_index(), raft.applied_index());
     }
 
     /// Begins to shut down: refuses new requests, transfers leadership, and lets open requests

@@ -60,11 +60,9 @@
 //! }
 //! ```
 
-mod attempts;
-mod batches;
-mod chain;
 mod failure;
 mod route;
+mod sender;
 mod spans;
 mod timekeeping;
 
@@ -75,15 +73,13 @@ use bytes::Bytes;
 pub use kontiki_driver::sessions::{Answer, DamagedSessions, Outcome, Sessions};
 use tokio::time::Instant;
 
-use crate::engine::batching::Batching;
 use crate::engine::link::Link;
 use crate::error::ExecuteError;
 use crate::handle::Handle;
-pub(crate) use attempts::{End, response_of};
-pub(crate) use batches::{Batches, Ticket};
-pub(crate) use chain::Sender as ChainSender;
 pub(crate) use failure::Unanswered;
-pub(crate) use route::{Proposal, Route};
+use kontiki_driver::sessions::linger::Linger;
+pub(crate) use route::{Proposal, Replies, Route};
+pub(crate) use sender::{Sender, Ticket};
 
 /// Executes commands exactly once on a node whose state machine embeds a
 /// [`Sessions`] table.
@@ -94,7 +90,7 @@ pub(crate) use route::{Proposal, Route};
 #[derive(Clone)]
 pub struct Session {
     link: Link<Answer>,
-    pub(crate) batches: Arc<Batches>,
+    pub(crate) sender: Arc<Sender>,
 }
 
 impl Session {
@@ -127,8 +123,8 @@ impl Session {
     pub(crate) fn idle_on(route: Arc<dyn Route>, link: Link<Answer>) -> Self {
         link.time.start(link.host.get().and_then(|host| host.root_clock()).cloned());
         link.questions.answer_for_clock(&link.time, link.clock);
-        let batching = Batching::new(link.callers).within(link.crowd.clone());
-        Self { batches: Batches::new(route, batching), link }
+        let linger = Linger::new(link.callers).within(link.host_load.clone());
+        Self { sender: Sender::new(route, linger), link }
     }
 
     #[cfg(all(feature = "wal", feature = "grpc-plaintext"))]
@@ -137,8 +133,8 @@ impl Session {
     }
 
     /// Executes a command exactly once, and returns the response of the state machine. The command
-    /// is proposed again until there is a response or the call times out. While 1024 commands are
-    /// in flight, or as many as the state machine applies in a sixteenth of that time, the call waits.
+    /// is proposed again until there is a response or the call times out. Under overload, the call waits or
+    /// is refused, as [`Node::execute`](crate::Node::execute) describes.
     ///
     /// Commands of concurrent calls may be executed in any order. Dropping the future leaves open
     /// whether the command is executed.
@@ -146,17 +142,22 @@ impl Session {
     /// # Errors
     /// See [`ExecuteError`].
     pub async fn execute(&self, command: impl Into<Bytes>) -> Result<Bytes, ExecuteError> {
-        self.batches.execute(command.into(), self.link.deadline()).await
+        self.sender.execute_bytes(command.into(), self.link.deadline()).await
     }
 
     /// Proposes an entry until there is an answer. The state machine must tolerate duplicates.
-    pub(crate) async fn propose(&self, entry: Bytes, deadline: Instant) -> End {
-        self.batches.propose(entry, deadline).await
+    pub(crate) async fn propose(
+        &self,
+        entry: Bytes,
+        deadline: Instant,
+    ) -> Result<Outcome, ExecuteError> {
+        // Boxed, because every replica keeps a task that has many of these calls.
+        Box::pin(self.sender.propose(entry, deadline)).await
     }
 
     /// Returns the replicated clock on the leader, and an estimate of it on other members.
     pub(crate) fn clock_ms(&self) -> u64 {
-        self.link.time.now_ms(self.link.now())
+        self.link.time.now_ms(self.link.clock.now())
     }
 }
 

@@ -137,6 +137,10 @@ pub(super) enum Reply {
     Located(Option<ReplicaReport>),
     /// True if the root has format 4. `None` if the node may not know yet.
     Format(Option<bool>),
+    /// Works like `ProposedRun`, with the time for which the entries have waited for `apply`.
+    ProposedTimed(Vec<Attempt>, Option<NodeId>, Duration),
+    /// The format of the root. `None` if the node may not know yet.
+    FormatNumber(Option<u8>),
 }
 
 /// All that a process which is no member can ask. It travels in bincode, so append variants, and never
@@ -166,8 +170,17 @@ pub(super) enum Request {
         run: PackedRun,
         time_left_ms: u32,
     },
-    /// Asks for the format of the root.
+    /// Asks whether the root has format 4.
     Format,
+    /// Works like `ProposeWithin`, and asks for [`Reply::ProposedTimed`]. Only for a root in format 5.
+    ProposeTimed {
+        group: GroupId,
+        app: AppId,
+        run: PackedRun,
+        time_left_ms: u32,
+    },
+    /// Asks for the format of the root. Releases before format 5 reply [`Reply::Invalid`].
+    FormatNumber,
 }
 
 /// The reason why no host that a caller reaches has a replica of a group.
@@ -232,10 +245,11 @@ impl Request {
 
     /// Returns the number of calls that an encoded request counts as, in the limits of callers.
     pub(super) fn count_calls(request: &[u8]) -> usize {
-        match decode(request) {
-            Ok(Self::ProposeRun { run, .. } | Self::ProposeWithin { run, .. }) => run.len().max(1),
-            _ => 1,
-        }
+        decode(request).map_or(1, |request: Self| request.calls())
+    }
+
+    pub(super) fn calls(&self) -> usize {
+        self.run().map_or(1, |run| run.len().max(1))
     }
 
     pub(super) fn group(&self) -> GroupId {
@@ -244,21 +258,30 @@ impl Request {
             | Self::Query { group, .. }
             | Self::Absence(group)
             | Self::ProposeRun { group, .. }
-            | Self::ProposeWithin { group, .. } => *group,
-            Self::Format => GroupId::ROOT,
+            | Self::ProposeWithin { group, .. }
+            | Self::ProposeTimed { group, .. } => *group,
+            Self::Format | Self::FormatNumber => GroupId::ROOT,
         }
     }
 
     pub(super) fn is_proposal(&self) -> bool {
-        matches!(self, Self::Propose { .. } | Self::ProposeRun { .. } | Self::ProposeWithin { .. })
+        matches!(self, Self::Propose { .. }) || self.run().is_some()
     }
 
     /// Returns the size of the entries that the request proposes.
     pub(super) fn entry_bytes(&self) -> usize {
         match self {
             Self::Propose { entry, .. } => entry.len(),
-            Self::ProposeRun { run, .. } | Self::ProposeWithin { run, .. } => run.size_bytes(),
-            Self::Query { .. } | Self::Absence(_) | Self::Format => 0,
+            _ => self.run().map_or(0, PackedRun::size_bytes),
+        }
+    }
+
+    fn run(&self) -> Option<&PackedRun> {
+        match self {
+            Self::ProposeRun { run, .. }
+            | Self::ProposeWithin { run, .. }
+            | Self::ProposeTimed { run, .. } => Some(run),
+            _ => None,
         }
     }
 

@@ -13,7 +13,6 @@ mod shares;
 
 use std::fmt;
 use std::marker::PhantomData;
-use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
@@ -30,12 +29,12 @@ use super::messages::Absence;
 use crate::app::Serving;
 use crate::app::calls::{self, Checking, Destination, Key};
 use crate::app::identity::AppId;
-use crate::engine::batching::Batching;
-use crate::engine::config::Callers;
 use crate::error::{ExecuteError, NotExecuted};
-use crate::handle::sessions::Batches;
+use crate::handle::sessions::Sender;
 use crate::sync::lock;
 pub use caller::{Caller, CallerBuilder, ConnectError};
+use kontiki_driver::sessions::linger::Callers;
+use kontiki_driver::sessions::linger::Linger;
 use order::HostOrder;
 pub(super) use origin::{OnHost, Origin};
 pub use querying::QueryError;
@@ -46,7 +45,7 @@ pub(super) use serving::{absence, answer_on_host};
 /// [`Host::remote`](crate::Host::remote) and [`Caller::remote`]. Clones are cheap, and share one session.
 pub struct Remote<A> {
     caller: Arc<RemoteCaller>,
-    batches: Arc<Batches>,
+    sender: Arc<Sender>,
     app: PhantomData<fn(A)>,
 }
 
@@ -59,9 +58,6 @@ struct RemoteCaller {
     group: GroupId,
     app: AppId,
     order: Mutex<HostOrder>,
-    /// True if no host could take the last entry. Calls then retry one at a time.
-    is_unavailable: AtomicBool,
-    retrying: tokio::sync::Mutex<()>,
     news: Mutex<News>,
     /// The host with a replica that another host has named last.
     elsewhere: Mutex<Option<NodeId>>,
@@ -89,14 +85,12 @@ impl<A> Remote<A> {
             group,
             app,
             order,
-            is_unavailable: AtomicBool::new(false),
-            retrying: Default::default(),
             news: News::Postponed(NotExecuted::Unavailable).into(),
             elsewhere: Mutex::default(),
         };
         let caller = Arc::new(caller);
         Self {
-            batches: Batches::new(caller.clone(), Batching::new(Callers::Local)),
+            sender: Sender::new(caller.clone(), Linger::new(Callers::Local)),
             caller,
             app: PhantomData,
         }
@@ -104,8 +98,8 @@ impl<A> Remote<A> {
 
     /// Returns a remote with the same session.
     fn for_app<B>(&self) -> Remote<B> {
-        let Self { caller, batches, .. } = self;
-        Remote { caller: Arc::clone(caller), batches: Arc::clone(batches), app: PhantomData }
+        let Self { caller, sender, .. } = self;
+        Remote { caller: Arc::clone(caller), sender: Arc::clone(sender), app: PhantomData }
     }
 }
 
@@ -115,7 +109,7 @@ impl RemoteMachine {
     /// # Errors
     /// See [`Remote::execute`].
     pub async fn execute(&self, command: impl Into<Bytes>) -> Result<Bytes, ExecuteError> {
-        self.0.batches.execute(command.into(), self.0.caller.origin.deadline()).await
+        self.0.sender.execute_bytes(command.into(), self.0.caller.origin.deadline()).await
     }
 }
 
@@ -187,8 +181,8 @@ impl<A: App> Remote<A> {
 }
 
 impl<A> Destination for Remote<A> {
-    fn batches(&self) -> &Arc<Batches> {
-        &self.batches
+    fn sender(&self) -> &Arc<Sender> {
+        &self.sender
     }
 
     fn deadline(&self) -> Instant {
@@ -219,12 +213,12 @@ impl<A> Destination for Remote<A> {
     }
 
     fn reject(&self, index: Index, deadline: Instant) -> Boxed<'_, ExecuteError> {
-        let Self { caller, batches, .. } = self;
+        let Self { caller, sender, .. } = self;
         Box::pin(async move {
             let rejection = Control::Reject { index: index.0 }.encode();
             // A replica of 0.1.4 or earlier makes the rejection final only for a caller that is no member.
             let is_final = matches!(caller.origin, Origin::Outside(_))
-                || batches.propose(rejection, deadline).await == Ok(Outcome::Ticked);
+                || sender.propose(rejection, deadline).await == Ok(Outcome::Ticked);
             if !is_final {
                 return ExecuteError::Unknown;
             }
@@ -272,15 +266,6 @@ impl RemoteCaller {
             _ => *elsewhere = None,
         }
         absence
-    }
-
-    /// Spaces the retries of all calls, until one of them succeeds.
-    async fn wait_for_retry(&self) {
-        self.is_unavailable.store(true, Relaxed);
-        let _turn = self.retrying.lock().await;
-        if self.is_unavailable.load(Relaxed) {
-            self.origin.pause().await;
-        }
     }
 }
 

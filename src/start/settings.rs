@@ -14,7 +14,9 @@ use super::causes::Report;
 use super::encryption::Encryption;
 use super::own_log::OpenOwnLog;
 use super::own_transport::StartOwnTransport;
-use crate::engine::config::{Callers, Config};
+use kontiki_driver::sessions::linger::Callers;
+
+use crate::engine::config::Config;
 use crate::error::StartError;
 use crate::host::{HostLimits, OnRemoved, Placement};
 

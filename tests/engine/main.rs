@@ -36,6 +36,7 @@ mod reacting;
 mod rejoin;
 mod replay;
 mod secrets;
+mod sessions;
 mod skips;
 mod slow_links;
 mod snapshots;

@@ -5,7 +5,7 @@ use std::task::{self, Waker};
 use std::time::Duration;
 
 use futures_util::{StreamExt, stream};
-use kontiki::{App, Context, ExecuteError, Node, NotExecuted, ReadError};
+use kontiki::{App, Caller, CallerLimits, Context, ExecuteError, Node, NotExecuted, ReadError};
 use kontiki_testkit::world::{World, compute};
 use serde::{Deserialize, Serialize};
 use tokio::task::JoinSet;
@@ -81,6 +81,87 @@ fn callers_that_wait_in_an_overload_are_answered_or_refused_and_none_is_left_in_
             "{executed} were executed"
         );
         assert_eq!(nodes.get(1).await.read(|worker| worker.0).await, Ok(executed as u64));
+    });
+}
+
+#[test]
+fn most_commands_of_an_overload_are_answered_although_their_callers_give_up_soon() {
+    World::run(0, async |world| {
+        let program = |builder: kontiki::Builder| {
+            builder.serve_callers(CallerLimits::default()).start(Worker(0))
+        };
+        let node = world.start(3, program).await.get(1).await;
+        world.settle().await;
+        let connecting = world.machine(9).spawn(Caller::connect([world.machine(1).address()]));
+        let remote = connecting.await.expect("runs").expect("connects").root::<Worker>();
+        for is_remote in [false, true] {
+            let before = node.read(|worker| worker.0).await.expect("read");
+            let mut calls = JoinSet::new();
+            for _ in 0..1000 {
+                let node = node.clone();
+                let remote = remote.clone();
+                let time = 10 * COMMAND_TIME;
+                let call = async move {
+                    if is_remote { remote.execute(time).await } else { node.execute(time).await }
+                };
+                calls.spawn(timeout(SECOND / 4, call));
+                sleep(time / 2).await;
+            }
+            let answered = calls.join_all().await.into_iter().flatten().flatten().count() as u64;
+            let executed = node.read(|worker| worker.0).await.expect("read") - before;
+            assert!(executed >= 450 && 10 * answered >= 8 * executed, "{answered} of {executed}");
+        }
+    });
+}
+
+#[test]
+fn a_slow_import_after_quick_commands_leaves_no_outcome_unknown_and_other_nodes_serve() {
+    World::run(0, async |world| {
+        let nodes = world.start(3, |builder| builder.start(Worker(0))).await;
+        world.settle().await;
+        let node = nodes.get(1).await;
+        for _ in 0..10 {
+            assert_eq!(node.execute_many([Duration::ZERO; 100]).await, vec![Ok(()); 100]);
+        }
+        let probing = async {
+            sleep(SECOND).await;
+            nodes.get(2).await.read(|_| ()).await
+        };
+        let import = node.execute_many([Duration::from_millis(15); 1000]);
+        let (outcomes, probe) = tokio::join!(import, probing);
+        assert_eq!(probe, Ok(()));
+        let executed = outcomes.iter().take_while(|outcome| outcome.is_ok()).count();
+        assert!(executed >= 400, "{executed} were executed");
+        assert_eq!(
+            outcomes[executed..],
+            vec![Err(NotExecuted::Overloaded.into()); 1000 - executed]
+        );
+        assert_eq!(node.read(|worker| worker.0).await, Ok(1000 + executed as u64));
+    });
+}
+
+#[test]
+fn many_callers_leave_only_a_short_backlog_on_the_node_that_they_call() {
+    World::run(0, async |world| {
+        let program = |builder: kontiki::Builder| {
+            builder.serve_callers(CallerLimits::default()).start(Worker(0))
+        };
+        let node = world.start(1, program).await.get(1).await;
+        let mut calls = JoinSet::new();
+        for _ in 0..40 {
+            let connecting = world.machine(9).spawn(Caller::connect([world.machine(1).address()]));
+            let remote = connecting.await.expect("runs").expect("connects").root::<Worker>();
+            remote.execute(Duration::ZERO).await.expect("the session is open");
+            calls.spawn(async move {
+                sleep(SECOND).await;
+                remote.execute_many([COMMAND_TIME; 100]).await
+            });
+            sleep(SECOND / 50).await;
+        }
+        sleep(SECOND + SECOND / 5).await;
+        let began = Instant::now();
+        node.execute(Duration::ZERO).await.expect("executed");
+        assert!(began.elapsed() < 5 * SECOND, "{:?} of simulated time", began.elapsed());
     });
 }
 

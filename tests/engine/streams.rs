@@ -86,6 +86,39 @@ fn a_stream_continues_after_a_panic_and_executes_nothing_after_a_refusal() {
 }
 
 #[test]
+fn a_stream_continues_after_a_panic_although_its_reader_pauses() {
+    World::run(0, async |world| {
+        let program = |builder: kontiki::Builder| {
+            let builder = builder.serve_callers(CallerLimits::default());
+            builder.start_host(Indexes::default(), |group| group.start(Indexes::default()))
+        };
+        let host = world.start(3, program).await.get(1).await;
+        host.create(GroupId(7), [2, 3], "").await.expect("created");
+        let connecting = world.machine(9).spawn(Caller::connect([world.machine(1).address()]));
+        let caller = connecting.await.expect("runs").expect("connects");
+        let remotes = [host.remote::<Indexes>(GroupId(7), []), caller.root()];
+        // The command that panics is in flight while the reader pauses.
+        let commands = || {
+            let texts = ["a", "b", "c", "panic", "d"].map(String::from);
+            stream::iter(texts).then(after_a_pause).boxed()
+        };
+        let [hosted, outside] = remotes.each_ref().map(|remote| remote.execute_stream(commands()));
+        let own = host.root().execute_stream(commands());
+        for outcomes in [own.boxed_local(), hosted.boxed_local(), outside.boxed_local()] {
+            let reading = outcomes.then(async |outcome| {
+                sleep(Duration::from_secs(10)).await;
+                outcome.map(drop)
+            });
+            let panicked = Err(NotExecuted::Rejected(Rejected::Panicked).into());
+            assert_eq!(
+                reading.collect::<Vec<_>>().await,
+                [Ok(()), Ok(()), Ok(()), panicked, Ok(())]
+            );
+        }
+    });
+}
+
+#[test]
 fn a_stream_ends_at_an_unknown_outcome_and_only_a_prefix_is_executed() {
     const TIMEOUT: Duration = Duration::from_secs(1);
     simulate(async {

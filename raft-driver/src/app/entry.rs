@@ -4,6 +4,7 @@
 //!   f5 4b │ 1 │ encoding u8 │ version u32 │ shape u32 │ a frame of the sessions     a command
 //!   f5 4b │ 2 │ a `Control` in bincode
 //!   f5 4b │ the rest of a `SecretOpening`, from format 3 on
+//!   f5 4b │ the rest of a `Closing`, from format 5 on
 //!   f5 4b │ 3 │ a `CommandKey` │ a command as above                                   from format 4 on
 //!   f5 4b │ 4 │ a `Control` in bincode                                                from format 4 on
 //!   f5 4b │ 5 │ a `Control` in bincode                                                from format 5 on
@@ -26,7 +27,7 @@ use super::registry::Registration;
 use super::skips::SkipVote;
 use crate::codec::{CodecError, Encoding, decode, encode};
 use crate::sessions::client::CommandId;
-use crate::sessions::{Frame, Head, Order, SecretOpening};
+use crate::sessions::{Closing, Frame, Head, Order, SecretOpening};
 
 const MAGIC: [u8; 2] = [0xf5, b'K'];
 const COMMAND: u8 = 1;
@@ -43,6 +44,7 @@ pub(super) enum Contents<'a> {
     Request(Frame),
     Control(Control),
     Opening(SecretOpening),
+    Closing(Closing),
     SkipVote(SkipVote),
     /// Bytes that the application has proposed by itself. They have no effect.
     Foreign,
@@ -317,7 +319,8 @@ impl<'a> Contents<'a> {
         };
         let control = || Self::control(bytes).map(Self::Control);
         let opening = || SecretOpening::decode(bytes).map(Self::Opening);
-        request().or_else(control).or_else(opening).ok_or_else(|| {
+        let closing = || Closing::decode(bytes).map(Self::Closing);
+        request().or_else(control).or_else(opening).or_else(closing).ok_or_else(|| {
             CodecError::new(format!(
                 "entry {index} has a format that this release of Kontiki does not know; upgrade it"
             ))

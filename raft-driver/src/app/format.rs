@@ -6,7 +6,7 @@
 //! | 2 | values in the app's encoding, except those with `Some(None)` or the like |
 //! | 3 | all values in the app's encoding, which are also compared as a whole |
 //! | 4 | the order and the keys of commands, and more commands in flight |
-//! | 5 | checks that name the origin of their group |
+//! | 5 | checks that name the origin of their group, and sessions that close |
 //!
 //! A group moves to the next format when all of its members have reported that they know it.
 

@@ -72,6 +72,7 @@ impl<'a> Listed<'a> {
             }
             Contents::Request(Frame { clock_ms, .. }) => (Self::Session, Some(clock_ms)),
             Contents::Opening(opening) => (Self::Session, Some(opening.clock_ms)),
+            Contents::Closing(_) => (Self::Session, None),
             Contents::Control(control @ Control::Fire { clock_ms }) => {
                 (Self::Control(control), Some(clock_ms))
             }

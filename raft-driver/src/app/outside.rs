@@ -17,7 +17,7 @@ use super::format::Format;
 use super::keys::CommandKey;
 use crate::applier::describe;
 use crate::codec::{CodecError, Encoding};
-use crate::sessions::{Frame, Head, Request, SecretOpening, is_secret};
+use crate::sessions::{Closing, Frame, Head, Request, SecretOpening, is_secret};
 
 /// The parts of an entry that come from the replica.
 #[derive(Clone, Copy, Debug)]
@@ -36,7 +36,7 @@ pub fn rewrite_entry<A: App>(
     stamp: Stamp,
 ) -> Result<(Bytes, Option<(u32, Prepared)>), CodecError> {
     let Some(Command { key, label: Some(label), head, bytes }) = Command::decode(entry) else {
-        return Ok((stamp.opening(entry).ok_or_else(unknown_format)?, None));
+        return Ok((stamp.request(entry).ok_or_else(unknown_format)?, None));
     };
     let head = stamp.head(head)?;
     let (needed, prepared) = without_panic(|| prepare::<A>(key, label, bytes, format))?;
@@ -47,15 +47,18 @@ pub fn rewrite_entry<A: App>(
 pub fn rewrite_frame(frame: &Bytes, stamp: Stamp) -> Result<Bytes, CodecError> {
     match Head::decode(frame) {
         Some((head, command)) => Ok([&stamp.head(head)?.encode(), command].concat().into()),
-        None => stamp.opening(frame).ok_or_else(unknown_format),
+        None => stamp.request(frame).ok_or_else(unknown_format),
     }
 }
 
 impl Stamp {
-    /// Returns the entry to propose if the frame opens a session.
-    fn opening(self, frame: &Bytes) -> Option<Bytes> {
-        let Request::Open { .. } = Frame::decode(frame)?.request else { return None };
-        Some(SecretOpening { clock_ms: self.clock_ms, secret: (self.random)() }.encode())
+    /// Returns the entry to propose if this one opens a session, or closes a secret one.
+    fn request(self, entry: &Bytes) -> Option<Bytes> {
+        if let Some(closing) = Closing::decode(entry) {
+            return is_secret(closing.session).then(|| closing.encode());
+        }
+        let Request::Open { lifetime_ms } = Frame::decode(entry)?.request else { return None };
+        Some(SecretOpening::new(self.clock_ms, (self.random)(), lifetime_ms).encode())
     }
 
     /// Fails unless the command is in a secret session.

@@ -328,7 +328,9 @@ impl<A: AnyApp + ?Sized> Replica<A> {
             starts: self.starts,
             repairs: self.repairs,
             rejected: self.app.rejected,
-            state_bytes: self.app.state_bytes + rows.map_or(0, |rows| rows.size().bytes),
+            state_bytes: self.app.state_bytes
+                + self.sessions.response_bytes()
+                + rows.map_or(0, |rows| rows.size().bytes),
             durable: self.durable(),
             failure: rows.and_then(|rows| rows.failure()).map(str::to_owned),
         }
@@ -479,6 +481,7 @@ impl<A: AnyApp + ?Sized> Replica<A> {
                 outcome
             }
             Contents::Opening(opening) => self.sessions.open_secret(entry.index, opening),
+            Contents::Closing(closing) => self.sessions.close(closing),
             Contents::SkipVote(vote) if vote.index < entry.index => {
                 self.is_news = true;
                 self.app.skips.on_vote(vote);

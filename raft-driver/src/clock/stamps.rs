@@ -112,7 +112,7 @@ mod tests {
             |clock_ms| command(clock_ms).encode(),
             |clock_ms| command(clock_ms).encode_after(b"\xf5K\x01\x01versshap"),
             |clock_ms| Frame { clock_ms, request: Request::Open { lifetime_ms: 9 } }.encode(),
-            |clock_ms| SecretOpening { clock_ms, secret: 9 }.encode(),
+            |clock_ms| SecretOpening::new(clock_ms, 9, 60_000).encode(),
             |clock_ms| Control::Fire { clock_ms }.encode(),
         ];
         for kind in kinds {

@@ -12,10 +12,13 @@
 //! commands with the same session and numbers, so the table executes each once.
 //!
 //! The commands of a list or a stream keep their order, because each names the open command before it.
-//! Their calls form a [`Chain`].
 
 mod call;
-mod chain;
+#[allow(deprecated)]
+mod former_names;
+#[doc(hidden)]
+#[allow(missing_docs, missing_debug_implementations)]
+pub mod queue;
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -27,7 +30,8 @@ use super::{Answer, Frame, Outcome, RESPONSES_MAX, Request};
 use crate::RequestResult;
 pub use call::{Call, CommandId, Failure, Next, Retry, Sequence};
 use call::{Numbers, Stage};
-pub use chain::{Chain, Turn};
+#[allow(deprecated)]
+pub use former_names::{Chain, Turn};
 
 /// The length of the label with which an [`App`](crate::App) describes a command.
 pub const LABEL_BYTES: usize = 12;
@@ -164,7 +168,7 @@ impl Client {
                 call.begin_again()
             }
             _ if has_failed => call.retry(),
-            // Any open command was early, and its chain makes it wait.
+            // Any open command was early, and waits for its predecessor.
             _ => call.continue_after(Duration::ZERO),
         }
     }
@@ -172,6 +176,11 @@ impl Client {
     /// Notes that the replicated clock has reached `clock_ms` by `now`.
     pub fn on_clock(&mut self, now: Instant, clock_ms: u64) {
         self.offset_ms = self.offset_ms.max(i128::from(clock_ms) - millis(now));
+    }
+
+    /// Gives up a session that may expire before a retry, which would leave the outcome unknown.
+    fn forget_old_session(&mut self, now: Instant) {
+        self.session.take_if(|_| self.heard_at.is_some_and(|at| now.since(at) > self.lifetime / 2));
     }
 
     /// Releases the numbers of a call that has ended or was abandoned.

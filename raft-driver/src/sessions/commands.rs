@@ -94,6 +94,13 @@ impl Commands {
         other.clear();
     }
 
+    /// Removes the first commands, and returns them.
+    pub(super) fn split_to(&mut self, len: usize) -> Self {
+        let end = (0..len).fold(0, |start, _| record_at(&self.records, start).0.end);
+        self.len -= len;
+        Self { records: self.records.drain(..end).collect(), len }
+    }
+
     #[inline]
     fn clear(&mut self) {
         self.records.clear();

@@ -31,6 +31,10 @@ impl Responses {
         self.len
     }
 
+    pub(super) fn size_bytes(&self) -> u64 {
+        self.runs.iter().map(|run| run.bytes.len() as u64).sum()
+    }
+
     pub(super) fn numbers(&self) -> impl Iterator<Item = u64> {
         self.runs.iter().flat_map(RunResponses::numbers)
     }

@@ -5,7 +5,8 @@
 //! highest bit set, which no index has. Such callers may name only these.
 //!
 //! ```text
-//!   f5 "Kopen" │ clock ms u64 │ secret u64        Numbers are little-endian.
+//!   f5 "Kopen" │ clock ms u64 │ secret u64 │ lifetime ms u64, optional from `App` format 5 on
+//!   Numbers are little-endian.
 //! ```
 
 use bytes::{Buf, Bytes};
@@ -15,7 +16,7 @@ use super::{Outcome, Sessions};
 
 const OPEN: &[u8] = b"\xf5Kopen";
 const SECRET_BIT: u64 = 1 << 63;
-/// Part of the format, because replicas must agree on it.
+/// The longest lifetime, and that of an entry which names none. Replicas must agree on it.
 const LIFETIME_MS: u64 = 3_600_000;
 
 /// The entry that opens a secret session.
@@ -23,6 +24,7 @@ const LIFETIME_MS: u64 = 3_600_000;
 pub(crate) struct SecretOpening {
     pub(crate) clock_ms: u64,
     pub(crate) secret: u64,
+    pub(crate) lifetime_ms: Option<u64>,
 }
 
 pub(crate) fn is_secret(session: u64) -> bool {
@@ -30,15 +32,21 @@ pub(crate) fn is_secret(session: u64) -> bool {
 }
 
 impl SecretOpening {
+    pub(crate) fn new(clock_ms: u64, secret: u64, lifetime_ms: u64) -> Self {
+        Self { clock_ms, secret, lifetime_ms: Some(lifetime_ms).filter(|ms| *ms < LIFETIME_MS) }
+    }
+
     pub(crate) fn encode(self) -> Bytes {
-        [OPEN, &self.clock_ms.to_le_bytes(), &self.secret.to_le_bytes()].concat().into()
+        let numbers = [self.clock_ms, self.secret].into_iter().chain(self.lifetime_ms);
+        OPEN.iter().copied().chain(numbers.flat_map(u64::to_le_bytes)).collect()
     }
 
     pub(crate) fn decode(entry: &[u8]) -> Option<Self> {
         let mut rest = entry.strip_prefix(OPEN)?;
         let clock_ms = rest.try_get_u64_le().ok()?;
         let secret = rest.try_get_u64_le().ok()?;
-        rest.is_empty().then_some(Self { clock_ms, secret })
+        let lifetime_ms = rest.try_get_u64_le().ok();
+        rest.is_empty().then_some(Self { clock_ms, secret, lifetime_ms })
     }
 }
 
@@ -47,7 +55,7 @@ impl Sessions {
     pub(crate) fn open_secret(&mut self, index: Index, opening: SecretOpening) -> Outcome {
         let id = (opening.secret ^ index.0) | SECRET_BIT;
         self.advance(opening.clock_ms);
-        self.open(id, LIFETIME_MS);
+        self.open(id, opening.lifetime_ms.unwrap_or(LIFETIME_MS));
         Outcome::Opened(id)
     }
 }

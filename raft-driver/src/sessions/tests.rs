@@ -182,3 +182,37 @@ fn a_recorded_opening_gives_a_secret_session_that_its_copy_does_not_reset() {
         assert_eq!(copy.add([session, 1, 1], 5), outcome);
     }
 }
+
+#[test]
+fn a_closed_session_leaves_no_record_and_executes_nothing() {
+    let mut machine = Machine::new();
+    let session = machine.open(0, 1000);
+    let execute =
+        |number| Request::Execute { session, number, answered: 1, command: "\x01".into() };
+    machine.ask(0, execute(1));
+    assert_eq!(machine.sessions.response_bytes(), 1);
+    machine.apply_bytes(Closing { session }.encode());
+    assert_eq!(machine.ask(0, execute(2)), Outcome::Expired);
+    assert_eq!((machine.sum, machine.sessions.response_bytes(), machine.database.len()), (1, 0, 0));
+}
+
+#[test]
+fn a_full_table_evicts_the_least_recently_used_session_whenever_it_has_scanned() {
+    use rand::{RngExt, SeedableRng};
+
+    crate::threshold::set_shrunk(true);
+    let mut rng = rand_pcg::Pcg64::seed_from_u64(0);
+    let mut table = Sessions::default();
+    for _ in 0..5000 {
+        table.advance(table.clock_ms + u64::from(rng.random_bool(0.1)));
+        let clock_ms = table.clock_ms;
+        if let Some(used) = table.sessions.values_mut().nth(rng.random_range(0..30)) {
+            used.used_at_ms = clock_ms;
+        }
+        let ages = table.sessions.iter().map(|(id, session)| (session.used_at_ms, *id));
+        let oldest = ages.min().filter(|_| table.sessions.len() == SESSIONS_MAX.get());
+        table.open(rng.random(), u64::MAX);
+        assert!(oldest.is_none_or(|(_, id)| !table.sessions.contains_key(&id)));
+    }
+    assert_eq!(table.sessions.len(), SESSIONS_MAX.get());
+}

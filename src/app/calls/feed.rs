@@ -1,68 +1,62 @@
-//! Feeds the commands of a list or a stream to their session, in pieces that keep their order.
+//! Feeds the commands of a list or a stream to the queue of their session, and decodes their outcomes.
 //!
-//! Each piece has a task of its own, so a caller that stops polling delays nobody. Before format 4, the
-//! table does not enforce the order. A list then has one piece in flight, and a stream one command.
+//! The queue sends the commands by itself, so a caller that stops polling delays nobody.
 
 use std::collections::VecDeque;
 use std::marker::PhantomData;
+use std::mem;
 use std::pin::Pin;
 
 use futures_util::{FutureExt, Stream, StreamExt, stream};
 use kontiki_driver::App;
-use kontiki_driver::protocol::{Format, FormatNumber, Prepared};
+use kontiki_driver::protocol::{FormatNumber, Prepared};
 use kontiki_driver::sessions::client::{Commands, Sequence};
+use kontiki_driver::sessions::linger::FULL_BYTES;
 use kontiki_driver::threshold::Threshold;
 use tokio::task::coop::{consume_budget, unconstrained};
 use tokio::time::Instant;
 
-use super::pace::Pace;
 use super::{Destination, Outcome, certain_facts, decode, encode, execute};
-use crate::app::service::Serving;
 use crate::error::{ExecuteError, NotExecuted};
-use crate::handle::sessions::{Batches, ChainSender, Ticket};
+use crate::handle::sessions::{Ticket, Unanswered};
 
-/// The most commands of one list or stream that are in flight, their size, and the number of their pieces.
+/// The most commands of one list or stream that have no outcome yet, and their size. They limit its memory.
 const COMMANDS_MAX: Threshold = Threshold { usual: 8192, shrunk: 100 };
 const BYTES_MAX: Threshold = Threshold { usual: 16 << 20, shrunk: 16 << 10 };
-const PIECES_MAX: usize = 64;
-/// The most commands in one piece.
+/// The most commands that go to the queue at once. They must fit into a batch.
 const PIECE_COMMANDS_MAX: Threshold = Threshold { usual: 1024, shrunk: 7 };
+/// The commands that a stream may take for each outcome. It begins with one command, because its commands
+/// may be far slower than those for which the session has sized its window, and one timeout ends it.
+const SLOW_START: usize = 8;
 
 struct Feed<'a, A, S> {
     to: &'a dyn Destination,
     /// `None` once no further command is taken.
     input: Option<Pin<Box<S>>>,
-    limit: Limit,
-    chain: ChainSender,
+    /// The deadline of all commands of a list. `None` for a stream.
+    list_deadline: Option<Instant>,
+    ticket: Ticket<'a>,
     /// `None` before the first piece, which alone waits until the format is certain.
     format: Option<FormatNumber>,
+    /// The commands that have no outcome yet, their number and their size.
     pieces: VecDeque<Piece>,
-    /// The commands in those pieces, and their size.
     len: usize,
     size_bytes: usize,
-    /// The length of the piece that has ended last. The next is probably as long.
-    last_len: usize,
+    /// The number of commands that have an outcome.
+    ended: usize,
     app: PhantomData<fn(A)>,
 }
 
-enum Limit {
-    /// All commands of a list have one deadline.
-    List(Instant),
-    Stream(Pace),
-}
-
-/// Consecutive commands that were taken.
-struct Piece {
-    /// `None` if no command has left.
-    ticket: Option<Ticket>,
-    /// The commands that were refused before they left, by position.
-    refusals: VecDeque<(usize, NotExecuted)>,
-    len: usize,
-    size_bytes: usize,
-    format: Format,
-    left_at: Instant,
-    /// The commands in flight when it left, with its own.
-    in_flight: usize,
+/// Consecutive commands that were taken from the input.
+enum Piece {
+    Queued {
+        len: usize,
+        size_bytes: usize,
+        format: FormatNumber,
+        deadline: Instant,
+    },
+    /// One command that has failed its checks.
+    Refused(NotExecuted),
 }
 
 pub(crate) async fn execute_many<A: App>(
@@ -76,7 +70,7 @@ pub(crate) async fn execute_many<A: App>(
     };
     let count = commands.len();
     let mut outcomes = Vec::with_capacity(count);
-    let mut feed = Feed::<A, _>::new(to, stream::iter(commands), Limit::List(to.deadline()));
+    let mut feed = Feed::<A, _>::new(to, stream::iter(commands), Some(to.deadline()));
     while feed.next(&mut outcomes).await {}
     if let Some(last) = outcomes.last().filter(|_| outcomes.len() < count) {
         // The group was not ready for that command, and the feed has taken no other.
@@ -90,8 +84,7 @@ pub(crate) fn execute_stream<A: App, S: Stream<Item = A::Command>>(
     to: &dyn Destination,
     commands: S,
 ) -> impl Stream<Item = Outcome<A>> + Unpin + use<'_, A, S> {
-    let pace = Pace::new(to.deadline() - Instant::now());
-    let feed = Feed::<A, S>::new(to, commands, Limit::Stream(pace));
+    let feed = Feed::<A, S>::new(to, commands, None);
     Box::pin(stream::unfold(feed, next_outcomes).flat_map(stream::iter))
 }
 
@@ -103,67 +96,88 @@ async fn next_outcomes<A: App, S: Stream<Item = A::Command>>(
 }
 
 impl<'a, A: App, S: Stream<Item = A::Command>> Feed<'a, A, S> {
-    fn new(to: &'a dyn Destination, input: S, limit: Limit) -> Self {
-        let sequence = match limit {
-            Limit::List(_) => Sequence::List,
-            Limit::Stream(_) => Sequence::Stream,
-        };
+    fn new(to: &'a dyn Destination, input: S, list_deadline: Option<Instant>) -> Self {
+        let sequence = if list_deadline.is_some() { Sequence::List } else { Sequence::Stream };
         Self {
             to,
             input: Some(Box::pin(input)),
-            limit,
-            chain: ChainSender::new(sequence),
+            list_deadline,
+            ticket: to.sender().open_sequence(sequence),
             format: None,
             pieces: VecDeque::new(),
             len: 0,
             size_bytes: 0,
-            last_len: 0,
+            ended: 0,
             app: PhantomData,
         }
     }
 
-    /// Takes commands until the oldest piece has ended, and appends its outcomes. Returns false at the end.
+    /// Takes commands until the oldest one has ended, and appends the new outcomes. Returns false at the end.
     async fn next(&mut self, outcomes: &mut Vec<Outcome<A>>) -> bool {
-        loop {
-            let has_room = self.room() > 0;
-            let input = self.input.as_mut().filter(|_| has_room);
+        let mut results = Vec::new();
+        let is_in_time = loop {
+            let deadline = match self.pieces.front() {
+                Some(Piece::Refused(_)) => break true,
+                Some(Piece::Queued { deadline, .. }) => Some(*deadline),
+                None => None,
+            };
+            let room = self.room();
+            let input = self.input.as_mut().filter(|_| room > 0);
+            let ticket = &self.ticket;
+            let receiving = async { Some(ticket.receive(&mut results, deadline?).await) };
             let command = tokio::select! {
                 biased;
                 Some(command) = async { Some(input?.next().await) } => command,
-                Some(()) = wait_for(self.pieces.front()) => break,
+                Some(is_in_time) = receiving => break is_in_time,
                 else => return false,
             };
             match command {
-                Some(first) => self.take(first).await,
+                Some(first) => self.take(first, room).await,
                 None => self.input = None,
             }
+        };
+        if !is_in_time {
+            self.ticket.release();
+            results.resize(self.len, Err(Unanswered::Unknown));
         }
-        self.conclude_oldest(outcomes).await;
+        outcomes.reserve(results.len());
+        self.len -= results.len();
+        self.ended += results.len();
+        for result in results {
+            self.conclude_refused(outcomes);
+            let format = self.pop_queued().values();
+            let response = self.to.sender().response_in(result);
+            let is_lost = response.is_err();
+            let panicked = decode::<A>(format, response).map(|outcome| outcomes.push(outcome));
+            if let Err(index) = panicked {
+                outcomes.push(Err(self.to.reject(index, self.deadline()).await));
+            }
+            if is_lost || matches!(outcomes.last(), Some(Err(ExecuteError::Unknown))) {
+                self.end_stream();
+            }
+        }
+        self.conclude_refused(outcomes);
         true
     }
 
     /// Returns the number of commands that the next piece may have.
     fn room(&self) -> usize {
-        let is_ordered = self.format.is_some_and(FormatNumber::has_order_and_keys);
-        let commands_max = match &self.limit {
-            _ if self.pieces.len() >= PIECES_MAX || self.size_bytes >= BYTES_MAX.get() => 0,
-            Limit::List(_) if !is_ordered && !self.pieces.is_empty() => 0,
-            Limit::Stream(_) if !is_ordered => 1,
-            Limit::List(_) => COMMANDS_MAX.get(),
-            Limit::Stream(pace) => pace.limit().min(COMMANDS_MAX.get()),
+        let commands_max = match self.list_deadline {
+            _ if self.size_bytes >= BYTES_MAX.get() => 0,
+            Some(_) => usize::MAX,
+            // Before format 4, the table would execute a command although an earlier one is lost.
+            None if !self.format.is_some_and(FormatNumber::has_order_and_keys) => 1,
+            None => self.ticket.share().min(SLOW_START * self.ended).max(1),
         };
-        commands_max.saturating_sub(self.len).min(PIECE_COMMANDS_MAX.get())
+        commands_max.min(COMMANDS_MAX.get()).saturating_sub(self.len).min(PIECE_COMMANDS_MAX.get())
     }
 
     fn deadline(&self) -> Instant {
-        match self.limit {
-            Limit::List(deadline) => deadline,
-            Limit::Stream(_) => self.to.deadline(),
-        }
+        self.list_deadline.unwrap_or_else(|| self.to.deadline())
     }
 
-    /// Sends a piece with this command, and with those that are ready after it.
-    async fn take(&mut self, first: A::Command) {
+    /// Queues this command, and up to `room` in all of those that are ready after it.
+    async fn take(&mut self, first: A::Command, room: usize) {
         consume_budget().await;
         let to = self.to;
         let deadline = self.deadline();
@@ -174,19 +188,17 @@ impl<'a, A: App, S: Stream<Item = A::Command>> Feed<'a, A, S> {
         let group = match facts {
             Ok(group) if Instant::now() < deadline => group,
             late => {
-                let mut piece = Piece::new(Format::NEWEST);
-                piece.refuse(late.err().unwrap_or_else(|| to.batches().obstacle()));
+                let reason = late.err().unwrap_or_else(|| to.sender().route.cause_of_delay());
                 self.input = None;
-                return self.add(piece);
+                return self.pieces.push_back(Piece::Refused(reason));
             }
         };
         self.format = Some(group.format);
-        let mut piece = Piece::new(group.format.values());
         let mut commands = Commands::default();
         let mut prepared = Prepared::default();
         let mut next = Some(first);
-        let room = self.room();
-        while let Some(command) = next.take() {
+        for taken in 1..=room {
+            let Some(command) = next.take() else { break };
             let checked = match encode::<A>(to, None, command, &mut prepared, group.format.values())
             {
                 Ok(needed) => match to.check(needed, &prepared, group, deadline) {
@@ -195,33 +207,28 @@ impl<'a, A: App, S: Stream<Item = A::Command>> Feed<'a, A, S> {
                 },
                 Err(reason) => Err(reason),
             };
+            let command = prepared.encoded();
+            // A large command is not copied, and does not make a request too large for others.
+            if checked.is_err() || command.size_bytes() >= FULL_BYTES {
+                self.queue(mem::take(&mut commands), group.format, deadline);
+            }
             if let Err(reason) = checked {
-                piece.refuse(*reason);
-                self.input.take_if(|_| matches!(self.limit, Limit::Stream(_)));
+                self.pieces.push_back(Piece::Refused(*reason));
+                self.end_stream();
             } else {
-                let command = prepared.encoded();
-                if Batches::is_enough(command) && piece.len > 0 {
-                    // A large command is not copied, and does not make a request too large for others.
-                    self.send(piece, std::mem::take(&mut commands), group, deadline);
-                    piece = Piece::new(group.format.values());
-                } else if commands.len() == 1 {
-                    commands.reserve(self.expected_bytes(command, room));
+                if commands.len() == 1 {
+                    // Growing step by step would copy the piece. It is probably as long as earlier ones.
+                    let announced = self.input.as_ref().map_or(0, |input| input.size_hint().0);
+                    let expected = (1 + announced.max(self.len)).min(room);
+                    commands.reserve((expected * command.size_bytes()).min(FULL_BYTES));
                 }
                 commands.append(command);
-                piece.len += 1;
             }
-            if piece.len < room && !Batches::is_enough(&commands) {
+            if taken < room && commands.size_bytes() < FULL_BYTES {
                 next = self.ready_command();
             }
         }
-        self.send(piece, commands, group, deadline);
-    }
-
-    /// Estimates the size of the rest of a piece from one of its commands.
-    fn expected_bytes(&self, command: &Commands, room: usize) -> usize {
-        let announced = self.input.as_ref().map_or(0, |input| input.size_hint().0);
-        let following = announced.max(self.last_len).min(room);
-        ((1 + following) * command.size_bytes()).min(Batches::ENOUGH_BYTES)
+        self.queue(commands, group.format, deadline);
     }
 
     fn ready_command(&mut self) -> Option<A::Command> {
@@ -231,74 +238,43 @@ impl<'a, A: App, S: Stream<Item = A::Command>> Feed<'a, A, S> {
         command
     }
 
-    fn send(&mut self, mut piece: Piece, commands: Commands, group: Serving, deadline: Instant) {
-        piece.size_bytes = commands.size_bytes();
-        if !commands.is_empty() {
-            let batches = self.to.batches();
-            piece.ticket =
-                Some(batches.submit_piece(commands, &mut self.chain, group.format, deadline));
-        }
-        self.add(piece);
-    }
-
-    fn add(&mut self, piece: Piece) {
-        self.len += piece.len;
-        self.size_bytes += piece.size_bytes;
-        self.pieces.push_back(Piece { in_flight: self.len, ..piece });
-    }
-
-    async fn conclude_oldest(&mut self, outcomes: &mut Vec<Outcome<A>>) {
-        let mut piece = self.pieces.pop_front().expect("it has ended");
-        self.len -= piece.len;
-        self.last_len = piece.len;
-        self.size_bytes -= piece.size_bytes;
-        if let Limit::Stream(pace) = &mut self.limit {
-            pace.on_ended(piece.in_flight, piece.left_at.elapsed());
-        }
-        outcomes.reserve(piece.len);
-        let mut offset = 0;
-        for position in 0..piece.len {
-            if let Some((_, reason)) = piece.refusals.pop_front_if(|(at, _)| *at == position) {
-                outcomes.push(Err(reason.into()));
-                continue;
-            }
-            let end = piece.ticket.as_ref().expect("the command has left").end(offset);
-            offset += 1;
-            let panicked = decode::<A>(piece.format, end).map(|outcome| outcomes.push(outcome));
-            if let Err(index) = panicked {
-                outcomes.push(Err(self.to.reject(index, self.deadline()).await));
-            }
-            let is_lost =
-                end.is_err() || matches!(outcomes.last(), Some(Err(ExecuteError::Unknown)));
-            self.input.take_if(|_| is_lost && matches!(self.limit, Limit::Stream(_)));
-        }
-    }
-}
-
-impl Piece {
-    fn new(format: Format) -> Self {
-        let refusals = VecDeque::new();
-        Self {
-            ticket: None,
-            refusals,
-            len: 0,
-            size_bytes: 0,
-            format,
-            left_at: Instant::now(),
-            in_flight: 0,
+    fn queue(&mut self, commands: Commands, format: FormatNumber, deadline: Instant) {
+        let len = commands.len();
+        let size_bytes = commands.size_bytes();
+        if len > 0 {
+            self.len += len;
+            self.size_bytes += size_bytes;
+            self.pieces.push_back(Piece::Queued { len, size_bytes, format, deadline });
+            self.ticket.extend(commands, format, deadline);
         }
     }
 
-    fn refuse(&mut self, reason: NotExecuted) {
-        self.refusals.push_back((self.len, reason));
-        self.len += 1;
+    /// Removes the oldest command, which was queued, and returns its format.
+    #[inline]
+    fn pop_queued(&mut self) -> FormatNumber {
+        let Some(Piece::Queued { len, size_bytes, format, .. }) = self.pieces.front_mut() else {
+            unreachable!("each result has its command")
+        };
+        let format = *format;
+        *len -= 1;
+        if *len == 0 {
+            self.size_bytes -= *size_bytes;
+            self.pieces.pop_front();
+        }
+        format
     }
-}
 
-/// Waits until the piece has ended, if there is one.
-async fn wait_for(piece: Option<&Piece>) -> Option<()> {
-    if let Some(ticket) = &piece?.ticket {
-        ticket.wait().await;
+    #[inline]
+    fn conclude_refused(&mut self, outcomes: &mut Vec<Outcome<A>>) {
+        while let Some(Piece::Refused(reason)) =
+            self.pieces.pop_front_if(|piece| matches!(piece, Piece::Refused(_)))
+        {
+            outcomes.push(Err(reason.into()));
+        }
     }
-    Some(())
+
+    /// A stream takes no command after a failure. A list goes on.
+    fn end_stream(&mut self) {
+        self.input.take_if(|_| self.list_deadline.is_none());
+    }
 }

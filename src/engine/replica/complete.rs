@@ -85,10 +85,7 @@ impl<R: Send + 'static> Replica<R> {
         let busy_for = ended_at.since(std::mem::replace(&mut self.busy_since, ended_at));
         let input = match done {
             TaskOutput::Applied { progress, answers } => {
-                let raft = self.driver.raft();
-                let entries = progress.applied.0.saturating_sub(raft.applied_index().0);
-                let backlog = raft.last().index.0.saturating_sub(progress.applied.0);
-                self.window.on_applied(now, entries, busy_for, backlog);
+                let wait = self.apply_wait.after(self.driver.raft().applied_index(), ended_at);
                 if self.facilities.config.snapshots_follow_size() {
                     let snapshot_bytes = self.worker.applier.snapshot_bytes();
                     self.driver.follow_snapshot_size(snapshot_bytes, busy_for);
@@ -97,7 +94,7 @@ impl<R: Send + 'static> Replica<R> {
                 for (caller, applied) in answers {
                     if let Caller::Propose(seat) = caller {
                         // The response is lost if a snapshot has replaced the entry.
-                        self.runs.answer(seat, applied.ok_or(ProposeError::Unknown));
+                        self.runs.answer(seat, applied.ok_or(ProposeError::Unknown), wait);
                     }
                 }
                 if let Some(missing) = self.driver.missing_entry(progress) {

@@ -1,4 +1,4 @@
-//! [Gathers](crate::engine::batching) the proposals that followers forward, together with those of the leader.
+//! [Gathers](kontiki_driver::sessions::linger) the proposals that followers forward, together with those of the leader.
 //!
 //! Otherwise the callers of each member would form batches of their own, and every member would sync
 //! each of them. Raft allows any message to be delayed.
@@ -9,7 +9,7 @@ use kontiki_core::{Envelope, Index, Instant, Message, RoleKind};
 use kontiki_driver::Input;
 
 use super::Replica;
-use crate::engine::batching::{Size, WAIT_MAX};
+use kontiki_driver::sessions::linger::{LINGER_MAX, Size};
 
 /// The proposals of other members, until they are committed.
 #[derive(Default)]
@@ -28,7 +28,7 @@ impl<R: Send + 'static> Replica<R> {
             Message::Propose { entries, .. } if !self.is_shutting_down() => {
                 let callers = entries.len().max(1);
                 self.proposals
-                    .on_arrived(now + WAIT_MAX, Size::of_callers(callers, entries.size_bytes()));
+                    .on_arrived(now + LINGER_MAX, Size::of_callers(callers, entries.size_bytes()));
                 self.forwarded.callers += callers;
                 self.forwarded.messages.push(envelope);
                 return self.propose_if_full(now);

@@ -1,20 +1,27 @@
 //! Passes the requests of callers to the driver.
 
 use std::mem;
+use std::time::Duration;
 
 use kontiki_core::{AdminRequest, Instant, Refusal};
+use kontiki_driver::threshold::Threshold;
 use kontiki_driver::{ReadKind, RequestResult, TaskError};
 
 use super::Replica;
-use crate::engine::batching::{Size, WAIT_MAX};
 use crate::engine::callers::Caller;
 use crate::engine::completion::Completion;
 use crate::engine::link::Request;
 use crate::engine::proposing::Run;
 use crate::error::{ProposeError, Refused};
+use kontiki_driver::sessions::linger::{LINGER_MAX, Size};
+
+/// The number of unapplied commands of other processes at which a replica refuses further ones.
+const RELAYED_MAX: Threshold = Threshold { usual: 65_536, shrunk: 256 };
+/// It also refuses them while committed entries have waited for this part of the call timeout.
+const RELAYED_WAIT_DIVISOR: u32 = 16;
 
 impl<R: Send + 'static> Replica<R> {
-    /// Handles new requests, and those that were [gathered](crate::engine::batching) for long enough.
+    /// Handles new requests, and those that were [gathered](kontiki_driver::sessions::linger) for long enough.
     pub(super) fn request(&mut self, now: Instant, requests: Vec<Request<R>>) {
         let is_idle = requests.is_empty() && self.proposals.is_empty() && self.reads.is_empty();
         if !is_idle || self.driver.has_pending() {
@@ -34,12 +41,12 @@ impl<R: Send + 'static> Replica<R> {
                 }
                 Request::ReleaseEntries => self.driver.release_entries(&mut self.work),
                 request if is_shutting_down => self.reject(request, RequestResult::Stopped),
-                Request::Propose(_) if !self.has_room => {
+                Request::Propose(ref run) if !self.has_room || self.sheds(now, run) => {
                     self.reject(request, RequestResult::Refused(Refusal::Overloaded));
                 }
                 Request::Propose(run) => self.gather(now, run),
                 Request::Read(ReadKind::Confirmed, caller) => {
-                    self.reads.on_arrived(now + WAIT_MAX, Size::of_callers(1, 0));
+                    self.reads.on_arrived(now + LINGER_MAX, Size::of_callers(1, 0));
                     self.readers.push(Caller::Read(caller));
                 }
                 Request::Read(ReadKind::Leased, it) => leased.push(Caller::LeasedRead(it)),
@@ -87,15 +94,25 @@ impl<R: Send + 'static> Replica<R> {
         self.driver.read(now, ReadKind::Leased, &mut leased, &mut self.work);
     }
 
+    /// Load shedding. Each session limits its own commands, but nothing limits the number of sessions in
+    /// other processes, and those of earlier releases ignore the speed of `apply`. One run is always taken.
+    fn sheds(&self, now: Instant, run: &Run<R>) -> bool {
+        let wait = || self.apply_wait.after(self.driver.raft().applied_index(), now);
+        let wait_max = self.config().call_timeout / RELAYED_WAIT_DIVISOR;
+        let relayed = self.runs.relayed;
+        run.caller.is_relayed && relayed > 0 && (relayed >= RELAYED_MAX.get() || wait() > wait_max)
+    }
+
     /// Adds a run to the next proposal, without its commands that are too large: the core would refuse
     /// all others with them.
-    fn gather(&mut self, now: Instant, Run { commands, patience, caller }: Run<R>) {
-        let due_at = now + patience.min(WAIT_MAX);
+    fn gather(&mut self, now: Instant, Run { commands, linger, caller }: Run<R>) {
+        let due_at = now + linger.min(LINGER_MAX);
         let entry_bytes_max = self.config().raft.entry_bytes_max;
         self.proposed.reserve(commands.len());
         for (seat, command) in self.runs.add(caller, commands.len()).zip(commands) {
             if command.len() > entry_bytes_max {
-                self.runs.answer(seat, Err(ProposeError::Refused(Refused::TooLarge)));
+                let refusal = ProposeError::Refused(Refused::TooLarge);
+                self.runs.answer(seat, Err(refusal), Duration::ZERO);
             } else {
                 self.proposals.on_arrived(due_at, Size::of_callers(1, command.len()));
                 self.proposed.push((command, Caller::Propose(seat)));

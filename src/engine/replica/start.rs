@@ -15,7 +15,6 @@ use tokio::sync::{Semaphore, oneshot};
 use super::tasks::Worker;
 use super::{Replica, Views};
 use crate::clock::Clock;
-use crate::engine::batching::{Batching, Crowd};
 use crate::engine::blocking::Blocking;
 use crate::engine::commits::CommitTimer;
 use crate::engine::completion::Completion;
@@ -27,12 +26,12 @@ use crate::engine::pacer::Pacer;
 use crate::engine::proposing::OpenRuns;
 use crate::engine::slots::Slots;
 use crate::engine::sources::Sources;
-use crate::engine::window::Window;
 use crate::error::{StartError, StopReason};
 use crate::peers::{Peers, Questions, ReportReceiver};
 use crate::status::transfers::Transfers;
 use crate::status::{Leadership, LeadershipWatch, Members, Status};
 use crate::sync::watch;
+use kontiki_driver::sessions::linger::{HostLoad, Linger};
 
 /// The maximum number of requests that wait for the engine. Further callers wait.
 const REQUESTS_MAX: Threshold = Threshold { usual: 4096, shrunk: 8 };
@@ -70,7 +69,7 @@ pub(crate) struct Facilities {
     pub(crate) budget: Arc<Semaphore>,
     fetching: Arc<Semaphore>,
     checks: Pacer,
-    crowd: Crowd,
+    host_load: HostLoad,
     /// The earliest time of the next warning about a stalled disk.
     stall_warning_at: Mutex<kontiki_core::Instant>,
 }
@@ -132,7 +131,7 @@ impl Facilities {
             budget: permits(config.proposing_bytes_max),
             fetching: permits(FETCHING_MAX),
             checks: Pacer::new(CHECK_SPACING, CHECK_DELAY_MAX),
-            crowd: Crowd::default(),
+            host_load: HostLoad::default(),
             config,
         };
         Ok((Arc::new(facilities), handles))
@@ -193,15 +192,13 @@ impl<R: Send + 'static> Replica<R> {
             _alive,
         });
         let weak = Arc::downgrade(&worker);
-        let window = Window::new(config.call_timeout);
         let link = Link::new(Shared {
             requests: Arc::clone(&requests),
             room: Arc::clone(&facilities.room),
             budget: Arc::clone(&facilities.budget),
             budget_bytes: config.proposing_bytes_max,
-            window: Arc::clone(&window),
             callers: config.callers,
-            crowd: facilities.crowd.clone(),
+            host_load: facilities.host_load.clone(),
             fetching: Arc::clone(&facilities.fetching),
             blocking: facilities.blocking.clone(),
             locking: facilities.locking.clone(),
@@ -253,12 +250,12 @@ impl<R: Send + 'static> Replica<R> {
             has_room: true,
             queued: 0,
             busy_since: clock.now(),
-            window,
+            apply_wait: Default::default(),
             runs: OpenRuns::new(),
-            proposals: Batching::new(config.callers),
+            proposals: Linger::new(config.callers),
             proposed: Vec::new(),
             forwarded: Default::default(),
-            reads: Batching::new(config.callers),
+            reads: Linger::new(config.callers),
             readers: Vec::new(),
             snapshots,
             transfers: Transfers::default(),

@@ -5,8 +5,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use kontiki_core::Index;
 use kontiki_driver::sessions::Answer;
+use kontiki_driver::sessions::client::Client;
+use kontiki_driver::sessions::linger::LINGER_MAX;
 use kontiki_platform::Boxed;
-use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use super::failure::Unanswered;
@@ -15,8 +16,7 @@ use crate::error::{ExecuteError, NotExecuted};
 
 /// The way on which the entries of a session reach its group.
 pub(crate) trait Route: Send + Sync {
-    /// Returns the time on this node.
-    fn now(&self) -> kontiki_core::Instant;
+    fn call_timeout(&self) -> Duration;
 
     /// Returns the replicated clock of the host's root, which all of its groups follow.
     fn root_clock_ms(&self) -> Option<u64>;
@@ -28,11 +28,16 @@ pub(crate) trait Route: Send + Sync {
     fn spawn(&self, task: Boxed<'static, ()>);
 
     /// Proposes entries once, and returns a result for each. Proposals leave in the order of their first polls.
-    fn propose(&self, proposal: Proposal) -> Boxed<'_, Vec<Result<Answer, Unanswered>>>;
+    fn propose(&self, proposal: Proposal) -> Boxed<'_, Replies>;
 
-    /// Returns the most commands that may be in flight on this route.
-    fn commands_max(&self) -> u64 {
-        u64::MAX
+    /// Returns the time after which an unused session expires.
+    fn session_lifetime(&self) -> Duration {
+        Client::LIFETIME
+    }
+
+    /// Returns whether all members can read the entry that closes a session, and this process can send it.
+    fn can_close_sessions(&self) -> bool {
+        false
     }
 
     /// Returns the reason why earlier commands have not ended.
@@ -47,33 +52,61 @@ pub(crate) trait Route: Send + Sync {
 /// The entries of one attempt.
 pub(crate) struct Proposal {
     pub(crate) entries: Vec<Bytes>,
-    /// False for the entries of the engine itself, which do not wait behind commands.
+    /// False for the entries of the engine itself, which are never refused for overload.
     pub(crate) has_commands: bool,
-    /// The time for which the entries may wait for others.
-    pub(crate) patience: Duration,
+    /// True if the entries belong to a session of another process.
+    pub(crate) is_relayed: bool,
+    /// The time for which the entries may wait for a group commit.
+    pub(crate) linger: Duration,
     pub(crate) deadline: Instant,
-    /// Receives the index of each entry that is applied, and zero for the others, if the route learns them.
-    pub(crate) indexes: Option<oneshot::Sender<Vec<Index>>>,
+}
+
+/// The results of one attempt.
+#[derive(Default)]
+pub(crate) struct Replies {
+    pub(crate) results: Vec<Result<Answer, Unanswered>>,
+    /// The time from the commit of the entries to their results. Zero if the replica does not report it.
+    pub(crate) apply_wait: Duration,
+    /// The index of each entry that is applied, and zero for the others. Empty for another process.
+    pub(crate) indexes: Vec<Index>,
+}
+
+impl Proposal {
+    /// Returns the proposal of entries of the engine itself.
+    pub(super) fn of_entries(entries: Vec<Bytes>, deadline: Instant) -> Self {
+        Self { entries, has_commands: false, is_relayed: false, linger: LINGER_MAX, deadline }
+    }
+
+    /// Returns the replies if no entry is proposed, for this reason.
+    pub(crate) fn refuse(self, reason: NotExecuted) -> Replies {
+        let results = vec![Err(Unanswered::refused(reason)); self.entries.len()];
+        Replies { results, ..Replies::default() }
+    }
 }
 
 impl dyn Route {
+    /// Returns the reason why a command has waited behind others until its time was up.
+    pub(crate) fn cause_of_delay(&self) -> NotExecuted {
+        self.explain(self.obstacle())
+    }
+
     /// Returns the error for the caller of a command that has ended in this way.
     pub(super) fn error_of(&self, failure: Unanswered) -> ExecuteError {
         match failure {
             Unanswered::Unknown => ExecuteError::Unknown,
-            Unanswered::Waiting => self.explain(self.obstacle()).into(),
+            Unanswered::Waiting => self.cause_of_delay().into(),
             Unanswered::NotExecuted(reason, _) => self.explain(*reason).into(),
         }
     }
 }
 
 impl Route for Link<Answer> {
-    fn now(&self) -> kontiki_core::Instant {
-        self.clock.now()
+    fn call_timeout(&self) -> Duration {
+        self.call_timeout
     }
 
     fn root_clock_ms(&self) -> Option<u64> {
-        Some(self.host.get()?.root_clock()?.now_ms(self.now()))
+        Some(self.host.get()?.root_clock()?.now_ms(self.clock.now()))
     }
 
     fn runtime(&self) -> &tokio::runtime::Handle {
@@ -85,27 +118,21 @@ impl Route for Link<Answer> {
         self.platform.spawn(task);
     }
 
-    fn propose(&self, proposal: Proposal) -> Boxed<'_, Vec<Result<Answer, Unanswered>>> {
-        let Proposal { entries, has_commands, patience, deadline, indexes } = proposal;
+    fn propose(&self, proposal: Proposal) -> Boxed<'_, Replies> {
         Box::pin(async move {
-            let count = entries.len();
-            let proposed = if has_commands {
-                self.propose_in_window(entries, patience, deadline).await
-            } else {
-                self.propose_run(entries, patience, deadline).await
-            };
-            if let Some(indexes) = indexes {
-                let all = proposed
-                    .iter()
-                    .map(|result| result.as_ref().map_or(Index::ZERO, |applied| applied.index));
-                drop(indexes.send(all.collect())); // The attempt waits for this future.
+            if proposal.has_commands && !self.can_answer_by(proposal.deadline).await {
+                return proposal.refuse(self.obstacle());
             }
-            let mut results =
-                Vec::from_iter(proposed.into_iter().map(|result| Ok(result?.response)));
-            if results.len() < count {
-                results.resize(count, Err(Unanswered::refused(self.obstacle())));
+            let Proposal { entries, has_commands, is_relayed, linger, deadline } = proposal;
+            let is_relayed = is_relayed && has_commands;
+            let run = self.propose_run(entries, is_relayed, linger, deadline).await;
+            let indexes =
+                run.results.iter().map(|it| it.as_ref().map_or(Index::ZERO, |it| it.index));
+            Replies {
+                indexes: indexes.collect(),
+                results: run.results.into_iter().map(|result| Ok(result?.response)).collect(),
+                apply_wait: run.apply_wait,
             }
-            results
         })
     }
 

@@ -1,33 +1,32 @@
-//! Reports the progress of a batch in the `tracing` spans of its callers.
+//! Reports the progress of commands in the `tracing` spans of their callers.
 //!
 //! With the level `debug` off for the target `kontiki::call`, a command pays for one comparison.
 
-use std::ops::Range;
+use std::collections::BTreeMap;
 
-use kontiki_core::Index;
-use kontiki_driver::sessions::{Answer, Outcome};
-use tracing::{Dispatch, Level, Span, dispatcher};
+use kontiki_driver::sessions::Outcome;
+use kontiki_driver::sessions::client::queue::{CallerId, Queue};
+use tracing::{Dispatch, Level, Span, debug, dispatcher};
 
 use super::failure::Unanswered;
+use super::route::Replies;
 
 const TARGET: &str = "kontiki::call";
 
-/// The callers of a batch that want its events.
+/// The callers of a session that want its events.
 #[derive(Default)]
-pub(super) struct Spans(Vec<Caller>);
+pub(super) struct Spans(BTreeMap<CallerId, Box<Traced>>);
 
-/// One call, or one piece of a list or a stream.
-pub(super) struct Caller {
+/// One call, list or stream.
+pub(super) struct Traced {
     span: Span,
-    /// The task of the batch may have another subscriber.
+    /// The task of the session may have another subscriber.
     dispatch: Dispatch,
-    /// The positions of its commands in the batch.
-    positions: Range<usize>,
     /// The reason why the last attempt has failed.
     failure: Option<String>,
 }
 
-impl Caller {
+impl Traced {
     /// Reports that the running task queues so many commands. Returns `None` if the level is off.
     #[inline]
     pub(super) fn queued(commands: usize) -> Option<Box<Self>> {
@@ -36,9 +35,9 @@ impl Caller {
 
     #[cold]
     fn begin(commands: usize) -> Box<Self> {
-        tracing::debug!(target: TARGET, commands, "queued");
+        debug!(target: TARGET, commands, "queued");
         let dispatch = dispatcher::get_default(Dispatch::clone);
-        Box::new(Self { span: Span::current(), dispatch, positions: 0..commands, failure: None })
+        Box::new(Self { span: Span::current(), dispatch, failure: None })
     }
 
     fn report(&self, event: impl FnOnce(&Span)) {
@@ -47,45 +46,44 @@ impl Caller {
 }
 
 impl Spans {
-    /// Adds a caller whose commands begin at the position `first`.
     #[inline]
-    pub(super) fn add(&mut self, caller: Option<Box<Caller>>, first: usize) {
+    pub(super) fn add(&mut self, id: CallerId, caller: Option<Box<Traced>>) {
         if let Some(caller) = caller {
-            self.0.push(Caller { positions: first..first + caller.positions.len(), ..*caller });
+            self.0.entry(id).or_insert(caller);
         }
     }
 
-    pub(super) fn is_empty(&self) -> bool {
-        self.0.is_empty()
+    #[inline]
+    pub(super) fn remove(&mut self, id: CallerId) {
+        self.0.remove(&id);
     }
 
-    pub(super) fn on_attempt(&mut self) {
-        for caller in &mut self.0 {
-            if let Some(reason) = caller.failure.take() {
-                caller.report(
-                    |span| tracing::debug!(target: TARGET, parent: span, reason, "retried"),
-                );
+    pub(super) fn on_attempt(&mut self, queue: &Queue<Unanswered>, batch: u64) {
+        if self.0.is_empty() {
+            return;
+        }
+        for id in queue.callers_of(batch) {
+            if let Some(caller) = self.0.get_mut(&id)
+                && let Some(reason) = caller.failure.take()
+            {
+                caller.report(|span| debug!(target: TARGET, parent: span, reason, "retried"));
             }
         }
     }
 
-    /// Takes the results for the commands at the `open` positions, or the one result of opening their session.
-    /// `indexes` is empty if another process has proposed the entries.
-    pub(super) fn on_results(
-        &mut self,
-        open: Option<&[usize]>,
-        results: &[Result<Answer, Unanswered>],
-        indexes: &[Index],
-    ) {
-        for caller in &mut self.0 {
-            let count_before =
-                |end| open.map(|open| open.partition_point(|position| *position < end));
-            let own = count_before(caller.positions.start).unwrap_or(0)
-                ..count_before(caller.positions.end).unwrap_or(results.len());
+    /// Takes the results for the open commands of a batch, or the one result of opening their session.
+    pub(super) fn on_reply(&mut self, queue: &Queue<Unanswered>, batch: u64, replies: &Replies) {
+        if self.0.is_empty() {
+            return;
+        }
+        let mut positions = 0..0;
+        for commands in queue.callers_of(batch).chunk_by(PartialEq::eq) {
+            positions = positions.end..positions.end + commands.len();
+            let Some(caller) = self.0.get_mut(&commands[0]) else { continue };
             let mut executed = Vec::new();
-            for at in own {
-                match results[at].as_ref().map(|answer| &answer.outcome) {
-                    Ok(Outcome::Executed(_)) => executed.push(indexes.get(at).map(|index| index.0)),
+            for at in positions.clone().map(|at| at.min(replies.results.len() - 1)) {
+                match replies.results[at].as_ref().map(|answer| &answer.outcome) {
+                    Ok(Outcome::Executed(_)) => executed.push(replies.indexes.get(at)),
                     Ok(Outcome::Opened(_)) => {}
                     Ok(other) => {
                         caller.failure = Some(format!("its session has answered {other:?}"))
@@ -93,10 +91,11 @@ impl Spans {
                     Err(failure) => caller.failure = Some(describe(failure)),
                 }
             }
-            if let Some(&index) = executed.first() {
+            if let Some(first) = executed.first() {
+                let index = first.map(|index| index.0);
                 let commands = executed.len();
                 caller.report(|span| {
-                    tracing::debug!(target: TARGET, parent: span, index, commands, "committed");
+                    debug!(target: TARGET, parent: span, index, commands, "committed");
                 });
             }
         }

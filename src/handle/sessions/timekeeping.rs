@@ -30,7 +30,7 @@ impl Session {
         let mut ticked_in = None;
         while link.root_clock_ms().is_none() {
             let token = link.fencing_token();
-            let is_due = self.batches.client().tick(link.now(), token.is_some()).is_some();
+            let is_due = self.sender.is_tick_due(token.is_some());
             if is_due || token > ticked_in {
                 let tick = Frame { clock_ms: 0, request: Request::Tick }; // The leader sets the time.
                 if self.propose(tick.encode(), link.deadline()).await.is_ok() {
@@ -56,7 +56,7 @@ impl Session {
                     _ => {
                         self.ask_peers().await;
                         if seen.is_leader() {
-                            link.time.on_peers_asked(link.now(), seen.term);
+                            link.time.on_peers_asked(link.clock.now(), seen.term);
                         }
                         seen.is_leader()
                     }
@@ -77,7 +77,7 @@ impl Session {
             Ok(reading) => reading.is_some_and(|reading| reading.is_of(term)),
             // The leader runs an earlier release, or the transport carries no questions.
             Err(AskError::NotAnswering(_) | AskError::Unsupported(_)) => {
-                let has_ticked = self.batches.client().tick(self.link.now(), false).is_none();
+                let has_ticked = !self.sender.is_tick_due(false);
                 if has_ticked {
                     self.link.time.rely_on_log();
                 }
@@ -96,7 +96,7 @@ impl Session {
         let mut replies: FuturesUnordered<_> = peers.map(|peer| self.ask(peer)).collect();
         let mut missing = group.voters().len() / 2;
         let mut deadline = Instant::now() + link.election_timeout;
-        while link.time.needs_reading(link.now())
+        while link.time.needs_reading(link.clock.now())
             && let Ok(Some(reply)) = timeout_at(deadline, replies.next()).await
         {
             if matches!(reply, Ok(_) | Err(AskError::NotAnswering(_))) {
@@ -111,9 +111,9 @@ impl Session {
     /// Passes the reading of a peer to the clock. A late one is outdated, as after a pause of this process.
     async fn ask(&self, peer: NodeId) -> Result<Option<Reading>, AskError> {
         let link = &self.link;
-        let asked_at = link.now();
+        let asked_at = link.clock.now();
         let reply = timeout(link.election_timeout, link.questions.ask_for_time(peer)).await;
-        let now = link.now();
+        let now = link.clock.now();
         let reply = reply.ok().filter(|_| now.since(asked_at) <= link.election_timeout);
         let reading = reply.ok_or(AskError::TimedOut(peer))??;
         Ok(reading.inspect(|reading| link.time.on_reading(now, *reading)))

@@ -15,16 +15,16 @@ const REPLY_BYTES_MAX: Threshold = Threshold { usual: 4 << 20, shrunk: 2 << 10 }
 /// Entries in one buffer. It travels in bincode, so never change it.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(in crate::host) struct PackedRun {
-    /// The time for which the entries may still wait for others.
-    patience_micros: u32,
+    /// The time for which the entries may still wait for a group commit.
+    linger_micros: u32,
     lengths: Vec<u32>,
     bytes: Bytes,
 }
 
 impl PackedRun {
-    pub(in crate::host) fn new(entries: &[Bytes], patience: Duration) -> Self {
+    pub(in crate::host) fn new(entries: &[Bytes], linger: Duration) -> Self {
         Self {
-            patience_micros: patience.as_micros() as u32,
+            linger_micros: linger.as_micros() as u32,
             lengths: entries.iter().map(|entry| entry.len() as u32).collect(),
             bytes: match entries {
                 [only] => only.clone(),
@@ -41,15 +41,15 @@ impl PackedRun {
         self.bytes.len()
     }
 
-    /// Returns the entries and their patience. `None` if no session can have sent them.
+    /// Returns the entries and their linger. `None` if no session can have sent them.
     pub(in crate::host) fn unpack(self) -> Option<(Vec<Bytes>, Duration)> {
-        let Self { patience_micros, lengths, mut bytes } = self;
+        let Self { linger_micros, lengths, mut bytes } = self;
         let total: u64 = lengths.iter().copied().map(u64::from).sum();
         if lengths.len() as u64 > RESPONSES_MAX || total != bytes.len() as u64 {
             return None;
         }
         let entries = lengths.into_iter().map(|length| bytes.split_to(length as usize)).collect();
-        Some((entries, Duration::from_micros(patience_micros.into())))
+        Some((entries, Duration::from_micros(linger_micros.into())))
     }
 }
 
@@ -74,9 +74,9 @@ mod tests {
     #[test]
     fn a_run_is_unpacked_only_if_its_lengths_fit_its_bytes_and_a_session() {
         let entries = ["one", "", "three"].map(Bytes::from).to_vec();
-        let patience = Duration::from_micros(70);
-        let run = PackedRun::new(&entries, patience);
-        assert_eq!(run.clone().unpack(), Some((entries, patience)));
+        let linger = Duration::from_micros(70);
+        let run = PackedRun::new(&entries, linger);
+        assert_eq!(run.clone().unpack(), Some((entries, linger)));
         for lengths in
             [vec![3, 4], vec![3, 6], vec![u32::MAX, 9], [vec![8], vec![0; 1024]].concat()]
         {

@@ -16,7 +16,6 @@ use tokio::time::{Instant, sleep};
 use super::origin::{Origin, Outside};
 use super::{Remote, RemoteMachine};
 use crate::app::identity::AppId;
-use crate::clock::Clock;
 use crate::engine::link::deadline;
 use crate::error::error_from;
 use crate::host::replicas::machine::HostedMachine;
@@ -190,11 +189,13 @@ impl CallerBuilder {
             transport,
             platform: Platform::current(),
             runtime: tokio::runtime::Handle::current(),
-            clock: Clock::start(),
             call_timeout,
             election_timeout,
             format: Mutex::default(),
+            shares: Default::default(),
         });
+        // The format decides the lifetime of the first session.
+        outside.ask_for_format(election_timeout.min(deadline - Instant::now())).await;
         outside.platform.spawn(Outside::learn_format(Arc::downgrade(&outside)));
         Ok(Caller { outside, groups: Arc::default() })
     }

@@ -3,29 +3,33 @@
 use std::future::poll_fn;
 use std::pin::Pin;
 use std::sync::Mutex;
-use std::sync::atomic::Ordering::Relaxed;
 use std::task::Poll;
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::join_all;
 use kontiki_core::{Index, NodeId, ReplicaId};
-use kontiki_driver::sessions::client::{Failure, NoAnswer, Retry};
+use kontiki_driver::protocol::FormatNumber;
+use kontiki_driver::sessions::client::{Client, Failure, NoAnswer, Retry};
 use kontiki_driver::sessions::{Answer, Outcome};
 use kontiki_driver::transfer::time_on_slow_link;
-use kontiki_grpc::CallerLimits;
 use kontiki_platform::Boxed;
 use tokio::time::{Instant, timeout_at};
 
 use super::{News, RemoteCaller};
 use crate::app::relay::Attempt;
 use crate::error::{NotExecuted, ReplicaDown};
-use crate::handle::sessions::{Proposal, Route, Unanswered};
+use crate::handle::sessions::{Proposal, Replies, Route, Unanswered};
 use crate::host::cluster::NoReply;
 use crate::host::messages::run::PackedRun;
 use crate::host::messages::{Absence, Reply, Request};
 use crate::status::GivenId;
 use crate::sync::lock;
+
+/// The lifetime of the session of a caller that is no member, in call timeouts, and its least value. Such a
+/// process may exit at any time without closing its session, but no retry comes after a call timeout.
+const LIFETIME_TIMEOUTS: u32 = 8;
+const LIFETIME_MIN: Duration = Duration::from_secs(60);
 
 type Results = Vec<Result<Answer, Unanswered>>;
 
@@ -33,11 +37,13 @@ type Results = Vec<Result<Answer, Unanswered>>;
 struct Journey<'a> {
     caller: &'a RemoteCaller,
     entries: Vec<Bytes>,
-    /// The time for which the entries may wait for others.
-    patience: Duration,
+    /// The time for which the entries may wait for a group commit.
+    linger: Duration,
     deadline: Instant,
     /// The hosts whose answers are awaited.
     asked: Mutex<Vec<NodeId>>,
+    /// The longest wait for `apply` that a replica has reported.
+    apply_wait: Mutex<Duration>,
 }
 
 /// The reasons why hosts have passed entries on.
@@ -52,8 +58,8 @@ struct Passes {
 }
 
 impl Route for RemoteCaller {
-    fn now(&self) -> kontiki_core::Instant {
-        self.origin.now()
+    fn call_timeout(&self) -> Duration {
+        self.origin.call_timeout()
     }
 
     fn root_clock_ms(&self) -> Option<u64> {
@@ -68,18 +74,30 @@ impl Route for RemoteCaller {
         self.origin.spawn(task);
     }
 
-    fn propose(
-        &self,
-        Proposal { entries, patience, deadline, .. }: Proposal,
-    ) -> Boxed<'_, Results> {
-        let journey =
-            Journey { caller: self, entries, patience, deadline, asked: Mutex::default() };
-        Box::pin(async move { journey.run().await })
+    fn propose(&self, Proposal { entries, linger, deadline, .. }: Proposal) -> Boxed<'_, Replies> {
+        let journey = Journey {
+            caller: self,
+            entries,
+            linger,
+            deadline,
+            asked: Mutex::default(),
+            apply_wait: Mutex::default(),
+        };
+        Box::pin(async move {
+            let results = journey.run().await;
+            Replies { results, apply_wait: *lock(&journey.apply_wait), indexes: Vec::new() }
+        })
     }
 
-    fn commands_max(&self) -> u64 {
-        // A node refuses the calls beyond its limit, and queries must find room too.
-        self.origin.host().map_or(CallerLimits::default().calls as u64 / 2, |_| u64::MAX)
+    fn session_lifetime(&self) -> Duration {
+        if self.origin.host().is_some() || self.origin.format() < FormatNumber::FIVE {
+            return Client::LIFETIME;
+        }
+        self.call_timeout().saturating_mul(LIFETIME_TIMEOUTS).clamp(LIFETIME_MIN, Client::LIFETIME)
+    }
+
+    fn can_close_sessions(&self) -> bool {
+        !self.origin.has_stopped() && self.origin.format() >= FormatNumber::FIVE
     }
 
     fn obstacle(&self) -> NotExecuted {
@@ -157,7 +175,6 @@ impl Journey<'_> {
             }
         }
         if results.iter().any(|result| matches!(result, Some(Ok(_)))) {
-            caller.is_unavailable.store(false, Relaxed);
             *lock(&caller.news) = News::Answered(Instant::now());
         }
         if results.iter().any(Option::is_none) {
@@ -243,8 +260,6 @@ impl Journey<'_> {
         }
         let reason = obstacle.or(delay).unwrap_or(NotExecuted::Unavailable);
         *lock(&self.caller.news) = News::Postponed(reason.clone());
-        // Either outcome ends the wait.
-        let _ = timeout_at(self.deadline, self.caller.wait_for_retry()).await;
         Unanswered::postponed(reason) // A replica may be starting or moving, so retry.
     }
 
@@ -286,11 +301,14 @@ impl Journey<'_> {
 
     fn request(&self, entries: &[Bytes]) -> Request {
         let RemoteCaller { group, app, ref origin, .. } = *self.caller;
-        let run = || PackedRun::new(entries, self.patience);
+        let run = || PackedRun::new(entries, self.linger);
         if origin.format().has_order_and_keys() {
             // The replica gives up a little earlier, so that its reason arrives in time.
             let time_left = (self.deadline - Instant::now()) / 32 * 31;
             let time_left_ms = time_left.as_millis().try_into().unwrap_or(u32::MAX);
+            if origin.format() >= FormatNumber::FIVE {
+                return Request::ProposeTimed { group, app, run: run(), time_left_ms };
+            }
             return Request::ProposeWithin { group, app, run: run(), time_left_ms };
         }
         match entries {
@@ -303,11 +321,16 @@ impl Journey<'_> {
     async fn ask(&self, host: NodeId, request: Request) -> Reply {
         let Self { caller, deadline, .. } = *self;
         let failed = |failure| Reply::Proposed(Attempt::Failed(failure), None);
-        let permit = caller.origin.permit(host, caller.group, request.entry_bytes(), deadline);
+        let permit = caller.origin.permit(host, &request, deadline);
         let Ok(_permit) = permit.await else {
             return failed(NoAnswer::Overloaded);
         };
         let reply = match timeout_at(deadline, caller.origin.ask(host, request)).await {
+            Ok(Ok(Reply::ProposedTimed(attempts, leader, wait))) => {
+                let mut longest = lock(&self.apply_wait);
+                *longest = wait.max(*longest);
+                Reply::ProposedRun(attempts, leader)
+            }
             Ok(Ok(reply)) => reply,
             Ok(Err(NoReply::TooLarge)) => failed(NoAnswer::TooLarge),
             Ok(Err(_)) | Err(_) => failed(NoAnswer::Unknown),

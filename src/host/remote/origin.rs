@@ -12,9 +12,8 @@ use tokio::time::error::Elapsed;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use super::serving;
-use super::shares::{Permit, Shares};
+use super::shares::{Permit, Shares, bytes_of_calls};
 use crate::app::Serving;
-use crate::clock::Clock;
 use crate::engine::link::deadline;
 use crate::error::NotExecuted;
 use crate::handle::sessions::Route;
@@ -48,24 +47,17 @@ pub(in crate::host) struct Outside {
     pub(super) transport: CallerTransport,
     pub(super) platform: Platform,
     pub(super) runtime: tokio::runtime::Handle,
-    pub(super) clock: Clock,
     pub(super) call_timeout: Duration,
     pub(super) election_timeout: Duration,
-    /// The format of the root, up to format 4. `None` until a node has answered.
+    /// The format of the root, up to format 5. `None` until a node has answered.
     pub(super) format: Mutex<Option<FormatNumber>>,
+    pub(super) shares: Shares,
 }
 
 impl Origin {
     /// Returns the cluster if this process is one of its hosts.
     pub(super) fn host(&self) -> Option<&Cluster> {
         if let Self::Host(host) = self { Some(&host.local.cluster) } else { None }
-    }
-
-    pub(super) fn now(&self) -> kontiki_core::Instant {
-        match self {
-            Self::Host(host) => host.local.cluster.root().link().clock.now(),
-            Self::Outside(outside) => outside.clock.now(),
-        }
     }
 
     pub(super) fn runtime(&self) -> &tokio::runtime::Handle {
@@ -90,11 +82,15 @@ impl Origin {
         self.host().is_some_and(|host| bytes > host.root().link().entry_bytes_max)
     }
 
-    pub(super) fn deadline(&self) -> Instant {
+    pub(super) fn call_timeout(&self) -> Duration {
         match self {
-            Self::Host(host) => host.local.cluster.root().link().deadline(),
-            Self::Outside(outside) => deadline(outside.call_timeout),
+            Self::Host(host) => host.local.cluster.root().link().call_timeout,
+            Self::Outside(outside) => outside.call_timeout,
         }
+    }
+
+    pub(super) fn deadline(&self) -> Instant {
+        deadline(self.call_timeout())
     }
 
     pub(super) fn election_timeout(&self) -> Duration {
@@ -184,16 +180,20 @@ impl Origin {
         }
     }
 
-    /// Waits for the right to send commands of this size. A caller outside has a connection of its own.
+    /// Waits for the right to send a proposal.
     pub(super) async fn permit(
         &self,
         node: NodeId,
-        group: GroupId,
-        bytes: usize,
+        request: &Request,
         deadline: Instant,
-    ) -> Result<Option<Permit>, Elapsed> {
-        let Self::Host(host) = self else { return Ok(None) };
-        timeout_at(deadline, host.shares.acquire(node, group, bytes)).await.map(Some)
+    ) -> Result<Permit, Elapsed> {
+        let bytes = request.entry_bytes();
+        let (shares, bytes) = match self {
+            Self::Host(host) => (&host.shares, bytes),
+            // A node limits the commands of a caller too, and refuses those beyond that limit.
+            Self::Outside(outside) => (&outside.shares, bytes.max(bytes_of_calls(request.calls()))),
+        };
+        timeout_at(deadline, shares.acquire(node, request.group(), bytes)).await
     }
 
     /// Sends a request, without a timeout. After an error, it may have been delivered.
@@ -227,26 +227,39 @@ impl Origin {
 }
 
 impl Outside {
-    /// Asks for the format of the root, until that is format 4 or the caller is dropped.
+    /// Asks for the format of the root, until that is the newest one or the caller is dropped.
     pub(super) async fn learn_format(caller: Weak<Self>) {
         while let Some(this) = caller.upgrade() {
-            let asking = async { this.ask(this.any_node()?, &Request::Format).await.ok() };
-            let answer = match timeout(this.election_timeout, asking).await {
-                Ok(Some(Reply::Format(Some(true)))) => Some(FormatNumber::FOUR),
-                Ok(Some(Reply::Format(Some(false)))) => Some(FormatNumber::THREE),
-                Ok(Some(Reply::Invalid(_))) => Some(FormatNumber::THREE), // The request came with format 4.
-                _ => None,
-            };
-            let known = answer.max(*lock(&this.format));
-            *lock(&this.format) = known;
-            let pause = match known {
-                Some(FormatNumber::FOUR) => return,
+            let pause = match *lock(&this.format) {
+                Some(FormatNumber::NEWEST) => return,
                 Some(_) => this.election_timeout,
                 None => this.election_timeout / 50,
             };
             drop(this);
             sleep(pause).await;
+            let Some(this) = caller.upgrade() else { return };
+            this.ask_for_format(this.election_timeout).await;
         }
+    }
+
+    pub(super) async fn ask_for_format(&self, time_max: Duration) {
+        let asking = async {
+            let node = self.any_node()?;
+            let reply = match self.ask(node, &Request::FormatNumber).await.ok()? {
+                Reply::Invalid(_) => self.ask(node, &Request::Format).await.ok()?,
+                reply => reply,
+            };
+            match reply {
+                Reply::FormatNumber(number) => number.map(FormatNumber),
+                Reply::Format(Some(true)) => Some(FormatNumber::FOUR),
+                // The earlier request came with format 4.
+                Reply::Format(Some(false)) | Reply::Invalid(_) => Some(FormatNumber::THREE),
+                _ => None,
+            }
+        };
+        let answer = timeout(time_max, asking).await.ok().flatten();
+        let mut known = lock(&self.format);
+        *known = answer.map(|it| it.clamp(FormatNumber::THREE, FormatNumber::NEWEST)).max(*known);
     }
 
     fn any_node(&self) -> Option<NodeId> {

@@ -7,7 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use kontiki_core::GroupId;
 use kontiki_driver::codec::decode;
-use kontiki_driver::protocol::Registered;
+use kontiki_driver::protocol::{FormatNumber, Registered};
 use kontiki_driver::sessions::client::NoAnswer;
 use kontiki_grpc::{CallerLimits, GrpcTransport};
 use kontiki_platform::Boxed;
@@ -16,7 +16,6 @@ use tokio::time::{timeout, timeout_at};
 use crate::app::Service;
 use crate::app::querying::Queried;
 use crate::app::relay::{Attempt, Relay, Relayed, Sender};
-use crate::engine::batching::WAIT_MAX;
 use crate::engine::reads::Consistency;
 use crate::host::cluster::Cluster;
 use crate::host::error::HostError;
@@ -25,6 +24,7 @@ use crate::host::groups::search::{self, Search};
 use crate::host::groups::status::could_not_start;
 use crate::host::messages::{Absence, Reply, Request, run};
 use crate::host::replicas::LocalHost;
+use kontiki_driver::sessions::linger::LINGER_MAX;
 
 /// Serves the callers that are no members. It does not keep the node running.
 #[derive(Debug)]
@@ -70,11 +70,18 @@ impl CallerService {
 
     async fn answer(&self, request: Request) -> Option<Reply> {
         let Served { root, host } = self.node.get()?;
+        let format = root.upgrade()?.format_for_calls();
         Some(match (request.group(), host) {
-            _ if matches!(request, Request::Format) => Reply::Format(
-                root.upgrade()?.format_for_calls().map(|format| format.has_order_and_keys()),
-            ),
-            (GroupId::ROOT, _) => answer_with(&*root.upgrade()?, Sender::Outside, request).await,
+            _ if matches!(request, Request::Format) => {
+                Reply::Format(format.map(FormatNumber::has_order_and_keys))
+            }
+            _ if matches!(request, Request::FormatNumber) => {
+                Reply::FormatNumber(format.map(|format| format.0))
+            }
+            (GroupId::ROOT, _) => {
+                let format = format.unwrap_or_default();
+                answer_with(&*root.upgrade()?, Sender::Outside, format, request).await
+            }
             (_, Some(host)) => answer_on_host(&*host.upgrade()?, Sender::Outside, request).await,
             (_, None) => Reply::Absence(Some(Absence::NoGroup)),
         })
@@ -103,13 +110,20 @@ pub(in crate::host) async fn answer_on_host(
         Ok(_) if local.table.is_remnant(request.group()) => {
             Reply::Refused(HostError::NoGroup(request.group()).to_string())
         }
-        Ok(replica) => answer_with(&*replica.service, sender, request).await,
+        Ok(replica) => {
+            answer_with(&*replica.service, sender, local.cluster.registry().format(), request).await
+        }
         Err(HostError::Failed { reason, .. }) => request.reply_if_down(could_not_start(&reason)),
         Err(error) => Reply::Refused(error.to_string()),
     }
 }
 
-async fn answer_with(replica: &dyn Relay, sender: Sender, request: Request) -> Reply {
+async fn answer_with(
+    replica: &dyn Relay,
+    sender: Sender,
+    format: FormatNumber,
+    request: Request,
+) -> Reply {
     let link = replica.session().link();
     if let Some(down) = link.down() {
         return request.reply_if_down(down.reason);
@@ -120,28 +134,35 @@ async fn answer_with(replica: &dyn Relay, sender: Sender, request: Request) -> R
     if is_leaderless {
         link.requests.ring(); // A replica with a caller does not wait for its turn to wake.
     }
-    let propose = async |app, (entries, patience), time_left| {
-        replica.propose(Relayed { sender, app, entries, patience, time_left }).await
+    let propose = async |app, (entries, linger), time_left| {
+        replica.propose(Relayed { sender, app, entries, linger, format, time_left }).await
     };
     let invalid = || Reply::Invalid("the lengths of its commands are wrong".to_owned());
+    let is_timed = matches!(request, Request::ProposeTimed { .. });
     match request {
         _ if request.is_proposal() && is_leaderless => {
             Reply::Proposed(Attempt::Failed(NoAnswer::NoLeader), None)
         }
         Request::Propose { app, entry, .. } => {
-            let mut attempts = propose(app, (vec![entry], WAIT_MAX), None).await;
+            let (mut attempts, _) = propose(app, (vec![entry], LINGER_MAX), None).await;
             let attempt = attempts.pop().expect("the entry has a result");
             Reply::Proposed(attempt.before_format_4(), leader())
         }
         Request::ProposeRun { app, run, .. } => {
             let Some(run) = run.unpack() else { return invalid() };
-            let attempts = propose(app, run, None).await.into_iter().map(Attempt::before_format_4);
+            let attempts =
+                propose(app, run, None).await.0.into_iter().map(Attempt::before_format_4);
             Reply::ProposedRun(run::fitting(attempts.collect()), leader())
         }
-        Request::ProposeWithin { app, run, time_left_ms, .. } => {
+        Request::ProposeWithin { app, run, time_left_ms, .. }
+        | Request::ProposeTimed { app, run, time_left_ms, .. } => {
             let Some(run) = run.unpack() else { return invalid() };
             let time_left = Some(Duration::from_millis(time_left_ms.into()));
-            Reply::ProposedRun(run::fitting(propose(app, run, time_left).await), leader())
+            let (attempts, apply_wait) = propose(app, run, time_left).await;
+            if is_timed {
+                return Reply::ProposedTimed(run::fitting(attempts), leader(), apply_wait);
+            }
+            Reply::ProposedRun(run::fitting(attempts), leader())
         }
         Request::Query { call, .. }
             if is_leaderless && !matches!(call.consistency, Consistency::Stale { .. }) =>
@@ -153,6 +174,7 @@ async fn answer_with(replica: &dyn Relay, sender: Sender, request: Request) -> R
         }
         Request::Absence(_) => Reply::Absence(None),
         Request::Format => Reply::Format(None),
+        Request::FormatNumber => Reply::FormatNumber(None),
     }
 }
 

@@ -8,6 +8,7 @@ use std::sync::{Arc, Mutex};
 
 use kontiki_core::{GroupId, NodeId};
 use kontiki_driver::threshold::Threshold;
+use kontiki_grpc::CallerLimits;
 use tokio::sync::oneshot;
 
 use crate::sync::lock;
@@ -19,7 +20,13 @@ const BYTES_MAX: Threshold = Threshold { usual: 32 << 20, shrunk: 2 << 20 };
 const CALL_BYTES_MIN: usize = 8 << 10;
 const HELD_PER_FREE: usize = 3;
 
-/// The calls of this host to each host.
+/// Returns the size that so many commands of a caller that is no member count as. The default limit of a
+/// node then has room for a further batch of 1,024 commands, and for queries.
+pub(super) fn bytes_of_calls(calls: usize) -> usize {
+    calls * (BYTES_MAX.get() / (CallerLimits::default().calls / 8 * 5))
+}
+
+/// The calls of this process to each host.
 #[derive(Default)]
 pub(super) struct Shares(Mutex<BTreeMap<NodeId, Arc<Mutex<Connection>>>>);
 

@@ -137,7 +137,7 @@ impl MachineService {
     async fn execute(&self, command: Bytes) -> Result<Bytes, ExecuteError> {
         let deadline = self.session.link().deadline();
         self.admit(&command, deadline).await?;
-        self.session.batches.execute(command, deadline).await
+        self.session.sender.execute_bytes(command, deadline).await
     }
 
     async fn activate_version(&self, version: u32) -> Result<(), ActivateError> {

@@ -6,7 +6,7 @@ use kontiki_core::Lease;
 use kontiki_driver::trace::Sink;
 
 use super::Builder;
-use crate::engine::config::Callers;
+use kontiki_driver::sessions::linger::Callers;
 
 /// Timeouts and limits.
 impl Builder {

@@ -64,7 +64,7 @@ fn an_entry_gets_the_label_the_clock_and_the_secret_of_the_replica() {
     let sent = entry::<Release<_, 9>>(Guarded::Delete { key: 1, if_version: None }, u64::MAX);
     assert_eq!(rewrite::<Own>(sent), Ok(entry::<Own>(Plain::Delete { key: 1 }, 77)));
     let open = Frame { clock_ms: u64::MAX, request: Request::Open { lifetime_ms: u64::MAX } };
-    let opening = SecretOpening { clock_ms: 77, secret: 9 }.encode();
+    let opening = SecretOpening::new(77, 9, u64::MAX).encode();
     assert_eq!(rewrite::<Own>(open.encode()), Ok(opening.clone()));
     assert_eq!(rewrite_frame(&open.encode(), STAMP).ok(), Some(opening));
 }
@@ -81,7 +81,7 @@ fn a_caller_can_neither_name_the_session_of_a_member_nor_choose_a_secret() {
     assert_eq!(rewrite::<Own>(forged.encode_after(prepared.label())), refusal);
     assert_eq!(rewrite_frame(&forged.encode(), STAMP).map_err(|error| error.to_string()), refusal);
 
-    let chosen = SecretOpening { clock_ms: 0, secret: 1 }.encode();
+    let chosen = SecretOpening::new(0, 1, u64::MAX).encode();
     assert!(rewrite_frame(&chosen, STAMP).is_err());
     assert!(rewrite::<Own>(chosen).is_err());
 }

@@ -236,6 +236,14 @@ impl<F: Failure> Call<F> {
         self.commands.len()
     }
 
+    /// Returns the outcomes from this position on, up to the first open command.
+    pub(super) fn outcomes_from(&self, first: usize) -> impl Iterator<Item = &Result<Outcome, F>> {
+        self.commands[first..].iter().map_while(|command| match command {
+            Progress::Ended(outcome) => Some(outcome),
+            Progress::Open | Progress::InDoubt => None,
+        })
+    }
+
     pub(super) fn is_in_doubt(&self) -> bool {
         self.commands.iter().any(Progress::is_in_doubt)
     }

@@ -17,9 +17,11 @@ use crate::commands::engine::service::{TABLES, scattered};
 
 /// The room for the pages that a flush copies. The manual's figure is for far larger flushes.
 const FLUSH_BYTES: u64 = 1 << 20;
-/// The number of commands that a member proposes of a new load, and of any load.
+/// The most commands of one session in flight, and those of other processes at which a replica refuses more.
+const WINDOW_MAX: Threshold<u64> = Threshold { usual: 16_384, shrunk: 256 };
+const RELAYED_MAX: Threshold<u64> = Threshold { usual: 65_536, shrunk: 256 };
+/// The least limit that a measured `apply` is checked against. A session may have so many commands of a new load.
 const FIRST_WINDOW: Threshold<u64> = Threshold { usual: 1024, shrunk: 64 };
-const WINDOW_MAX: Threshold<u64> = Threshold { usual: 65_536, shrunk: 256 };
 /// The room in a backlog for the entries that the nodes propose themselves.
 const CONTROL_ENTRIES: u64 = 64;
 
@@ -62,10 +64,13 @@ fn check_backlog(cluster: &Cluster, statuses: &[(GroupId, Status)]) {
     }
     let in_time = |each| (cluster.plan.call_time() / 16).div_duration_f64(each) as u64;
     let facts = cluster.facts();
-    let window = facts.command_time.map_or(u64::MAX, in_time);
-    let window = window.clamp(FIRST_WINDOW.get(), WINDOW_MAX.get());
-    let proposers = if facts.has_one_proposer { 1 } else { cluster.world.machines().len() as u64 };
-    let backlog_max = proposers * window + CONTROL_ENTRIES;
+    let machines = cluster.world.machines().len() as u64;
+    let commands_max = match facts.command_time.map(in_time) {
+        Some(window) => machines * window.clamp(FIRST_WINDOW.get(), WINDOW_MAX.get()),
+        None if facts.has_one_proposer => WINDOW_MAX.get(),
+        None => machines * WINDOW_MAX.get().max(RELAYED_MAX.get()),
+    };
+    let backlog_max = commands_max + CONTROL_ENTRIES;
     for (group, (committed, applied)) in progress {
         let backlog = committed.saturating_sub(applied);
         assert!(backlog <= backlog_max, "group {group} has {backlog} entries to apply");
