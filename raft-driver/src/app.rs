@@ -24,30 +24,14 @@
 
 mod any;
 mod command;
-mod comparison;
-mod completeness;
-mod digest;
-mod duties;
+mod contract;
+mod copies;
 mod entry;
-mod fidelity;
-mod format;
 mod group;
-mod image;
-mod keys;
 mod listing;
 mod outside;
-mod pauses;
-mod query;
-mod registry;
-mod rejections;
 mod replica;
-mod runner;
-mod sample;
-mod savepoint;
-mod skips;
-mod standby;
-mod steps;
-mod timers;
+mod snapshot;
 
 use std::time::Duration;
 
@@ -58,39 +42,39 @@ use crate::codec::Encoding;
 use crate::sessions::Context;
 
 use crate::tables::{Prefetch, Tables};
+use crate::timers::Timers;
+pub(crate) use crate::values::fidelity::encode_row;
+pub use contract::query::{Queries, Query};
 pub(crate) use entry::{fired_at, head_in};
-pub(crate) use fidelity::encode_row;
-pub use query::{Queries, Query};
-pub use runner::{Runner, View};
-pub use timers::{TimerId, Timers};
+pub use replica::runner::{Runner, View};
 
 /// The interface between a [`Runner`] and the engine or the simulator. It is not a stable API.
 pub mod protocol {
     pub use super::any::{AnyApp, AppType};
     pub use super::command::{Prepared, Response, command_of, decode_command, decode_response};
-    pub use super::comparison::{Divergence, Remedy, Standing};
-    pub use super::digest::Fingerprint;
-    pub use super::duties::{Activation, is_active};
+    pub use super::contract::query::{AnyQuery, decode_value, encode_value};
+    pub use super::entry::format::{Format, FormatNumber, NEWEST_FORMAT_NUMBER};
     pub use super::entry::{
         Control, FirstPart, Roster, admit_key, has_key, ids_in, is_command, is_in_format_4,
     };
-    pub use super::format::{Format, FormatNumber, NEWEST_FORMAT_NUMBER};
+    pub use super::group::comparison::{Divergence, Remedy, Standing};
+    pub use super::group::keys::{KeyRefusal, is_valid_key};
+    pub use super::group::registry::{Directive, Directives, Registered, Registration, Registry};
+    pub use super::group::skips::{Skip, SkipVote};
     pub use super::group::{Founding, Phase};
-    pub use super::image::Image;
-    pub use super::keys::{KeyRefusal, is_valid_key};
     pub use super::listing::{Listed, StateSink, list_state};
     pub use super::outside::{Stamp, rewrite_entry, rewrite_frame, without_panic};
-    pub use super::query::{AnyQuery, decode_value, encode_value};
-    pub use super::registry::{Directive, Directives, Registered, Registration, Registry};
+    pub use super::replica::duties::{Activation, is_active};
+    pub use super::replica::runner::Host;
     pub use super::replica::{AbortNote, Executed, Overview, PROMISES_MAX, RejectReply, Replica};
-    pub use super::runner::Host;
-    pub use super::skips::{Skip, SkipVote};
+    pub use super::snapshot::Image;
     pub use crate::source_reader::SourceReader;
     pub use crate::tables::database::{
         Change, Database, Direction, Saving, Store, StoreView, StoredRows, Use,
     };
     pub use crate::tables::rows::Blob;
     pub use crate::tables::stream::Incoming;
+    pub use crate::values::digest::Fingerprint;
 }
 
 /// The state of a replicated service, and the effect of each command on it.

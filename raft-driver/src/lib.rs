@@ -39,12 +39,14 @@ pub mod start;
 pub mod tables;
 #[doc(hidden)]
 pub mod threshold;
+mod timers;
 pub mod trace;
 pub mod transfer;
+mod values;
 mod waiters;
 
 pub use app::protocol;
-pub use app::{App, Queries, Query, Rejected, Runner, TimerId, Timers, View};
+pub use app::{App, Queries, Query, Rejected, Runner, View};
 pub use applier::{
     Answer, Applier, Captured, TaskError, TaskOutput, TaskResult, describe, preview,
 };
@@ -55,3 +57,4 @@ pub use driver::{
 };
 pub use machine::{Applied, StateMachine};
 pub use snapshot::build_snapshot;
+pub use timers::{TimerId, Timers};

@@ -15,14 +15,14 @@ use tracing::span::EnteredSpan;
 
 use super::App;
 use super::command::{check_complete, encode_response};
-use super::digest::{Rules, Summary, Survey};
 use super::entry::Label;
-use super::fidelity::Original;
-use super::format::Format;
+use super::entry::format::Format;
 use crate::codec::{CodecError, Encoding};
 use crate::sessions::Context;
 use crate::tables::rows::Rows;
 use crate::tables::{Prefetch, Tables};
+use crate::values::digest::{Rules, Summary, Survey};
+use crate::values::fidelity::Original;
 
 /// The state of any [`App`].
 #[expect(private_interfaces, reason = "only this crate calls the methods")]

@@ -1,21 +1,23 @@
 //! Encodes and decodes commands and responses, so that nothing in them is lost on the way.
 
+mod sample;
+
 use bytes::Bytes;
 use kontiki_core::Index;
 
-use super::completeness::check_kept;
-use super::digest::{Digest, Rules, Summary, Survey};
+use super::entry::format::Format;
 use super::entry::{Command, Contents, Label, admit_key, key_prefix};
-use super::fidelity::Original;
-use super::format::Format;
-use super::keys::{CommandKey, Fingerprint};
+use super::group::keys::{CommandKey, Fingerprint};
 use super::{App, Rejected};
 use crate::codec::{CodecError, Encoding, decode};
 use crate::sessions::Head;
 use crate::sessions::client::Commands;
+use crate::values::completeness::check_kept;
+use crate::values::digest::{Digest, Rules, Summary, Survey};
+use crate::values::fidelity::Original;
 
 /// The first byte of the response to a command that panicked. Its index follows. Other responses
-/// begin with the tag of their encoding, or are a [`KeyRefusal`](super::keys::KeyRefusal).
+/// begin with the tag of their encoding, or are a [`KeyRefusal`](super::group::keys::KeyRefusal).
 const PANICKED: u8 = 0xff;
 /// The first byte of a response that would not come back as it was. The reason follows.
 const UNREADABLE: u8 = 0xfe;
@@ -95,7 +97,7 @@ impl Prepared {
         }
     }
 
-    /// Gives the command a [valid](super::keys::is_valid_key) key. Its group must have format 4.
+    /// Gives the command a [valid](super::group::keys::is_valid_key) key. Its group must have format 4.
     ///
     /// # Errors
     /// Serde cannot serialize the command.

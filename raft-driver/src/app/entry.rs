@@ -15,18 +15,20 @@
 //! group is [converted](Control::Convert). Releases that know format 2 stop at a later entry.
 //! From format 4 on, any entry of a format begins that format.
 
+pub(super) mod format;
+
 use bytes::{Buf, Bytes};
 use kontiki_core::{Entry, Index, Membership, Payload};
 use serde::{Deserialize, Serialize};
 
-use super::digest::Digest;
-use super::format::FormatNumber;
-use super::keys::{CommandKey, set_verdict};
-use super::registry::Registration;
-use super::skips::SkipVote;
+use super::group::keys::{CommandKey, set_verdict};
+use super::group::registry::Registration;
+use super::group::skips::SkipVote;
 use crate::codec::{CodecError, Encoding, decode, encode};
 use crate::sessions::client::CommandId;
 use crate::sessions::{Frame, Head, Order, SecretOpening};
+use crate::values::digest::Digest;
+use format::FormatNumber;
 
 const MAGIC: [u8; 2] = [0xf5, b'K'];
 const COMMAND: u8 = 1;

@@ -6,7 +6,13 @@
 //!     └──▶ Unconverted ────────────────────────────────────▲
 //!       an entry of format 1      Convert, once all members have reported
 //! ```
-//! A founded group has [format](super::format) 2 or a later one.
+//! A founded group has [format](super::entry::format) 2 or a later one.
+
+pub(super) mod comparison;
+pub(super) mod keys;
+pub(super) mod registry;
+pub(super) mod rejections;
+pub(super) mod skips;
 
 use std::collections::BTreeMap;
 use std::io::{self, Read};
@@ -14,11 +20,11 @@ use std::io::{self, Read};
 use kontiki_core::Entry;
 use serde::{Deserialize, Serialize};
 
+use super::entry::format::{Format, FormatNumber};
 use super::entry::{Control, FirstPart, Label, origin_in};
-use super::format::{Format, FormatNumber};
-use super::keys::Keys;
-use super::registry::Registry;
-use super::rejections::Rejections;
+use keys::Keys;
+use registry::Registry;
+use rejections::Rejections;
 
 /// The gap in terms that counts as a restore if a check names no origin, as before format 5. A founder that
 /// restores late causes such a gap too, but those entries must keep the effect that they have had.

@@ -9,7 +9,7 @@ use rmpv::Value;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::entry::{Command, Contents, Control, has_magic};
-use super::image::read_head;
+use super::snapshot::read_head;
 use crate::codec::Encoding;
 use crate::sessions::Frame;
 use crate::tables::key::KeyType;

@@ -11,13 +11,13 @@ use bytes::Bytes;
 
 use super::App;
 use super::command::Prepared;
-use super::completeness::check_kept;
+use super::entry::format::Format;
 use super::entry::{Command, Label};
-use super::format::Format;
-use super::keys::CommandKey;
+use super::group::keys::CommandKey;
 use crate::applier::describe;
 use crate::codec::{CodecError, Encoding};
 use crate::sessions::{Frame, Head, Request, SecretOpening, is_secret};
+use crate::values::completeness::check_kept;
 
 /// The parts of an entry that come from the replica.
 #[derive(Clone, Copy, Debug)]

@@ -186,15 +186,16 @@ fn a_command_whose_panic_does_not_repeat_is_executed() {
 #[test]
 fn a_savepoint_is_bounded_by_the_size_of_the_state() {
     use any::{ResponseHash, Step};
-    use savepoint::{BYTES_MIN, Savepoint};
+    use copies::savepoint::{BYTES_MIN, Savepoint};
     let mut state = Numbers::default();
     let mut savepoint = Savepoint::new(&state, 0, None).expect("encodable");
     let (context, append) = (Context::default(), encoded(&Command::Append(1)));
     for sum in 1..=5000_u64 {
         state.numbers.push(1);
-        let response = ResponseHash::of(digest::Rules::Fields, &sum).expect("a number");
+        let response =
+            ResponseHash::of(crate::values::digest::Rules::Fields, &sum).expect("a number");
         savepoint.add(Step::Command(Encoding::Bincode, response), &context, &append);
-        savepoint.renew(&state, 0, &pauses::Pauses::default());
+        savepoint.renew(&state, 0, &copies::pauses::Pauses::default());
         assert!(savepoint.len_bytes() <= BYTES_MIN);
     }
     assert_eq!(savepoint.rebuild().expect("decodable").typed::<Numbers>().numbers, state.numbers);

@@ -1,4 +1,4 @@
-//! Names a command that ends the process, and [skips](crate::app::skips) it at the request of an operator.
+//! Names a command that ends the process, and [skips](crate::app::group::skips) it at the request of an operator.
 //!
 //! Such a command, for example a huge allocation, runs again at each start. It follows the last check on
 //! which this node has reported, so only the replay of those commands is *watched*: each is noted before it
@@ -9,7 +9,7 @@ use std::ops::RangeInclusive;
 use kontiki_core::{GroupId, Index};
 
 use super::Replica;
-use crate::app::skips::{Skip, Skips};
+use crate::app::group::skips::{Skip, Skips};
 
 /// A note that outlives the process.
 pub trait AbortNote: Send + Sync {

@@ -4,15 +4,15 @@ use kontiki_core::{Entry, Index};
 
 use super::Replica;
 use crate::app::any::AnyApp;
-use crate::app::comparison::Remedy;
-use crate::app::digest::Survey;
+use crate::app::entry::format::Format;
 use crate::app::entry::{Control, Digests, Roster};
-use crate::app::format::Format;
+use crate::app::group::comparison::Remedy;
+use crate::app::group::rejections::Rejection;
 use crate::app::group::{Group, Phase};
-use crate::app::image::check_version;
-use crate::app::rejections::Rejection;
+use crate::app::snapshot::check_version;
 use crate::codec::CodecError;
 use crate::sessions::Outcome;
+use crate::values::digest::Survey;
 
 /// The outcomes of a control entry.
 pub(super) const EFFECTIVE: Outcome = Outcome::Ticked;

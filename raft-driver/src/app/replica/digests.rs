@@ -8,12 +8,12 @@ use std::time::Duration;
 use kontiki_core::Index;
 
 use super::Replica;
+use super::runner::View;
 use crate::app::any::AnyApp;
-use crate::app::comparison::{Own, Remedy};
-use crate::app::digest::{Rules, Survey};
-use crate::app::runner::View;
-use crate::app::savepoint::Savepoint;
-use crate::app::standby::{Finding, Standby};
+use crate::app::copies::savepoint::Savepoint;
+use crate::app::copies::standby::{Finding, Standby};
+use crate::app::group::comparison::{Own, Remedy};
+use crate::values::digest::{Rules, Survey};
 
 /// The most checks that wait for their digest: those of the last reports in the log at the start,
 /// and the newest one.

@@ -11,19 +11,19 @@ use super::aborts::Aborts;
 use crate::app::Rejected;
 use crate::app::any::{AnyApp, Call, Execution, ResponseHash, Step};
 use crate::app::command::panic_response;
-use crate::app::digest::{Rules, Survey};
+use crate::app::copies::pauses::Pauses;
+use crate::app::copies::savepoint::Savepoint;
+use crate::app::entry::format::Format;
 use crate::app::entry::{Command, Label};
-use crate::app::format::Format;
+use crate::app::group::skips::Skips;
 use crate::app::group::{Group, Phase};
-use crate::app::image::CONVERT_FIRST;
 use crate::app::outside::without_panic;
-use crate::app::pauses::Pauses;
-use crate::app::savepoint::Savepoint;
-use crate::app::skips::Skips;
+use crate::app::snapshot::CONVERT_FIRST;
 use crate::applier::describe;
 use crate::codec::{CodecError, Encoding, encode};
 use crate::sessions::Context;
 use crate::tables::rows::Rows;
+use crate::values::digest::{Rules, Survey};
 
 /// The most shapes of commands that are remembered as complete. Others are checked each time.
 const SHAPES_MAX: usize = 1024;

@@ -9,13 +9,13 @@ use kontiki_core::Index;
 use super::Replica;
 use super::control::{EFFECTIVE, IGNORED};
 use crate::app::any::AnyApp;
-use crate::app::digest::{Digest, Rules, Survey};
 use crate::app::entry::FirstPart;
-use crate::app::format::Format;
+use crate::app::entry::format::Format;
 use crate::app::group::{Founding, Group};
-use crate::app::image::{Capture, Image, check_version};
+use crate::app::snapshot::{Capture, Image, check_version};
 use crate::codec::CodecError;
 use crate::sessions::Outcome;
+use crate::values::digest::{Digest, Rules, Survey};
 
 /// The facts about the state with which this node was started.
 pub(super) struct First {

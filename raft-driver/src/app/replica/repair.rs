@@ -7,10 +7,10 @@ use kontiki_core::Index;
 
 use super::Replica;
 use crate::app::any::AnyApp;
-use crate::app::comparison::{Remedy, Standing};
-use crate::app::format::Format;
+use crate::app::entry::format::Format;
 use crate::app::group::Group;
-use crate::app::image::Image;
+use crate::app::group::comparison::{Remedy, Standing};
+use crate::app::snapshot::Image;
 use crate::codec::CodecError;
 
 impl<A: AnyApp + ?Sized> Replica<A> {

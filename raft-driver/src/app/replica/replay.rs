@@ -5,8 +5,8 @@
 
 use kontiki_core::Index;
 
-use crate::app::comparison::Comparison;
 use crate::app::entry::{Control, Digests};
+use crate::app::group::comparison::Comparison;
 
 /// The reports in the log at the start.
 #[derive(Debug, Default)]

@@ -13,11 +13,11 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use kontiki_core::{Index, ReplicaId};
 
 use super::Replica;
+use super::runner::Host;
 use crate::app::any::AnyApp;
-use crate::app::comparison::Standing;
-use crate::app::format::{Format, FormatNumber};
+use crate::app::entry::format::{Format, FormatNumber};
+use crate::app::group::comparison::Standing;
 use crate::app::group::{Group, Phase};
-use crate::app::runner::Host;
 use crate::app::{Rejected, View};
 use crate::codec::CodecError;
 use crate::tables::database::{Checkpoint, Database, Loaded, Saveable, Saving, Use};

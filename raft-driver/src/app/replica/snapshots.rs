@@ -5,17 +5,17 @@ use std::sync::Arc;
 
 use kontiki_core::Index;
 
+use super::runner::{Host, WeakView};
 use super::{Executor, Replica};
 use crate::app::any::{AnyApp, attach};
-use crate::app::comparison::Standing;
-use crate::app::digest::Survey;
-use crate::app::format::FormatNumber;
-use crate::app::image::{Capture, Image, later};
-use crate::app::runner::{Host, WeakView};
-use crate::app::savepoint::Savepoint;
+use crate::app::copies::savepoint::Savepoint;
+use crate::app::entry::format::FormatNumber;
+use crate::app::group::comparison::Standing;
+use crate::app::snapshot::{Capture, Image, later};
 use crate::codec::CodecError;
 use crate::tables::rows::Contents;
 use crate::tables::stream;
+use crate::values::digest::Survey;
 
 impl<A: AnyApp + ?Sized> Replica<A> {
     /// Returns a snapshot.

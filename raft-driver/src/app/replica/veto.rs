@@ -1,4 +1,4 @@
-//! Asks the other replicas before a command that has panicked is [rejected](crate::app::rejections).
+//! Asks the other replicas before a command that has panicked is [rejected](crate::app::group::rejections).
 //!
 //! **A replica that has executed the command vetoes its rejection**, because it may have acknowledged results
 //! that depend on it. A replica that has not reached the command consents, and then skips it.
@@ -7,7 +7,7 @@ use bytes::{Buf, Bytes};
 use kontiki_core::Index;
 
 use super::Replica;
-use crate::app::comparison::Standing;
+use crate::app::group::comparison::Standing;
 
 /// The most commands that a replica promises to skip, and so the most in one request.
 #[doc(hidden)]

@@ -218,7 +218,7 @@ fn long_pauses_cause_one_warning() {
     // With only one subscriber, tracing asks the thread that reaches an event first whether it is wanted.
     let _second = tracing::Dispatch::new(Advice(Arc::default()));
     let _subscribed = tracing::subscriber::set_default(Advice(Arc::clone(&warnings)));
-    let mut pauses = pauses::Pauses::default();
+    let mut pauses = copies::pauses::Pauses::default();
     pauses.host = Some(Arc::new(IdleHost));
     let counts = [100, 101, 5000].map(|pause_ms| {
         pauses.measure(|| NOW.set(NOW.get() + Duration::from_millis(pause_ms)));
@@ -233,7 +233,7 @@ fn a_state_with_tables_hears_once_that_it_has_no_standby_and_is_never_advised_on
     let _second = tracing::Dispatch::new(Advice(Arc::default()));
     let _subscribed = tracing::subscriber::set_default(Advice(Arc::clone(&warnings)));
     let counts = [false, true, true].map(|wants_standby| {
-        let mut pauses = pauses::Pauses::with_tables(wants_standby);
+        let mut pauses = copies::pauses::Pauses::with_tables(wants_standby);
         pauses.host = Some(Arc::new(IdleHost));
         pauses.measure(|| NOW.set(NOW.get() + Duration::from_secs(1)));
         warnings.load(Ordering::SeqCst)

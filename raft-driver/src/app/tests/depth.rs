@@ -28,7 +28,7 @@ fn survives_all_depths<const IS_BINCODE: bool>() {
     let mut log = Log::founded(Trie::<IS_BINCODE>::default());
     let mut node = Node::new(1, Trie::<IS_BINCODE>::default());
     let mut snapshot_at = |len| {
-        node.execute(&mut log, (len, "x".repeat(savepoint::BYTES_MIN)));
+        node.execute(&mut log, (len, "x".repeat(copies::savepoint::BYTES_MIN)));
         log.check();
         node.follow(&log);
         node.snapshot()

@@ -59,7 +59,7 @@ impl<const IS_CLONED: bool> App for Tickets<IS_CLONED> {
 fn renewed() -> (Log, Node<Tickets<false>>) {
     let mut log = Log::founded(Tickets::<false>::default());
     let mut node = Node::new(1, Tickets::default());
-    node.execute(&mut log, Change::Ballast("x".repeat(savepoint::BYTES_MIN)));
+    node.execute(&mut log, Change::Ballast("x".repeat(copies::savepoint::BYTES_MIN)));
     (log, node)
 }
 

@@ -143,7 +143,7 @@ fn all_of_a_snapshot_is_checked() {
 fn undoing_a_panic_changes_no_value() {
     let (mut log, mut node) = (Log::founded(Shop::default()), node::<Shop>());
     log.command::<Shop>(Step::Pay);
-    for _ in 0..savepoint::BYTES_MIN / 32 {
+    for _ in 0..copies::savepoint::BYTES_MIN / 32 {
         log.command::<Shop>(Step::Write(1));
     }
     assert!(matches!(node.execute(&mut log, Step::Panic), Response::Panicked(_)));

@@ -6,7 +6,7 @@ use serde::Serializer;
 use serde::ser::{SerializeSeq, SerializeTuple};
 
 use super::*;
-use crate::app::digest::{Rules, Survey};
+use crate::values::digest::{Rules, Survey};
 
 const RULES: [Rules; 3] = [Rules::Format2, Rules::Fields, Rules::Comparison { version: 2 }];
 

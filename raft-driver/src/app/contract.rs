@@ -1,0 +1,3 @@
+//! The interface that an application implements.
+
+pub(super) mod query;

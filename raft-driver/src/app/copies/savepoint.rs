@@ -1,0 +1,309 @@
+//! Undoes a command that has panicked. A panic may leave the state half changed, and differently on
+//! each node, so the state is rebuilt:
+//!
+//! ```text
+//!   savepoint (the encoded state, a copy, or the standby) ──▶ steps since then ──▶ state before the panic
+//! ```
+//! Invariants:
+//! - An encoded state becomes the savepoint only after it was decoded and found equal. For a large state,
+//!   another thread does that, and the capture is mostly that of a snapshot.
+//! - A rebuilt state has given the first response to each step, and has had the last digest at its check.
+//!   Otherwise the replica stops, and its log keeps the acknowledged commands.
+
+mod copy;
+
+use std::mem;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use bytes::Bytes;
+use kontiki_core::Index;
+
+use super::pauses::Pauses;
+use super::standby::{Batch, Standby};
+use super::steps::{self, Steps};
+use crate::app::any::{AnyApp, AppType, Step, attach};
+use crate::app::snapshot::{Capture, Encoded};
+use crate::codec::{CodecError, Encoding};
+use crate::sessions::Context;
+use crate::tables::rows::Rows;
+use crate::threshold::Threshold;
+use crate::values::digest::{Rules, Survey};
+use copy::CheapCopy;
+
+/// The least size of steps after which a new savepoint is made.
+pub(crate) const BYTES_MIN: usize = 64 << 10;
+/// A small state is encoded again only after steps of eight times its size, up to this limit.
+const SMALL_STEPS_BYTES_MAX: usize = 8 << 20;
+/// A copy is renewed after steps of this fraction of the state, which bounds the memory that it
+/// keeps from being freed.
+const COPY_FRACTION: usize = 64;
+/// The largest state that is checked while commands wait.
+const SMALL_STATE_BYTES: Threshold = Threshold { usual: 256 << 10, shrunk: 256 };
+
+/// An earlier state, and the steps since.
+pub(crate) struct Savepoint {
+    state: Saved,
+    steps: Steps,
+    /// The last check with a digest, the rules of that digest, and its hash of the whole state.
+    checked: (Index, Rules, u64),
+    /// The size of steps after which a new savepoint is made. It grows with the state, so that the
+    /// cost of saving the state stays proportional to the bytes of commands.
+    bytes_max: usize,
+    successor: Mutex<Option<Box<Successor>>>,
+    /// The rows of the state's tables, which record their own changes, and the size of those records.
+    rows: Option<Arc<Rows>>,
+    rows_bytes: usize,
+}
+
+enum Saved {
+    Encoded(&'static AppType, Encoding, Bytes),
+    Copy(CheapCopy),
+    Standby(Arc<Standby>),
+}
+
+/// A later state that is not checked yet.
+struct Successor {
+    state: Arc<Encoded>,
+    /// The number of steps that it contains.
+    steps: usize,
+    /// True once the limit of the steps was raised to give the check time.
+    is_overdue: bool,
+}
+
+impl Successor {
+    fn new(state: Arc<Encoded>, steps: &Steps) -> Box<Self> {
+        Box::new(Self { state, steps: steps.len(), is_overdue: false })
+    }
+}
+
+impl Savepoint {
+    /// Saves a state whose encoding has about this size, and is known to give it back.
+    pub(crate) fn new(
+        state: &dyn AnyApp,
+        state_bytes: u64,
+        rows: Option<Arc<Rows>>,
+    ) -> Result<Self, CodecError> {
+        let app = state.app_type();
+        let (state, bytes_max) = match state.copy_cheaply() {
+            Some(copy) => (
+                Saved::Copy(CheapCopy::new(copy, state_bytes)),
+                state_bytes as usize / COPY_FRACTION,
+            ),
+            None if app.has_standby && rows.is_none() => {
+                (Saved::Standby(Standby::new(app, state.encode()?)), usize::MAX)
+            }
+            None => {
+                let bytes = state.encode()?;
+                let bytes_max = steps_bytes_max(bytes.len());
+                (Saved::Encoded(app, app.encoding, bytes.into_boxed_slice().into()), bytes_max)
+            }
+        };
+        Ok(Self {
+            state,
+            steps: Steps::default(),
+            checked: Default::default(),
+            bytes_max: bytes_max.max(BYTES_MIN),
+            successor: Mutex::default(),
+            rows,
+            rows_bytes: 0,
+        })
+    }
+
+    #[inline]
+    pub(crate) fn standby(&self) -> Option<&Arc<Standby>> {
+        let Saved::Standby(standby) = &self.state else { return None };
+        Some(standby)
+    }
+
+    /// Continues without a standby until the next renewal, because the state changes without steps.
+    pub(crate) fn dismiss_standby(&mut self, state: &dyn AnyApp) -> Result<(), CodecError> {
+        if self.standby().is_some() {
+            let app = state.app_type();
+            self.state = Saved::Encoded(app, app.encoding, state.encode()?.into());
+            self.bytes_max = BYTES_MIN;
+        }
+        Ok(())
+    }
+
+    #[inline]
+    pub(crate) fn add(&mut self, step: Step, context: &Context, command: &[u8]) {
+        self.rows_bytes = self.rows.as_deref().map_or(0, Rows::end_command);
+        self.steps.add(step, context, command);
+    }
+
+    pub(crate) fn on_digest(&mut self, check: Index, digest: &Survey) {
+        self.checked = (check, digest.rules, digest.whole);
+    }
+
+    /// Passes the steps to the standby, if there is one. Executing them has taken this time.
+    pub(crate) fn hand_over(&mut self, time: Duration) {
+        if let Saved::Standby(standby) = &self.state
+            && self.steps.len() > 0
+        {
+            standby.follow_later(Batch { steps: mem::take(&mut self.steps), time });
+        }
+    }
+
+    /// Returns whether steps of this size cause no work on the whole of a state of that size.
+    pub(crate) fn has_room(&self, bytes: usize, state_bytes: u64) -> bool {
+        match self.standby() {
+            Some(standby) => standby.has_room(bytes, state_bytes),
+            None => self.len_bytes() + bytes <= self.bytes_max,
+        }
+    }
+
+    /// Saves the current state if the steps have reached their limit.
+    #[inline]
+    pub(crate) fn renew(&mut self, state: &dyn AnyApp, state_bytes: u64, pauses: &Pauses) {
+        if self.len_bytes() > self.bytes_max {
+            self.renew_now(state, state_bytes, pauses);
+        }
+    }
+
+    /// Takes a capture of the current state as the next savepoint, if that spares a pause.
+    pub(crate) fn offer(&self, state: &Arc<Encoded>) {
+        if self.steps.len() > 0 && self.is_checked_later(state.len_bytes()) {
+            self.successor().get_or_insert_with(|| Successor::new(Arc::clone(state), &self.steps));
+        }
+    }
+
+    /// Returns the capture that waits to become the savepoint.
+    pub(crate) fn offered(&self) -> Option<Arc<Encoded>> {
+        self.successor().as_ref().map(|successor| Arc::clone(&successor.state))
+    }
+
+    /// Makes that capture the savepoint if it passes its check. Waits for the check, or makes it.
+    pub(crate) fn take_offered(&mut self) {
+        let Some(successor) = self.successor().take() else { return };
+        if let Err(error) = successor.state.check() {
+            return warn_of(&error);
+        }
+        let (app, encoding, bytes) = successor.state.state();
+        self.bytes_max = steps_bytes_max(bytes.len()).max(BYTES_MIN);
+        self.state = Saved::Encoded(app, encoding, bytes);
+        self.steps.remove_first(successor.steps, self.bytes_max);
+    }
+
+    /// Returns the state after the last step.
+    pub(crate) fn rebuild(&self) -> Result<Box<dyn AnyApp>, CodecError> {
+        match &self.state {
+            Saved::Encoded(app, encoding, bytes) => self.catch_up((app.decode)(*encoding, bytes)?),
+            Saved::Copy(copy) => copy.changed(|state| self.catch_up(state)),
+            Saved::Standby(standby) => self.catch_up(standby.copy()?),
+        }
+    }
+
+    /// Saves the current state, because it may not be the result of the steps.
+    pub(crate) fn restart(&mut self, state: &dyn AnyApp, state_bytes: u64) {
+        if self.standby().is_none()
+            && let Err(error) = self.renew_at_once(state, state_bytes)
+        {
+            warn_of(&error);
+        }
+    }
+
+    /// Repeats the steps on a copy of the saved state.
+    fn catch_up(&self, mut state: Box<dyn AnyApp>) -> Result<Box<dyn AnyApp>, CodecError> {
+        if let Some(rows) = &self.rows {
+            rows.undo();
+            attach(&mut *state, rows);
+        }
+        let (check, rules, whole) = self.checked;
+        let before = self.steps.iter().take_while(|(_, context, _)| context.index < check).count();
+        let rows = self.rows.as_ref();
+        steps::repeat(self.steps.iter().take(before), &mut *state, rows).map_err(difference)?;
+        if before > 0 && state.survey(rules).is_ok_and(|digest| digest.whole != whole) {
+            return Err(difference(format!("its digest at entry {check}")));
+        }
+        steps::repeat(self.steps.iter().skip(before), &mut *state, rows).map_err(difference)?;
+        Ok(state)
+    }
+
+    #[inline]
+    pub(crate) fn len_bytes(&self) -> usize {
+        self.rows_bytes + self.steps.size_bytes()
+    }
+
+    #[cold]
+    fn renew_now(&mut self, state: &dyn AnyApp, state_bytes: u64, pauses: &Pauses) {
+        let is_large = pauses.host.is_some() && self.is_checked_later(state_bytes as usize);
+        // A state that has grown allows more steps, and a snapshot then probably comes first.
+        if is_large && self.len_bytes() < state_bytes as usize {
+            self.bytes_max = steps_bytes_max(state_bytes as usize);
+            return;
+        }
+        let (renewed, _) = pauses.measure(|| {
+            if is_large {
+                self.renew_later(state, Capture::bare(pauses.host.clone()))
+            } else {
+                self.renew_at_once(state, state_bytes)
+            }
+        });
+        if let Err(error) = renewed {
+            warn_of(&error);
+            self.bytes_max *= 2;
+        }
+    }
+
+    fn renew_at_once(&mut self, state: &dyn AnyApp, state_bytes: u64) -> Result<(), CodecError> {
+        if let Saved::Encoded(AppType { encoding: Encoding::Bincode, .. }, ..) = self.state {
+            // That encoder has no limit of depth.
+            state.add_to(&mut Survey::without_paths(Rules::Fields))?;
+        }
+        let mut new = Self::new(state, state_bytes, self.rows.clone())?;
+        if let Saved::Encoded(.., bytes) = &new.state {
+            state.check_encoded(bytes)?;
+        }
+        new.rows.iter().for_each(|rows| rows.set_savepoint());
+        // Use the memory of the steps again.
+        self.steps.remove_first(self.steps.len(), new.bytes_max);
+        new.steps = mem::take(&mut self.steps);
+        *self = new;
+        Ok(())
+    }
+
+    /// Captures the state unless a snapshot has, and gives the check the time of further steps. Waits for it
+    /// when that time is up.
+    fn renew_later(&mut self, state: &dyn AnyApp, capture: Capture) -> Result<(), CodecError> {
+        let offered = self.successor().take();
+        let mut successor = match offered {
+            Some(successor) => successor,
+            None => Successor::new(Arc::new(capture.encode(state)?), &self.steps),
+        };
+        let was_overdue = mem::replace(&mut successor.is_overdue, true);
+        // The state may have grown by far more than its steps.
+        self.bytes_max = self.len_bytes() + steps_bytes_max(successor.state.len_bytes());
+        *self.successor() = Some(successor);
+        if was_overdue {
+            self.take_offered();
+        }
+        Ok(())
+    }
+
+    /// Tables remember only one savepoint, so theirs is made at once.
+    fn is_checked_later(&self, state_bytes: usize) -> bool {
+        let Saved::Encoded(.., saved) = &self.state else { return false };
+        self.rows.is_none() && state_bytes.max(saved.len()) > SMALL_STATE_BYTES.get()
+    }
+
+    fn successor(&self) -> MutexGuard<'_, Option<Box<Successor>>> {
+        self.successor.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// A large state gets a snapshot after a log of its own size, which comes before this limit.
+fn steps_bytes_max(state_bytes: usize) -> usize {
+    (state_bytes + state_bytes / 2).max((8 * state_bytes).min(SMALL_STEPS_BYTES_MAX))
+}
+
+fn difference(place: String) -> CodecError {
+    CodecError::new(format!(
+        "a copy of the state differs in {place}, perhaps through a field that serde skips, an arena such as \
+         `Slab`, or an `apply` that is not deterministic"
+    ))
+}
+
+fn warn_of(error: &CodecError) {
+    tracing::warn!(%error, "the state cannot be saved, so no snapshot can be taken");
+}

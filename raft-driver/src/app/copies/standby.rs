@@ -1,0 +1,243 @@
+//! A second copy of the state, which repeats the commands later, and stands still for each capture.
+//!
+//! ```text
+//!   the copy that serves ──▶ batch │ digest │ batch │ snapshot │ batch ──▶ the standby
+//!            ▲                                                                  │
+//!            └──────────── after a capture, the two exchange their roles ───────┘
+//! ```
+//! The queue has no thread. The engine works it off in the background, and so does any thread that needs a
+//! result earlier. The copies must not differ unnoticed:
+//!
+//! | compared | when |
+//! |---|---|
+//! | their responses | at each command |
+//! | each copy in turn, with the other replicas | at each check |
+//! | the copy that has served, with that digest | if no command has followed the check |
+//! | the copy that has served, with a snapshot that was decoded and has caught up | before the snapshot is read |
+//!
+//! A snapshot that differs is not saved. The replica has diverged only if the two copies differ too.
+//!
+//! Locks are taken in this order: the turn, the replica, the copies, the queue.
+
+mod copies;
+mod queue;
+
+use std::io::Read;
+use std::sync::{Arc, Condvar, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::time::Duration;
+
+use bytes::Bytes;
+use kontiki_core::Index;
+
+use super::steps::Steps;
+use crate::app::any::{AnyApp, AppType};
+use crate::app::replica::Replica;
+use crate::app::replica::runner::{Host, View};
+use crate::app::snapshot::{Capture, later};
+use crate::codec::CodecError;
+use crate::values::digest::{Rules, Survey};
+use copies::Copies;
+use queue::Queue;
+
+pub(crate) struct Standby {
+    /// Held while a thread works off the queue, up to the end of the exchange.
+    turn: Mutex<()>,
+    copies: Mutex<Copies>,
+    queue: Mutex<Queue>,
+    has_progressed: Condvar,
+}
+
+/// Steps that the serving copy has made.
+pub(crate) struct Batch {
+    pub(crate) steps: Steps,
+    /// The time that they have taken.
+    pub(crate) time: Duration,
+}
+
+enum Job {
+    Follow(Batch),
+    Digest(Index, Rules),
+    Snapshot(Box<Capture>, Slot),
+}
+
+/// The bytes of a snapshot, once they may be saved.
+type Slot = Arc<OnceLock<Result<Bytes, CodecError>>>;
+
+/// A result for the replica.
+pub(crate) enum Finding {
+    /// The digest at a check, with the time that it has taken.
+    Digest(Index, Option<(Survey, Duration)>),
+    /// The copies differ in this way.
+    Difference(String),
+}
+
+/// The thread that has the turn. Commands stop waiting for it when it is dropped.
+struct Worker<'a>(&'a Standby);
+
+impl Standby {
+    /// Creates the standby of an encoded state. The first job decodes it.
+    pub(crate) fn new(app: &'static AppType, state: Vec<u8>) -> Arc<Self> {
+        Arc::new(Self {
+            turn: Mutex::default(),
+            copies: Mutex::new(Copies::new(app, state)),
+            queue: Mutex::default(),
+            has_progressed: Condvar::new(),
+        })
+    }
+
+    pub(crate) fn follow_later(&self, batch: Batch) {
+        self.queue().push(Job::Follow(batch));
+    }
+
+    /// Asks for the digest after the last batch. Returns an earlier check that gets none instead.
+    pub(crate) fn digest_later(&self, check: Index, rules: Rules) -> Option<Index> {
+        let mut queue = self.queue();
+        let dropped = queue.make_room_for_digest();
+        queue.push(Job::Digest(check, rules));
+        dropped
+    }
+
+    /// Returns a snapshot of the state after the last batch.
+    pub(crate) fn snapshot(
+        self: &Arc<Self>,
+        capture: Capture,
+        view: View<dyn AnyApp>,
+    ) -> Box<dyn Read + Send> {
+        let slot = Slot::default();
+        self.queue().push(Job::Snapshot(Box::new(capture), Arc::clone(&slot)));
+        let standby = Arc::clone(self);
+        later(move || {
+            if slot.get().is_none() {
+                standby.work(&view);
+            }
+            let replaced =
+                || Err(CodecError::new("the state was replaced during its capture".into()));
+            slot.get().cloned().unwrap_or_else(replaced)
+        })
+    }
+
+    /// Returns a copy of the state after the last batch. The caller has locked the replica.
+    pub(crate) fn copy(&self) -> Result<Box<dyn AnyApp>, CodecError> {
+        while self.do_next_job(None) {}
+        lock(&self.copies)
+            .duplicate()
+            .map_err(|reason| CodecError::new(format!("{reason}; start without `App::STANDBY`")))
+    }
+
+    /// Returns whether a thread should [`work`](Self::work).
+    pub(crate) fn has_work(&self) -> bool {
+        self.queue().is_worth_work()
+    }
+
+    /// Returns whether steps of this size, on a state of that size, would not be [held back](Self::hold_back).
+    pub(crate) fn has_room(&self, bytes: usize, state_bytes: u64) -> bool {
+        let queue = self.queue();
+        queue.has_room(bytes, state_bytes) && !queue.lags()
+    }
+
+    /// Delays the next commands as far as the lag requires. Returns whether it has.
+    pub(crate) fn hold_back(self: &Arc<Self>, view: &View<dyn AnyApp>, state_bytes: u64) -> bool {
+        let mut queue = self.queue();
+        let time_max = queue.time_for_next_batch();
+        let must_wait = |queue: &mut Queue| queue.holds_back(time_max, state_bytes);
+        let has_waited = must_wait(&mut queue);
+        let waited = self.has_progressed.wait_while(queue, must_wait);
+        let is_neglected = !waited.unwrap_or_else(PoisonError::into_inner).has_room(0, state_bytes);
+        if is_neglected {
+            self.work(view);
+        }
+        has_waited || is_neglected
+    }
+
+    /// Does the jobs that wait now. If one was a capture, catches up, exchanges the copies, and compares them.
+    pub(crate) fn work(self: &Arc<Self>, view: &View<dyn AnyApp>) {
+        let _turn = lock(&self.turn);
+        self.queue().has_worker = true;
+        let _worker = Worker(self);
+        let host = view.look(|replica| replica.host());
+        let mut count = self.queue().len();
+        loop {
+            self.do_next_job(host.as_deref());
+            self.report(view);
+            count = count.saturating_sub(1);
+            let is_done = || !lock(&self.copies).has_captured();
+            if count == 0 && (is_done() || self.try_exchange(view)) {
+                return self.report(view);
+            }
+        }
+    }
+
+    /// Returns false if there is no job.
+    fn do_next_job(&self, host: Option<&dyn Host>) -> bool {
+        let mut copies = lock(&self.copies);
+        let mut queue = self.queue();
+        let Some(job) = queue.pop() else { return false };
+        queue.stands_still |= copies.is_encoded();
+        drop(queue);
+        self.has_progressed.notify_all();
+        let findings = copies.perform(job, host);
+        self.queue().findings.extend(findings);
+        true
+    }
+
+    /// Lets the standby serve, and compares the copy that has served. Returns false if it is too far behind.
+    fn try_exchange(self: &Arc<Self>, view: &View<dyn AnyApp>) -> bool {
+        if !self.queue().is_close() {
+            return false;
+        }
+        let exchange = |replica: &mut _| {
+            let has_captures = self.queue().has_captures();
+            (!has_captures).then(|| self.exchange(replica))
+        };
+        let Some(exchanged) = view.change(exchange) else { return false };
+        let are_equal = exchanged.is_none_or(|mut copies| {
+            self.queue().stands_still = true;
+            self.has_progressed.notify_all();
+            copies.compare()
+        });
+        if !are_equal {
+            view.change(|replica| {
+                // Callers have seen the first copy, so that is the one which `force_state` should keep.
+                let copies = self.exchange(replica).zip(replica.state_beside(self));
+                let difference =
+                    copies.and_then(|(mut copies, serving)| copies.difference(serving));
+                replica.on_findings(self, Vec::from_iter(difference.map(Finding::Difference)));
+            });
+        }
+        true
+    }
+
+    /// Makes the last steps, and exchanges the copies. Returns `None` if the replica has another standby.
+    fn exchange(
+        self: &Arc<Self>,
+        replica: &mut Replica<dyn AnyApp>,
+    ) -> Option<MutexGuard<'_, Copies>> {
+        let serving = replica.state_beside(self)?;
+        while self.do_next_job(None) {}
+        let mut copies = lock(&self.copies);
+        copies.exchange(serving);
+        Some(copies)
+    }
+
+    fn report(self: &Arc<Self>, view: &View<dyn AnyApp>) {
+        let findings = std::mem::take(&mut self.queue().findings);
+        if !findings.is_empty() {
+            view.change(|replica| replica.on_findings(self, findings));
+        }
+    }
+
+    fn queue(&self) -> MutexGuard<'_, Queue> {
+        lock(&self.queue)
+    }
+}
+
+impl Drop for Worker<'_> {
+    fn drop(&mut self) {
+        self.0.queue().has_worker = false;
+        self.0.has_progressed.notify_all();
+    }
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}

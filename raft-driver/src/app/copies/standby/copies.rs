@@ -1,0 +1,213 @@
+//! Does the jobs of a standby on its copy of the state, and compares the copies.
+
+use std::panic::{self, AssertUnwindSafe};
+
+use bytes::Bytes;
+
+use super::{Batch, Finding, Job, Slot};
+use crate::app::any::{AnyApp, AppType};
+use crate::app::copies::steps;
+use crate::app::replica::runner::Host;
+use crate::app::replica::survey;
+use crate::app::snapshot::Capture;
+use crate::applier::describe;
+use crate::codec::CodecError;
+use crate::values::digest::{Rules, Survey};
+
+pub(super) struct Copies {
+    app: &'static AppType,
+    own: Own,
+    /// The last digest, until a command follows.
+    digest: Option<(Rules, Survey)>,
+    unsaved: Vec<Unsaved>,
+    has_captured: bool,
+}
+
+enum Own {
+    Encoded(Vec<u8>),
+    Decoded(Box<dyn AnyApp>),
+    /// The description of a difference from the serving copy.
+    Differing(String),
+}
+
+/// A snapshot, and the state that it gives back. That state repeats the later commands too.
+struct Unsaved {
+    bytes: Bytes,
+    decoded: Box<dyn AnyApp>,
+    slot: Slot,
+}
+
+impl Copies {
+    pub(super) fn new(app: &'static AppType, state: Vec<u8>) -> Self {
+        let own = Own::Encoded(state);
+        Self { app, own, digest: None, unsaved: Vec::new(), has_captured: false }
+    }
+
+    /// Returns whether the copies should exchange their roles.
+    pub(super) fn has_captured(&self) -> bool {
+        self.has_captured
+    }
+
+    pub(super) fn is_encoded(&self) -> bool {
+        matches!(self.own, Own::Encoded(_))
+    }
+
+    pub(super) fn perform(&mut self, job: Job, host: Option<&dyn Host>) -> Vec<Finding> {
+        let mut findings = Vec::new();
+        let done = match job {
+            Job::Follow(batch) => self.attempt(|copies| copies.follow(&batch)),
+            Job::Digest(check, rules) => {
+                let now = || host.map(Host::now).unwrap_or_default();
+                let mut digest = None;
+                let done = self.attempt(|copies| {
+                    let state = copies.state()?;
+                    let start = now();
+                    let taken = survey(state, rules);
+                    digest = Some((taken.clone(), now().saturating_sub(start)));
+                    copies.digest = Some((rules, taken));
+                    copies.has_captured = true;
+                    Ok(())
+                });
+                findings.push(Finding::Digest(check, digest));
+                done
+            }
+            Job::Snapshot(capture, slot) => {
+                let done = self.attempt(|copies| copies.encode(*capture, &slot));
+                done.inspect_err(|reason| refuse(&slot, reason))
+            }
+        };
+        findings.extend(done.err().map(Finding::Difference));
+        findings
+    }
+
+    /// Returns a copy that has passed through its encoding unchanged.
+    pub(super) fn duplicate(&mut self) -> Result<Box<dyn AnyApp>, CodecError> {
+        Capture::bare(None).encode(self.state().map_err(CodecError::new)?)?.decode()
+    }
+
+    /// Exchanges the standby with the serving copy, which has made the same steps.
+    pub(super) fn exchange(&mut self, serving: &mut dyn AnyApp) {
+        if let Own::Decoded(own) = &mut self.own {
+            (self.app.exchange)(&mut **own, serving);
+        }
+    }
+
+    /// Compares the copy that has served with the captures of the other one, and releases the snapshots that
+    /// equal it. Returns whether all captures do.
+    pub(super) fn compare(&mut self) -> bool {
+        self.has_captured = false;
+        let compared = self.digest.take().map_or(Ok(()), |(rules, digest)| {
+            guarded(|| check_equal(&survey(self.state()?, rules), &digest).map_err(of_standby))
+        });
+        let mut are_equal = compared.is_ok();
+        for Unsaved { bytes, decoded, slot } in std::mem::take(&mut self.unsaved) {
+            let compared =
+                compared.clone().and_then(|()| self.compare_with(&*decoded, of_snapshot));
+            are_equal &= compared.is_ok();
+            slot.get_or_init(|| compared.map(|()| bytes).map_err(CodecError::new));
+        }
+        are_equal
+    }
+
+    /// Describes how the standby differs from the serving copy, which has made the same steps.
+    pub(super) fn difference(&mut self, serving: &dyn AnyApp) -> Option<String> {
+        self.compare_with(serving, of_standby).err()
+    }
+
+    fn compare_with(
+        &mut self,
+        other: &dyn AnyApp,
+        describe: fn(String) -> String,
+    ) -> Result<(), String> {
+        guarded(|| {
+            check_equal(&survey(self.state()?, Rules::Fields), &survey(other, Rules::Fields))
+                .map_err(describe)
+        })
+    }
+
+    fn follow(&mut self, batch: &Batch) -> Result<(), String> {
+        self.digest = None;
+        steps::repeat(batch.steps.iter(), self.state()?, None).map_err(of_standby)?;
+        self.unsaved.retain_mut(|Unsaved { decoded, slot, .. }| {
+            let repeated = steps::repeat(batch.steps.iter(), &mut **decoded, None);
+            repeated.map_err(|place| refuse(slot, &of_snapshot(place))).is_ok()
+        });
+        Ok(())
+    }
+
+    /// A state that does not come back from its encoding only gets no snapshot, as without a standby.
+    fn encode(&mut self, capture: Capture, slot: &Slot) -> Result<(), String> {
+        if Slot::strong_count(slot) == 1 {
+            return Ok(()); // Its reader was dropped.
+        }
+        let encoded = capture.encode(self.state()?);
+        match encoded.and_then(|encoded| Ok((encoded.decode()?, encoded.bytes()))) {
+            Ok((decoded, bytes)) => {
+                self.unsaved.push(Unsaved { bytes, decoded, slot: Slot::clone(slot) });
+                self.has_captured = true;
+            }
+            Err(error) => refuse(slot, &error.to_string()),
+        }
+        Ok(())
+    }
+
+    /// Does work that calls the app. After an error or a panic, the copies differ for good.
+    fn attempt(
+        &mut self,
+        work: impl FnOnce(&mut Self) -> Result<(), String>,
+    ) -> Result<(), String> {
+        guarded(|| work(self)).inspect_err(|reason| {
+            self.unsaved.drain(..).for_each(|unsaved| refuse(&unsaved.slot, reason));
+            self.own = Own::Differing(reason.clone());
+        })
+    }
+
+    fn state(&mut self) -> Result<&mut dyn AnyApp, String> {
+        if let Own::Encoded(bytes) = &self.own {
+            let decoded = (self.app.decode)(self.app.encoding, bytes);
+            self.own = Own::Decoded(decoded.map_err(|error| failure(&error))?);
+        }
+        match &mut self.own {
+            Own::Decoded(state) => Ok(&mut **state),
+            Own::Differing(reason) => Err(reason.clone()),
+            Own::Encoded(_) => unreachable!("it was decoded"),
+        }
+    }
+}
+
+fn guarded(work: impl FnOnce() -> Result<(), String>) -> Result<(), String> {
+    let failed = |panic: Box<_>| Err(format!("the standby has failed: {}", describe(&*panic)));
+    panic::catch_unwind(AssertUnwindSafe(work)).unwrap_or_else(failed)
+}
+
+/// Fails with the place of a difference.
+fn check_equal(served: &Survey, other: &Survey) -> Result<(), String> {
+    if served.whole == other.whole {
+        return Ok(());
+    }
+    Err(match served.digest.difference(&other.digest).map(|id| served.path(id)) {
+        None | Some("") => "its state".to_owned(),
+        Some(path) => format!("`{path}` of its state"),
+    })
+}
+
+fn of_snapshot(place: String) -> String {
+    format!(
+        "a node that started from this snapshot would differ in {place}, perhaps through a field that serde \
+         skips, or an arena such as `Slab`"
+    )
+}
+
+fn of_standby(place: String) -> String {
+    format!(
+        "this node differs from its standby in {place}, perhaps through a field that serde skips"
+    )
+}
+
+fn failure(error: &CodecError) -> String {
+    format!("the standby has failed: {error}")
+}
+
+fn refuse(slot: &Slot, reason: &str) {
+    slot.get_or_init(|| Err(CodecError::new(reason.to_owned())));
+}

@@ -1,0 +1,71 @@
+//! The changes of a state, in a form in which another copy of it can repeat them.
+//!
+//! Serde keeps data, not behaviour: a decoded arena hands out other slots, and a skipped index is empty. So
+//! each step has the hash of its first response, and a copy that responds differently is never used.
+
+use std::panic::{self, AssertUnwindSafe};
+use std::sync::Arc;
+
+use crate::app::any::{AnyApp, Step, attach};
+use crate::sessions::Context;
+use crate::tables::rows::Rows;
+
+/// Consecutive steps.
+#[derive(Default)]
+pub(crate) struct Steps {
+    /// The bytes of all commands.
+    commands: Vec<u8>,
+    /// Each step with its context, and the number of its bytes.
+    steps: Vec<(Step, Context, usize)>,
+}
+
+impl Steps {
+    #[inline]
+    pub(crate) fn add(&mut self, step: Step, context: &Context, command: &[u8]) {
+        self.commands.extend_from_slice(command);
+        self.steps.push((step, *context, command.len()));
+    }
+
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (Step, &Context, &[u8])> {
+        let mut rest = &self.commands[..];
+        self.steps.iter().map(move |(step, context, len)| {
+            (*step, context, rest.split_off(..*len).expect("each step has its bytes"))
+        })
+    }
+
+    pub(crate) fn len(&self) -> usize {
+        self.steps.len()
+    }
+
+    #[inline]
+    pub(crate) fn size_bytes(&self) -> usize {
+        self.commands.len() + self.steps.len() * size_of::<(Step, Context, usize)>()
+    }
+
+    /// Removes the first steps. Keeps room for commands of `room_bytes`.
+    pub(crate) fn remove_first(&mut self, count: usize, room_bytes: usize) {
+        let bytes: usize = self.steps.drain(..count).map(|(.., len)| len).sum();
+        self.commands.drain(..bytes);
+        self.commands.shrink_to(room_bytes);
+    }
+}
+
+/// Makes steps on a copy of the state. Fails with the place of the first difference from the original.
+pub(crate) fn repeat<'a>(
+    steps: impl Iterator<Item = (Step, &'a Context, &'a [u8])>,
+    copy: &mut dyn AnyApp,
+    rows: Option<&Arc<Rows>>,
+) -> Result<(), String> {
+    for (step, context, command) in steps {
+        let repeated =
+            panic::catch_unwind(AssertUnwindSafe(|| copy.repeat(step, context, command)));
+        if !matches!(repeated, Ok(Ok(true))) {
+            return Err(format!("its response to entry {}", context.index));
+        }
+        if let Some(rows) = rows {
+            attach(copy, rows);
+            rows.end_command();
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,106 @@
+//! The formats in which a group writes. This release reads all of them.
+//!
+//! | format | adds |
+//! |---|---|
+//! | 1 | values in bincode, which are compared by fields |
+//! | 2 | values in the app's encoding, except those with `Some(None)` or the like |
+//! | 3 | all values in the app's encoding, which are also compared as a whole |
+//! | 4 | the order and the keys of commands, and more commands in flight |
+//! | 5 | checks that name the origin of their group |
+//!
+//! A group moves to the next format when all of its members have reported that they know it.
+
+use crate::codec::Encoding;
+use crate::values::digest::{Rules, Summary};
+
+/// The format of the new entries and snapshots of a group. Each format includes the earlier ones.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[doc(hidden)]
+pub struct FormatNumber(pub u8);
+
+/// The number of the newest format, which a member names in its reports.
+pub const NEWEST_FORMAT_NUMBER: u8 = FormatNumber::NEWEST.0;
+
+/// The format of the values in new entries and snapshots. Later formats have the values of format 3.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+#[allow(missing_docs)]
+pub enum Format {
+    One = 1,
+    #[default]
+    Two = 2,
+    Three = 3,
+}
+
+impl FormatNumber {
+    pub const ONE: Self = Self(1);
+    pub const TWO: Self = Self(2);
+    pub const THREE: Self = Self(3);
+    pub const FOUR: Self = Self(4);
+    pub const FIVE: Self = Self(5);
+    pub const NEWEST: Self = Self::FIVE;
+
+    /// Returns whether commands may have an order and a key.
+    #[inline]
+    pub fn has_order_and_keys(self) -> bool {
+        self >= Self::FOUR
+    }
+
+    /// Returns the format of the values.
+    #[inline]
+    pub fn values(self) -> Format {
+        if self == Self::ONE { Format::One } else { Format::shared_with(self.0) }
+    }
+}
+
+impl From<Format> for FormatNumber {
+    fn from(format: Format) -> Self {
+        Self(format as u8)
+    }
+}
+
+impl Default for FormatNumber {
+    fn default() -> Self {
+        Format::default().into()
+    }
+}
+
+impl Format {
+    /// The format of a group whose members all run this release.
+    pub const NEWEST: Self = Self::Three;
+
+    /// Returns the newest format that this release shares with a member that knows `number`.
+    pub fn shared_with(number: u8) -> Self {
+        if number < Self::Three as u8 { Self::Two } else { Self::NEWEST }
+    }
+
+    /// Returns the encoding of a value of an app that has chosen `own`.
+    pub(crate) fn encoding(self, own: Encoding, value: &Summary) -> Encoding {
+        match self {
+            Self::One => Encoding::Bincode,
+            Self::Two if value.has_some_nothing => Encoding::Bincode,
+            Self::Two | Self::Three => own,
+        }
+    }
+
+    /// Returns whether each value is in MessagePack, so that the walk that hashes a value can encode it.
+    #[inline]
+    pub(crate) fn always_packs(self, own: Encoding) -> bool {
+        self >= Self::Three && own == Encoding::MessagePack
+    }
+
+    /// Returns the rules by which replicas of this version are compared.
+    pub(crate) fn comparison(self, version: u32) -> Rules {
+        match self {
+            Self::One | Self::Two => Rules::Format2,
+            Self::Three => Rules::Comparison { version },
+        }
+    }
+
+    /// Returns the rules by which a snapshot names its fields.
+    pub(crate) fn fields(self) -> Rules {
+        match self {
+            Self::One | Self::Two => Rules::Format2,
+            Self::Three => Rules::Fields,
+        }
+    }
+}

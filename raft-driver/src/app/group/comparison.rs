@@ -1,0 +1,412 @@
+//! Compares a replica with the others, and with its own past, through the log.
+//!
+//! ```text
+//!   … commands … │ Check │ … │ Report of 1 │ … │ Report of 3 │ … │ Report of 2 │ …
+//!                    └─ every replica takes its digests here
+//! ```
+//! Every replica compares the reports with its own digests, also when it replays the log:
+//!
+//! | the reports of the voters | standing |
+//! |---|---|
+//! | a majority agrees | sound |
+//! | otherwise, a majority differs, or the replica's own report does | diverged |
+//! | otherwise, one differs | disputed, until a later report or check has a majority |
+//!
+//! A later agreement does not end a divergence: after the same mistake in all nodes, they would
+//! agree with each other, but not with the state that was acknowledged.
+
+use std::collections::VecDeque;
+use std::fmt;
+
+use kontiki_core::{Index, NodeId};
+
+use crate::app::entry::format::Format;
+use crate::app::entry::{Digests, Roster};
+use crate::threshold::Threshold;
+use crate::values::digest::Survey;
+
+/// The number of checks whose reports are still compared.
+const CHECKS_MAX: Threshold = Threshold { usual: 16, shrunk: 3 };
+
+/// The result of the comparisons so far.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub enum Standing {
+    /// No difference is known.
+    #[default]
+    Sound,
+    /// The replica may differ from another one, and the group has not decided which is right.
+    Disputed(Divergence),
+    /// The replica does not have the state of the group.
+    Diverged(Divergence),
+}
+
+/// A difference between replicas.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Divergence {
+    pub(crate) finding: String,
+    advice: &'static str,
+    /// The way to end the difference.
+    pub remedy: Remedy,
+}
+
+/// The way to end a divergence.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Remedy {
+    /// Another release. This one has changed the past, and would diverge again with any state.
+    Release,
+    /// The state of a sound replica.
+    Repair,
+    /// The same, without a fault of this replica: the group has decided for another outcome.
+    Adopt,
+    /// The same, because this replica has lost its state. It executes nothing meanwhile.
+    Rebuild,
+}
+
+impl Divergence {
+    fn of_skip(index: Index) -> Self {
+        Self {
+            finding: format!(
+                "this node has skipped entry {index}, which another member may have executed"
+            ),
+            advice: "start all members, and skip the entry on each that ends; removing a member gives up \
+                     what it has executed",
+            remedy: Remedy::Adopt,
+        }
+    }
+
+    fn new(finding: String, remedy: Remedy) -> Self {
+        let advice = match remedy {
+            Remedy::Release => {
+                "`apply` is not deterministic, or snapshots miss a part of the state, such as a skipped field \
+                 or the free slots of an arena; or this release has changed `apply`: then start \
+                 the previous release, or keep the old behaviour for the old `Context::version`"
+            }
+            Remedy::Repair => {
+                "use another node; check that `apply` is deterministic and the same on all nodes, \
+                 and if no node serves, call `Node::force_state` on the one to keep"
+            }
+            Remedy::Adopt => "use another node until this one has fetched the state of the group",
+            Remedy::Rebuild => {
+                "use another node until this one has fetched the state; if no member has it, put the \
+                 file back, or restore a backup"
+            }
+        };
+        Self { finding, advice, remedy }
+    }
+}
+
+impl fmt::Display for Divergence {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}; {}", self.finding, self.advice)
+    }
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct Comparison {
+    /// The id of this node, once it is known.
+    node: Option<u64>,
+    /// The index at which the state was last replaced.
+    base: Index,
+    checks: VecDeque<Check>,
+    /// The result of the checks that are no longer kept.
+    earlier: Outcome,
+    /// The result of all checks.
+    result: Outcome,
+    /// The node whose state was declared to be the group's, and the index of that entry.
+    forced: Option<(u64, Index)>,
+    /// The first [skip](super::skips) that waits for the other members.
+    open_skip: Option<Index>,
+    pub(crate) naming: Naming,
+    /// True for a replay outside of a node, which can fetch no state.
+    pub(crate) is_onlooker: bool,
+}
+
+/// The way in which findings name other members.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) enum Naming {
+    #[default]
+    Nodes,
+    Hosts,
+}
+
+impl Naming {
+    pub(crate) fn of(self, member: u64) -> String {
+        let Some(member) = NodeId::new(member) else { return "an unknown node".to_owned() };
+        match self {
+            Self::Nodes => format!("node {member:#}"),
+            Self::Hosts => format!("host {:#}", member.host()),
+        }
+    }
+}
+
+/// A standing, and the last check at which a majority agreed with this replica.
+type Outcome = (Standing, Index);
+
+#[derive(Debug)]
+struct Check {
+    index: Index,
+    /// The index of the snapshot from which this replica has started, or zero.
+    base: Index,
+    roster: Roster,
+    responses: Survey,
+    state: Own,
+    /// The first report of each node. A map would take several times the memory, in every replica
+    /// of a host.
+    reports: Vec<(u64, Digests)>,
+}
+
+/// The digest of this replica's state at a check.
+#[derive(Debug)]
+pub(crate) enum Own {
+    /// The check is old, so only its responses are compared.
+    Skipped,
+    /// Another thread computes it.
+    Pending,
+    Taken(Survey),
+}
+
+impl Comparison {
+    pub(crate) fn identify(&mut self, node: u64) {
+        self.node = Some(node);
+        self.update();
+    }
+
+    pub(crate) fn node(&self) -> Option<u64> {
+        self.node
+    }
+
+    pub(crate) fn base(&self) -> Index {
+        self.base
+    }
+
+    pub(crate) fn on_check(&mut self, index: Index, roster: Roster, responses: Survey, state: Own) {
+        // A check that waits for its digest is kept: it may be the only evidence of the past.
+        let is_done = |check: &Check| !matches!(check.state, Own::Pending);
+        if self.checks.len() >= CHECKS_MAX.get()
+            && let Some(at) = self.checks.iter().position(is_done)
+            && let Some(oldest) = self.checks.remove(at)
+        {
+            self.earlier = oldest.judge(self.node, self.naming, self.earlier.clone());
+        }
+        let reports = Vec::with_capacity(roster.members().count());
+        self.checks.reserve_exact(1);
+        self.checks.push_back(Check { index, base: self.base, roster, responses, state, reports });
+        self.update();
+    }
+
+    pub(crate) fn on_digest(&mut self, index: Index, state: Own) {
+        if let Some(check) = self.checks.iter_mut().find(|check| check.index == index) {
+            check.state = state;
+            self.update();
+        }
+    }
+
+    pub(crate) fn on_report(&mut self, index: Index, node: u64, digests: Digests) {
+        let check = self.checks.iter_mut().find(|check| check.index == index);
+        if let Some(check) = check.filter(|check| check.roster.members().any(|id| id == node)) {
+            if !check.has_report(node) {
+                check.reports.push((node, digests));
+            }
+            self.forget_complete();
+            self.update();
+        }
+    }
+
+    /// Keeps only the result of the old checks for which no report is missing. A member reports on
+    /// its newest check, so it never returns to one that it has passed over.
+    fn forget_complete(&mut self) {
+        while self.node.is_some() && self.checks.len() > 1 {
+            let oldest = &self.checks[0];
+            let has_reported = |id| self.checks.iter().any(|check| check.has_report(id));
+            if matches!(oldest.state, Own::Pending) || !oldest.roster.members().all(has_reported) {
+                return;
+            }
+            self.earlier = oldest.judge(self.node, self.naming, self.earlier.clone());
+            self.checks.pop_front();
+            self.checks.shrink_to_fit();
+        }
+    }
+
+    /// Records a divergence that was found in another way.
+    pub(crate) fn diverge(&mut self, finding: String, remedy: Remedy) {
+        if !matches!(self.result.0, Standing::Diverged(_)) {
+            self.earlier.0 = Standing::Diverged(Divergence::new(finding, remedy));
+            self.update();
+        }
+    }
+
+    /// Makes a sound replica count as disputed while a skip is open.
+    pub(crate) fn await_skip(&mut self, index: Option<Index>) {
+        if std::mem::replace(&mut self.open_skip, index) != index {
+            self.update();
+        }
+    }
+
+    /// Forgets all checks, because the state of `node` is the group's from `index` on.
+    pub(crate) fn force(&mut self, index: Index, node: u64) {
+        if self.is_onlooker {
+            // A state that differs stays wrong. For any other, the next check shows whether it is the forced one.
+            if !matches!(self.result.0, Standing::Diverged(_)) {
+                self.reset(index);
+            }
+            return;
+        }
+        self.reset(index);
+        self.forced = Some((node, index));
+        self.update();
+    }
+
+    /// Forgets all checks, because the state was replaced.
+    pub(crate) fn reset(&mut self, base: Index) {
+        let Self { node, naming, is_onlooker, .. } = *self;
+        *self = Self { node, naming, is_onlooker, base, ..Self::default() };
+    }
+
+    /// Returns the standing, and the last check at which a majority agreed with this replica.
+    pub(crate) fn result(&self) -> &Outcome {
+        &self.result
+    }
+
+    /// Returns whether this replica was known to have diverged before a check. It then has nothing
+    /// to report.
+    pub(crate) fn has_diverged_before(&self, check: Index) -> bool {
+        matches!(self.result_before(check).0, Standing::Diverged(_))
+    }
+
+    fn update(&mut self) {
+        self.result = self.result_before(Index(u64::MAX));
+        if let (Standing::Sound, Some(index)) = (&self.result.0, self.open_skip) {
+            self.result.0 = Standing::Disputed(Divergence::of_skip(index));
+        }
+    }
+
+    fn result_before(&self, end: Index) -> Outcome {
+        if let Some((node, index)) = self.forced.filter(|(node, _)| Some(*node) != self.node) {
+            let node = self.naming.of(node);
+            let finding = format!("entry {index} made the state of {node} that of the group");
+            return (Standing::Diverged(Divergence::new(finding, Remedy::Adopt)), Index::ZERO);
+        }
+        let checks = self.checks.iter().filter(|check| check.index < end);
+        checks
+            .fold(self.earlier.clone(), |before, check| check.judge(self.node, self.naming, before))
+    }
+
+    /// Returns whether the digest of a check up to this index is still being computed.
+    pub(crate) fn is_pending(&self, last: Index) -> bool {
+        self.checks.iter().any(|check| check.index <= last && matches!(check.state, Own::Pending))
+    }
+
+    /// Returns whether this replica had other digests at a check that it still keeps.
+    pub(crate) fn differs_from(&self, index: Index, report: &Digests) -> bool {
+        self.checks.iter().any(|check| check.index == index && check.difference(report).is_some())
+    }
+
+    /// Returns the newest check with a digest if this node has not reported on it.
+    pub(crate) fn unreported(&self) -> Option<(Index, Digests)> {
+        let node = self.node?;
+        let (check, state) = self.checks.iter().rev().find_map(|check| match &check.state {
+            Own::Taken(state) => Some((check, state)),
+            Own::Skipped | Own::Pending => None,
+        })?;
+        let is_due = check.roster.members().any(|id| id == node) && !check.has_report(node);
+        let (responses, state) = (&check.responses.digest, &state.digest);
+        is_due
+            .then(|| (check.index, Digests { responses: responses.clone(), state: state.clone() }))
+    }
+
+    /// Returns the nodes that have reported on the newest check.
+    pub(crate) fn reporters(&self) -> Vec<u64> {
+        let Some(check) = self.checks.back() else { return Vec::new() };
+        check.roster.members().filter(|id| check.has_report(*id)).collect()
+    }
+
+    /// Returns the number of the newest format that all members know, if all have reported on the newest
+    /// check.
+    pub(crate) fn known_format(&self) -> Option<u8> {
+        let check = self.checks.back()?;
+        let known =
+            |id| Some(check.report(id)?.responses.named_format().unwrap_or(Format::Two as u8));
+        check.roster.members().map(known).min().flatten()
+    }
+}
+
+impl Check {
+    fn report(&self, node: u64) -> Option<&Digests> {
+        self.reports.iter().find(|(id, _)| *id == node).map(|(_, digests)| digests)
+    }
+
+    fn has_report(&self, node: u64) -> bool {
+        self.report(node).is_some()
+    }
+
+    /// Returns the standing and the last confirmed check after this check.
+    fn judge(&self, node: Option<u64>, naming: Naming, before: Outcome) -> Outcome {
+        let (standing, confirmed) = before;
+        if matches!(standing, Standing::Diverged(_)) || matches!(self.state, Own::Pending) {
+            return (standing, confirmed);
+        }
+        let voters = &self.roster.voters;
+        let majority = voters.len() / 2 + 1;
+        let difference = |id: u64| self.report(id).and_then(|it| self.difference(it));
+        let reporters = voters.iter().copied().filter(|id| self.has_report(*id));
+        let (agreeing, differing): (Vec<u64>, Vec<u64>) =
+            reporters.partition(|id| difference(*id).is_none());
+        let own_vote = node.is_some_and(|id| voters.contains(&id) && !self.has_report(id));
+        if agreeing.len() + usize::from(own_vote) >= majority {
+            return match self.state {
+                Own::Taken(_) => (Standing::Sound, confirmed.max(self.index)),
+                Own::Skipped | Own::Pending => (standing, confirmed),
+            };
+        }
+        let found = |what: String, from: String, remedy| {
+            let (first, last) = (confirmed.max(self.base).next(), self.index);
+            let finding = format!("after entries {first} to {last}, {what} from {from}");
+            Divergence::new(finding, remedy)
+        };
+        if let Some(what) = node.and_then(difference) {
+            let divergence = found(what, "its previous run".into(), Remedy::Release);
+            return (Standing::Diverged(divergence), confirmed);
+        }
+        let Some(what) = differing.first().copied().and_then(difference) else {
+            return (standing, confirmed);
+        };
+        let others: Vec<String> = differing.iter().map(|id| naming.of(*id)).collect();
+        let divergence = found(what, others.join(" and "), Remedy::Repair);
+        match differing.len() >= majority {
+            true => (Standing::Diverged(divergence), confirmed),
+            false => (Standing::Disputed(divergence), confirmed),
+        }
+    }
+
+    /// Describes how a report differs from this replica.
+    fn difference(&self, report: &Digests) -> Option<String> {
+        let describe = |what: &str, own: &Survey, other| {
+            Some(match own.path(own.digest.difference(other)?) {
+                "" => format!("this node differs in its {what}"),
+                path => format!("this node differs in `{path}` of its {what}"),
+            })
+        };
+        let state = match &self.state {
+            Own::Taken(state) => describe("state", state, &report.state),
+            Own::Skipped | Own::Pending => None,
+        };
+        state.or_else(|| describe("responses", &self.responses, &report.responses))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn findings_still_name_hosts_after_the_state_was_replaced() {
+        let mut comparison = Comparison { naming: Naming::Hosts, ..Comparison::default() };
+        comparison.identify(1);
+        comparison.reset(Index(5));
+        comparison.force(Index(7), 2);
+        let (Standing::Diverged(divergence), _) = comparison.result() else {
+            panic!("the state of another member was forced");
+        };
+        assert_eq!(divergence.finding, "entry 7 made the state of host 2 that of the group");
+    }
+}

@@ -1,0 +1,283 @@
+//! The snapshots of an [`App`].
+//!
+//! ```text
+//!   from format 2:     ff 4b │ tag u8 │ length of the header u64, little-endian │ header │ state
+//!   format 1:          the sessions, then the state, both in bincode
+//! ```
+//! The header is in MessagePack, and names the encoding of the state. No value in bincode begins
+//! with `ff`, so a release that knows only format 1 stops at a snapshot of a later format.
+//!
+//! A snapshot replaces the log, so its last byte is given out only after [`Image::read`] has read all
+//! of it, and has found the state that was written. That takes the memory of a second state.
+
+mod capture;
+mod stream;
+
+use std::io::{Cursor, Read};
+use std::marker::PhantomData;
+
+use serde::{Deserialize, Serialize};
+
+use super::App;
+use super::any::{AnyApp, AppType};
+use super::entry::format::{Format, FormatNumber};
+use super::group::Group;
+use crate::codec::{CodecError, Encoding, decode_first};
+use crate::sessions::Sessions;
+use crate::tables::Tables;
+use crate::tables::rows::Contents;
+use crate::tables::stream::{Destination, Incoming};
+use crate::values::digest::{Digest, Identity, Survey};
+pub(super) use capture::{Capture, Encoded};
+pub(super) use stream::later;
+
+const MAGIC: [u8; 2] = [0xff, b'K'];
+
+/// Returns the tag of a format. The tags leave out 4, which a [snapshot with rows](crate::tables) has.
+fn tag_of(format: FormatNumber) -> u8 {
+    format.0 + u8::from(format >= FormatNumber::FOUR)
+}
+
+/// The contents of a snapshot.
+pub struct Image<A: ?Sized = dyn AnyApp> {
+    pub(super) sessions: Sessions,
+    pub(super) group: Group,
+    pub(super) state: Box<dyn AnyApp>,
+    pub(super) survey: Survey,
+    pub(super) rows: Contents,
+    identity: Identity,
+    app: PhantomData<A>,
+}
+
+#[derive(Serialize, Deserialize)]
+struct Header {
+    /// The version of the writer.
+    version: u32,
+    encoding: Encoding,
+    sessions: Sessions,
+    group: Group,
+    /// The id and the path of each field whose data differs from the writer's first state.
+    fields: Vec<(u64, String)>,
+    /// The digest of the state, which names all fields that the writer has.
+    #[serde(default)]
+    digest: Option<Digest>,
+}
+
+impl Header {
+    /// Reads a snapshot up to its state. Returns the bytes that it has read if the snapshot has no header.
+    fn read(from: &mut dyn Read) -> Result<Result<Self, Vec<u8>>, CodecError> {
+        let mut start = Vec::new();
+        from.take(3).read_to_end(&mut start).map_err(CodecError::decoding)?;
+        if start.first() != Some(&MAGIC[0]) {
+            return Ok(Err(start));
+        }
+        let mut known = (FormatNumber::TWO.0..=FormatNumber::NEWEST.0).map(FormatNumber);
+        let Some(format) = known.find(|format| start == [MAGIC[0], MAGIC[1], tag_of(*format)])
+        else {
+            let reason = "the snapshot has a format that this release of Kontiki does not know";
+            return Err(CodecError::new(format!("{reason}; upgrade it")));
+        };
+        let mut len = [0; 8];
+        from.read_exact(&mut len).map_err(CodecError::decoding)?;
+        let mut header: Self =
+            Encoding::MessagePack.read(&mut from.take(u64::from_le_bytes(len)))?;
+        header.group.format = format;
+        Ok(Ok(header))
+    }
+}
+
+/// Reads a snapshot up to its state. Returns the encoding and the time of the state, except in format 1.
+pub(super) fn read_head(from: &mut dyn Read) -> Result<Option<(Encoding, u64)>, CodecError> {
+    Ok(Header::read(from)?.ok().map(|header| (header.encoding, header.sessions.clock_ms())))
+}
+
+/// The reason why a snapshot is not read.
+enum Unreadable {
+    Snapshot(CodecError),
+    /// The state does not fit this release. The version of the writer is unknown in format 1.
+    State {
+        version: Option<u32>,
+        problem: String,
+        advice: String,
+    },
+}
+
+impl From<CodecError> for Unreadable {
+    fn from(error: CodecError) -> Self {
+        Self::Snapshot(error)
+    }
+}
+
+impl<A: App> Image<A> {
+    /// Calls [`AppType::read_image`].
+    ///
+    /// # Errors
+    /// The same as [`AppType::read_image`].
+    pub fn read(from: &mut dyn Read) -> Result<Self, CodecError> {
+        AppType::of::<A>().read_image(from).map(Image::cast)
+    }
+
+    /// Calls [`AppType::verify_image`].
+    ///
+    /// # Errors
+    /// The same as [`AppType::verify_image`].
+    pub fn verify(from: &mut dyn Read) -> Result<(), CodecError> {
+        AppType::of::<A>().verify_image(from)
+    }
+}
+
+impl<A: ?Sized> Image<A> {
+    /// Adds the rows that came with this image.
+    ///
+    /// # Errors
+    /// The rows do not belong to the state's tables.
+    pub fn with_rows(mut self, rows: Contents) -> Result<Self, CodecError> {
+        if self.state.tables().map_or(0, |tables| tables.sum()) != rows.size.sum {
+            return Err(CodecError::new(
+                "the rows do not belong to the tables of the state; start the release that wrote \
+                 them, and keep the name of the field with the `Tables`"
+                    .into(),
+            ));
+        }
+        Ok(Self { rows, ..self })
+    }
+
+    pub(super) fn cast<B: ?Sized>(self) -> Image<B> {
+        let Self { sessions, group, state, survey, rows, identity, .. } = self;
+        Image { sessions, group, state, survey, rows, identity, app: PhantomData }
+    }
+}
+
+/// Reading snapshots.
+impl AppType {
+    /// Reads a snapshot without rows.
+    ///
+    /// # Errors
+    /// The snapshot cannot be decoded, needs a later version, or has data that this release would
+    /// lose.
+    pub fn read_image(&self, from: &mut dyn Read) -> Result<Image, CodecError> {
+        self.try_read(from).map_err(|reason| match reason {
+            Unreadable::Snapshot(error) => error,
+            Unreadable::State { version: None, problem, advice } => {
+                CodecError::new(format!("{problem}; {advice}"))
+            }
+            Unreadable::State { version: Some(version), problem, advice } => CodecError::new(format!(
+                "the snapshot was written by version {version}, and this node, which runs version \
+                 {}, cannot restore it: {problem}; {advice}",
+                self.version
+            )),
+        })
+    }
+
+    /// Reads a snapshot like a restart, but keeps none of its rows.
+    ///
+    /// # Errors
+    /// See [`read_image`](Self::read_image).
+    pub fn verify_image(&self, from: &mut dyn Read) -> Result<(), CodecError> {
+        self.read_with_rows(from, Incoming::new(Destination::Nowhere)).map(drop)
+    }
+
+    pub(super) fn read_with_rows(
+        &self,
+        from: &mut dyn Read,
+        mut rows: Incoming,
+    ) -> Result<Image, CodecError> {
+        let mut reader = rows.image_in(from);
+        let image = self
+            .read_image(&mut reader)
+            .map_err(|error| reader.failure.map_or(error, CodecError::new))?;
+        image.with_rows(rows.finish())
+    }
+
+    fn try_read(&self, from: &mut dyn Read) -> Result<Image, Unreadable> {
+        let Header { version, encoding, sessions, group, fields, digest } =
+            match Header::read(from)? {
+                Ok(header) => header,
+                Err(start) => return self.read_format_1(Cursor::new(start).chain(from)),
+            };
+        check_version(self.version, group.active_version)?;
+        let refuse =
+            |problem, advice| Unreadable::State { version: Some(version), problem, advice };
+        let state = (self.read)(encoding, from).map_err(|error| {
+            let advice = match (encoding, self.encoding) {
+                (Encoding::MessagePack, _) => ", or give new fields a default",
+                (Encoding::Bincode, Encoding::Bincode) => "; bincode allows no new fields",
+                (Encoding::Bincode, _) => {
+                    "; this snapshot is in bincode, which allows no new fields, so first upgrade \
+                     Kontiki without changing your types, and take a snapshot in MessagePack"
+                }
+            };
+            refuse(error.to_string(), format!("start the release that wrote it{advice}"))
+        })?;
+        let image = Image::of(sessions, group, state)?;
+        let survey = &image.survey;
+        // Serde has given a default to a field that a later release has removed, with its data.
+        let written = digest.filter(|_| version > self.version);
+        if let Some(id) = written.and_then(|it| survey.digest.ids().find(|id| it.lacks(*id))) {
+            let problem = format!("it has removed `{}`", survey.path(id));
+            return Err(refuse(problem, format!("start version {version} again")));
+        }
+        // A later release removes a field on purpose. An earlier one loses nothing that was
+        // acknowledged if it understands all commands that have led to the state.
+        let may_drop = version < self.version
+            || (version > self.version && image.group.version_of_commands() <= self.version);
+        if let Some((_, path)) = fields.iter().find(|(id, _)| !may_drop && survey.digest.lacks(*id))
+        {
+            let advice = format!(
+                "start the release that wrote it, or raise `App::VERSION` above {version} to \
+                 remove the field"
+            );
+            return Err(refuse(format!("the data in `{path}` would be lost"), advice));
+        }
+        Ok(image)
+    }
+
+    fn read_format_1(&self, mut from: impl Read) -> Result<Image, Unreadable> {
+        let mut bytes = Vec::new();
+        from.read_to_end(&mut bytes).map_err(CodecError::decoding)?;
+        let decoded = decode_first(&bytes)
+            .and_then(|(sessions, rest)| Ok((sessions, (self.decode)(Encoding::Bincode, rest)?)));
+        let (sessions, state) = decoded.map_err(|error| Unreadable::State {
+            version: None,
+            problem: error.to_string(),
+            advice: CONVERT_FIRST.into(),
+        })?;
+        Ok(Image::of(sessions, Group::new(Format::One, 1, 0), state)?)
+    }
+}
+
+impl Image {
+    fn of(
+        sessions: Sessions,
+        group: Group,
+        mut state: Box<dyn AnyApp>,
+    ) -> Result<Self, CodecError> {
+        state.tables().into_iter().for_each(Tables::detach);
+        let mut survey = Survey::new(group.format.values().fields());
+        let identity = state.add_to(&mut survey)?.identity;
+        Ok(Self {
+            sessions,
+            group,
+            state,
+            survey,
+            rows: Contents::default(),
+            identity,
+            app: PhantomData,
+        })
+    }
+}
+
+/// The advice for data of format 1 that cannot be decoded.
+pub(super) const CONVERT_FIRST: &str = "this group still stores its data in bincode, which allows \
+    no new fields: first upgrade Kontiki on all members without changing your types";
+
+/// Fails if the version of this release is below the active one.
+pub(super) fn check_version(own: u32, active: u32) -> Result<(), CodecError> {
+    if active <= own {
+        return Ok(());
+    }
+    Err(CodecError::new(format!(
+        "the group has activated version {active}, but this node runs version {own}; start it \
+         with version {active} or later"
+    )))
+}

@@ -1,0 +1,114 @@
+//! Adapters between serde, which pushes bytes, and snapshots, which are pulled.
+
+use std::io::{self, BufWriter, Cursor, Read, Write};
+use std::sync::Arc;
+use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
+
+use bytes::Bytes;
+
+use crate::app::replica::runner::Host;
+use crate::codec::CodecError;
+
+/// The size of the chunks between the threads, and the number of them that may wait.
+const CHUNK_BYTES: usize = 256 << 10;
+const CHUNKS_MAX: usize = 4;
+
+/// A chunk, or the reason why there are no more. An empty chunk is the end.
+type Chunk = Result<Vec<u8>, CodecError>;
+
+/// The destination of a producer.
+pub(super) type Sink = BufWriter<Sender>;
+
+/// Returns the bytes that `produce` writes on another thread, which starts at the first read. Its
+/// writes fail once the reader is dropped.
+pub(super) fn produced(
+    host: Arc<dyn Host>,
+    produce: impl FnOnce(&mut Sink) -> Result<(), CodecError> + Send + 'static,
+) -> Box<dyn Read + Send> {
+    let (sender, chunks) = sync_channel(CHUNKS_MAX);
+    let job = move || {
+        let mut sink = BufWriter::with_capacity(CHUNK_BYTES, Sender(sender.clone()));
+        let done = produce(&mut sink).and_then(|()| sink.flush().map_err(CodecError::encoding));
+        // Ignore the error: the reader was dropped.
+        let _ = sender.send(done.map(|()| Vec::new()));
+    };
+    let start = Box::new(move || host.spawn(Box::new(job)));
+    Box::new(Chunks { start: Some(start), chunks, current: Cursor::default(), is_complete: false })
+}
+
+pub(super) struct Sender(SyncSender<Chunk>);
+
+impl Write for Sender {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        let chunk = &bytes[..bytes.len().min(CHUNK_BYTES)];
+        if !chunk.is_empty() {
+            self.0.send(Ok(chunk.to_vec())).map_err(|_| io::ErrorKind::BrokenPipe)?;
+        }
+        Ok(chunk.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+struct Chunks {
+    start: Option<Box<dyn FnOnce() -> io::Result<()> + Send>>,
+    chunks: Receiver<Chunk>,
+    current: Cursor<Vec<u8>>,
+    is_complete: bool,
+}
+
+impl Read for Chunks {
+    fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
+        self.start.take().map_or(Ok(()), |start| start())?;
+        if self.current.position() == self.current.get_ref().len() as u64 && !self.is_complete {
+            let chunk = self.chunks.recv().map_err(|_| io::Error::other("the encoder panicked"))?;
+            self.current = Cursor::new(chunk.map_err(io::Error::other)?);
+            self.is_complete = self.current.get_ref().is_empty();
+        }
+        self.current.read(into)
+    }
+}
+
+/// Returns a reader that also writes all that it reads to `into`.
+pub(super) fn copying(from: impl Read, into: &mut Sink) -> impl Read {
+    Copying { from, into }
+}
+
+struct Copying<'a, R> {
+    from: R,
+    into: &'a mut Sink,
+}
+
+impl<R: Read> Read for Copying<'_, R> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        // A part below the size of a chunk stays in the sink until the next one, or the flush.
+        let len_max = buffer.len().min(CHUNK_BYTES / 2);
+        let len = self.from.read(&mut buffer[..len_max])?;
+        self.into.write_all(&buffer[..len])?;
+        Ok(len)
+    }
+}
+
+/// Returns the bytes that `produce` returns at the first read.
+pub(in crate::app) fn later(
+    produce: impl FnOnce() -> Result<Bytes, CodecError> + Send + 'static,
+) -> Box<dyn Read + Send> {
+    Box::new(Later { produce: Some(produce), bytes: Ok(Cursor::default()) })
+}
+
+struct Later<F> {
+    produce: Option<F>,
+    bytes: Result<Cursor<Bytes>, CodecError>,
+}
+
+impl<F: FnOnce() -> Result<Bytes, CodecError>> Read for Later<F> {
+    fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
+        if let Some(produce) = self.produce.take() {
+            self.bytes = Err(CodecError::encoding("it has panicked"));
+            self.bytes = produce().map(Cursor::new);
+        }
+        self.bytes.as_mut().map_err(|error| io::Error::other(error.clone()))?.read(into)
+    }
+}

@@ -1,0 +1,377 @@
+//! Digests of values, by which replicas are compared.
+//!
+//! A digest has one sum for each *field*: a path such as `accounts.*.balance`, in which keys and
+//! indexes are left out. Two digests are compared in the fields that both have, so a release may
+//! add fields. Each value adds a hash of itself and of its place, keys and indexes included, to the
+//! sum of its field. Addition ignores the order of hash maps and sets. Empty values (zero, `false`,
+//! `""`, `None`, no elements) add nothing, so a sum of zero means that the field holds no data.
+//!
+//! The sums do not show which parts of a set belong to one element. So a digest also has a hash
+//! of the *whole* value, which takes each element as a unit. A new field changes that hash, so its
+//! id is derived from the structure of the value: it is compared only with one of the same structure.
+//!
+//! The id of a sum also includes the rules by which it was made, so sums of different rules never
+//! meet. Digests are stored in logs and snapshots. Any change of the hashes is a new format.
+
+mod hints;
+mod order;
+mod parts;
+mod place;
+mod serializer;
+mod walk;
+
+use std::collections::BTreeSet;
+
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+
+use crate::codec::CodecError;
+use hints::Hints;
+use order::Order;
+use place::{Aspect, Place, mix};
+use walk::Walk;
+pub(crate) use walk::{Identity, Summary};
+
+/// The range of the ids that name a format. Hashes do not fall into it.
+const FORMAT_IDS: u64 = 1 << 8;
+/// The most fields of a usual command.
+const USUAL_FIELDS: usize = 32;
+
+/// The rules by which a digest is made.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum Rules {
+    /// The rules of formats 1 and 2, for all purposes. Each key of a flattened map is a field.
+    #[default]
+    Format2,
+    /// The rules for finding the fields that hold data. The ids are those of format 2.
+    Fields,
+    /// The rules for comparing replicas that run this version of their app.
+    Comparison { version: u32 },
+}
+
+impl Rules {
+    /// Returns the most fields in a digest. A value with more keeps those with the lowest ids.
+    fn fields_max(self) -> usize {
+        match self {
+            Self::Format2 | Self::Fields => 512,
+            Self::Comparison { .. } => 1024,
+        }
+    }
+}
+
+/// The digest of one or more values.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Digest {
+    /// The id and the sum of each field, in the order of the ids.
+    fields: Vec<(u64, u64)>,
+}
+
+impl Digest {
+    /// Returns the id of a field that both digests have, with different sums. The hash of the whole
+    /// has a low id, so it is returned only if no field with a name differs.
+    pub(crate) fn difference(&self, other: &Self) -> Option<u64> {
+        let differs = |(id, sum): &&(u64, u64)| other.sum(*id).is_some_and(|other| other != *sum);
+        self.fields.iter().rfind(differs).map(|(id, _)| *id)
+    }
+
+    pub(crate) fn ids(&self) -> impl Iterator<Item = u64> {
+        self.fields.iter().map(|(id, _)| *id)
+    }
+
+    /// Returns the ids of the fields that hold data.
+    #[inline]
+    pub(crate) fn used(&self) -> impl Iterator<Item = u64> {
+        self.fields.iter().filter(|(_, sum)| *sum != 0).map(|(id, _)| *id)
+    }
+
+    pub(crate) fn sum(&self, id: u64) -> Option<u64> {
+        Some(self.fields[self.position(id).ok()?].1)
+    }
+
+    /// Returns whether the value certainly lacks this field.
+    pub(crate) fn lacks(&self, id: u64) -> bool {
+        self.position(id).is_err_and(|at| at < Rules::Fields.fields_max())
+    }
+
+    /// Keeps at most this many fields.
+    pub(crate) fn truncate(&mut self, count: usize) {
+        self.fields.truncate(count);
+    }
+
+    /// Adds an empty field with the number of a format as its id. Earlier releases ignore it.
+    pub(crate) fn name_format(&mut self, number: u8) {
+        self.fields.insert(0, (number.into(), 0));
+    }
+
+    /// Returns the number that [`name_format`](Self::name_format) has added.
+    pub(crate) fn named_format(&self) -> Option<u8> {
+        self.ids().next().and_then(|id| id.try_into().ok())
+    }
+
+    fn position(&self, id: u64) -> Result<usize, usize> {
+        if self.fields.len() > USUAL_FIELDS {
+            return self.fields.binary_search_by_key(&id, |(id, _)| *id);
+        }
+        // The steps of a linear search do not wait for each other.
+        match self.fields.iter().position(|(other, _)| *other >= id) {
+            Some(at) if self.fields[at].0 == id => Ok(at),
+            later => Err(later.unwrap_or(self.fields.len())),
+        }
+    }
+}
+
+/// A digest, and other facts about its values.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Survey {
+    pub(crate) digest: Digest,
+    /// The path of each field of the digest, for messages. `None` if paths are not wanted.
+    paths: Option<Vec<String>>,
+    hints: Hints,
+    /// True if only the total is wanted, and the digest stays empty.
+    omits_fields: bool,
+    pub(crate) rules: Rules,
+    /// True if the order of all sequences is ignored.
+    is_unordered: bool,
+    /// The number of [`Timers`](crate::app::Timers) in the values.
+    pub(crate) timers: u8,
+    /// The sum over all fields, including those beyond the limit.
+    pub(crate) total: u64,
+    /// The hash of the values as a whole.
+    pub(crate) whole: u64,
+    /// The sum of the hashed paths of all parts.
+    pub(crate) structure: u64,
+    /// The approximate size of the values in a compact encoding.
+    pub(crate) bytes: u64,
+}
+
+impl Survey {
+    /// Returns an empty survey that names its fields.
+    pub(crate) fn new(rules: Rules) -> Self {
+        Self { paths: Some(Vec::new()), ..Self::without_paths(rules) }
+    }
+
+    #[inline]
+    pub(crate) fn without_paths(rules: Rules) -> Self {
+        Self { rules, ..Self::default() }
+    }
+
+    /// Returns an empty survey without a digest.
+    #[inline]
+    pub(crate) fn for_total(rules: Rules) -> Self {
+        Self { omits_fields: true, ..Self::without_paths(rules) }
+    }
+
+    /// Returns an empty survey for responses. It ignores the order of lists, because a response
+    /// that lists the keys of a hash map does no harm.
+    pub(crate) fn for_responses(rules: Rules) -> Self {
+        Self { is_unordered: true, ..Self::new(rules) }
+    }
+
+    /// Forgets all values, and keeps the memory.
+    #[inline]
+    pub(crate) fn clear(&mut self) {
+        self.digest.fields.clear();
+        self.paths.iter_mut().for_each(Vec::clear);
+        self.timers = 0;
+        self.total = 0;
+        self.whole = 0;
+        self.structure = 0;
+        self.bytes = 0;
+    }
+
+    /// Surveys a state.
+    pub(crate) fn of<T>(state: &T, rules: Rules) -> Result<Self, CodecError>
+    where
+        T: Serialize + DeserializeOwned,
+    {
+        let mut survey = Self::new(rules);
+        let mut order = Order::default();
+        survey.add_in_order(0, state, &mut order, None)?;
+        if let Rules::Comparison { .. } = rules
+            && order.find_lists(state)
+        {
+            survey = Self::new(rules);
+            survey.add_in_order(0, state, &mut order, None)?;
+        }
+        Ok(survey.completed())
+    }
+
+    /// Adds a value. `number` tells it from the other values.
+    #[inline(always)]
+    pub(crate) fn add<T: Serialize>(
+        &mut self,
+        number: u64,
+        value: &T,
+    ) -> Result<Summary, CodecError> {
+        self.add_and_pack(number, value, None)
+    }
+
+    /// Adds a value, and appends it to `bytes` as MessagePack in the same walk. After an error or a panic,
+    /// they may end with a part of it.
+    #[inline(always)]
+    pub(crate) fn add_and_pack<T: Serialize>(
+        &mut self,
+        number: u64,
+        value: &T,
+        bytes: Option<&mut Vec<u8>>,
+    ) -> Result<Summary, CodecError> {
+        self.add_in_order(number, value, &mut self.order(), bytes)
+    }
+
+    /// Returns what [`add`](Self::add) would return, and adds nothing.
+    #[inline(always)]
+    pub(crate) fn summarize<T: Serialize>(&self, value: &T) -> Result<Summary, CodecError> {
+        Walk::summarize(value, self.rules, &mut self.order())
+    }
+
+    /// Adds the hash of the whole to the digest. No value may be added afterwards.
+    pub(crate) fn completed(mut self) -> Self {
+        if let Rules::Comparison { version } = self.rules {
+            let id = mix(self.structure, version.into()) >> 16 | FORMAT_IDS;
+            if let Some(at) = self.find(id, &Place::root(self.rules, 0)) {
+                self.digest.fields[at].1 = self.whole;
+            }
+        }
+        Self { hints: Hints::default(), ..self }
+    }
+
+    /// Returns the path of a field for a message.
+    pub(crate) fn path(&self, id: u64) -> &str {
+        let at = self.digest.position(id).ok();
+        at.and_then(|at| self.paths.as_ref()?.get(at)).map_or("?", String::as_str)
+    }
+
+    /// Returns the name of a value's type, with the name of its variant, or else with those of its fields.
+    pub(crate) fn kind(&self, type_name: &str) -> String {
+        let outermost = self.paths.iter().flatten().filter_map(|path| path.split('.').next());
+        let names: BTreeSet<&str> = outermost.filter(|name| !["", "*"].contains(name)).collect();
+        let names = Vec::from_iter(names).join(", ");
+        let variant = Place::root(self.rules, 0).field.wrapping_add(Aspect::Variant as u64);
+        match self.digest.sum(variant) {
+            Some(_) => format!("{type_name}::{names}"),
+            None if names.is_empty() => type_name.to_owned(),
+            None => format!("{type_name} {{ {names} }}"),
+        }
+    }
+
+    #[inline]
+    fn order(&self) -> Order {
+        if self.is_unordered { Order::ignored() } else { Order::default() }
+    }
+
+    #[inline(always)]
+    fn add_in_order<T: Serialize>(
+        &mut self,
+        number: u64,
+        value: &T,
+        order: &mut Order,
+        bytes: Option<&mut Vec<u8>>,
+    ) -> Result<Summary, CodecError> {
+        let summary = Walk::add(value, number, self, order, bytes)?;
+        self.whole = self.whole.wrapping_add(mix(number, summary.identity.whole));
+        self.bytes += summary.bytes;
+        Ok(summary)
+    }
+
+    /// Adds `hash` to the sum of a field.
+    #[inline]
+    fn add_to_field(&mut self, id: u64, hash: u64, place: &Place<'_>) {
+        match self.digest.fields.get_mut(self.hints.position(id)) {
+            Some((hinted, sum)) if *hinted == id => *sum = sum.wrapping_add(hash),
+            _ if self.omits_fields => {}
+            _ => self.search_and_add(id, hash, place),
+        }
+    }
+
+    #[inline(never)]
+    fn search_and_add(&mut self, id: u64, hash: u64, place: &Place<'_>) {
+        let Some(at) = self.find(id, place) else { return };
+        self.hints.on_found(id, at);
+        let (_, sum) = &mut self.digest.fields[at];
+        *sum = sum.wrapping_add(hash);
+    }
+
+    /// Returns the position of a field, which is created if it is new, or `None` if it is beyond the
+    /// limit. A field that was dropped never returns, because the highest id only falls. So no sum
+    /// is partial.
+    #[inline]
+    fn find(&mut self, id: u64, place: &Place<'_>) -> Option<usize> {
+        match self.digest.position(id) {
+            Ok(at) => Some(at),
+            Err(at) => self.insert(at, id, place),
+        }
+    }
+
+    fn insert(&mut self, at: usize, id: u64, place: &Place<'_>) -> Option<usize> {
+        let fields_max = self.rules.fields_max();
+        if at == fields_max {
+            return None;
+        }
+        let fields = &mut self.digest.fields;
+        if let Some(paths) = &mut self.paths {
+            // Every replica of a host keeps several surveys with paths.
+            fields.reserve_exact(1);
+            paths.reserve_exact(1);
+            paths.insert(at, place.path());
+            paths.truncate(fields_max);
+        } else if fields.len() == fields.capacity() {
+            fields.reserve(USUAL_FIELDS);
+        }
+        fields.insert(at, (id, 0));
+        fields.truncate(fields_max);
+        Some(at)
+    }
+}
+
+/// A digest with the names of its fields, by which the simulator compares values as replicas do.
+#[derive(Clone, Debug, Default)]
+pub struct Fingerprint(Survey);
+
+impl Fingerprint {
+    /// Returns the fingerprint of a state, in a release with this version.
+    ///
+    /// # Errors
+    /// Serde cannot serialize the value.
+    pub fn of_state<T>(state: &T, version: u32) -> Result<Self, CodecError>
+    where
+        T: Serialize + DeserializeOwned,
+    {
+        Survey::of(state, Rules::Comparison { version }).map(Self)
+    }
+
+    /// Returns the fingerprint of a value that cannot be decoded. It ignores the order of all
+    /// sequences that are not known to be lists.
+    ///
+    /// # Errors
+    /// Serde cannot serialize the value.
+    pub fn of_view(view: &impl Serialize) -> Result<Self, CodecError> {
+        Self::with(Survey::new(Rules::Comparison { version: 0 }), view)
+    }
+
+    /// Returns the fingerprint of a response, which ignores the order of lists.
+    ///
+    /// # Errors
+    /// Serde cannot serialize the value.
+    pub fn of_response(response: &impl Serialize, version: u32) -> Result<Self, CodecError> {
+        Self::with(Survey::for_responses(Rules::Comparison { version }), response)
+    }
+
+    /// Returns the path of a field that both values have, and in which they differ. The path is
+    /// empty if they differ only as a whole.
+    pub fn difference(&self, other: &Self) -> Option<&str> {
+        self.0.digest.difference(&other.0.digest).map(|id| self.0.path(id))
+    }
+
+    #[cfg(test)]
+    pub(crate) fn is_same(&self, other: &Self) -> bool {
+        self.0.digest == other.0.digest
+    }
+
+    fn with(mut survey: Survey, value: &impl Serialize) -> Result<Self, CodecError> {
+        survey.add(0, value)?;
+        Ok(Self(survey.completed()))
+    }
+}
+
+#[cfg(test)]
+mod tests;

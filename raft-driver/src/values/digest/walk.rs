@@ -1,0 +1,281 @@
+//! One pass over a value, which hashes it and may also encode it.
+//!
+//! The hashes do not depend on whether the walk encodes, and the bytes are those of a plain encoding.
+
+use std::any::type_name;
+
+use serde::Serialize;
+
+use super::order::Order;
+use super::place::{Aspect, Place, mix};
+use super::serializer::Visitor;
+use super::{Rules, Survey};
+use crate::codec::CodecError;
+use crate::codec::packer::{Collection, Length, Packer};
+use crate::codec::stack::{Stack, too_deep};
+
+/// The hashes that tell two values of one release apart, if they differ in serde's data model.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Identity {
+    pub(crate) whole: u64,
+    /// The sum over the names of structs and the widths of numbers, which a release may change.
+    types: u64,
+}
+
+/// The facts about one value.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Summary {
+    pub(crate) identity: Identity,
+    /// The approximate size in a compact encoding.
+    pub(crate) bytes: u64,
+    /// True if the value contains `Some(None)` or the like, which format 2 cannot write as
+    /// MessagePack.
+    pub(crate) has_some_nothing: bool,
+}
+
+/// The kind of a value. It tells the forms of an untagged enum or of JSON apart, which have no
+/// other aspect in common.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Kind {
+    /// An empty value or a struct. `skip_serializing_if` may leave these out in some releases only.
+    Neutral = 0,
+    Bool = 1,
+    Number = 2,
+    Text = 3,
+    Sequence = 4,
+    Map = 5,
+    /// Bytes, whose kind is not compared: they may replace a text or a sequence in any release.
+    Bytes = 6,
+}
+
+/// The part of the structure that a place adds. A release that replaces a text by bytes or by an
+/// enum reads the same data, so it must get another structure.
+pub(super) enum Shape {
+    Part,
+    Bytes,
+    Variant,
+    /// An element of a tested list.
+    Position,
+}
+
+/// A part of a value, as a unit.
+#[derive(Clone, Copy)]
+pub(super) struct Whole {
+    pub(super) hash: u64,
+    pub(super) kind: Kind,
+}
+
+/// A pass over a value. One without sums only makes the summary, and is compiled without all other work.
+pub(super) struct Walk<'a, const HAS_SUMS: bool> {
+    pub(super) rules: Rules,
+    pub(super) order: &'a mut Order,
+    pub(super) summary: Summary,
+    /// The destination of the sums.
+    survey: Option<&'a mut Survey>,
+    /// True if there is a survey, and its rules are those of a comparison.
+    is_compared: bool,
+    /// The destination of the bytes. Without one, the value is only hashed.
+    pub(super) packer: Option<Packer<'a>>,
+    /// The sum over the key of a map, while one is visited.
+    key: Option<u64>,
+    stack: Stack,
+}
+
+impl<'a> Walk<'a, true> {
+    /// Adds a value to a survey.
+    #[inline(always)]
+    pub(super) fn add<T: Serialize>(
+        value: &T,
+        number: u64,
+        survey: &'a mut Survey,
+        order: &'a mut Order,
+        bytes: Option<&'a mut Vec<u8>>,
+    ) -> Result<Summary, CodecError> {
+        let mut walk = Self::new(survey.rules, order);
+        walk.is_compared = matches!(survey.rules, Rules::Comparison { .. });
+        walk.survey = Some(survey);
+        walk.packer = bytes.map(Packer::new);
+        walk.run(value, number)
+    }
+}
+
+impl<'a> Walk<'a, false> {
+    #[inline(always)]
+    pub(super) fn summarize<T: Serialize>(
+        value: &T,
+        rules: Rules,
+        order: &'a mut Order,
+    ) -> Result<Summary, CodecError> {
+        Self::new(rules, order).run(value, 0)
+    }
+}
+
+impl<'a, const HAS_SUMS: bool> Walk<'a, HAS_SUMS> {
+    #[inline]
+    fn new(rules: Rules, order: &'a mut Order) -> Self {
+        Self {
+            rules,
+            order,
+            summary: Summary::default(),
+            survey: None,
+            is_compared: false,
+            packer: None,
+            key: None,
+            stack: Stack::default(),
+        }
+    }
+
+    #[inline(always)]
+    fn run<T: Serialize>(&mut self, value: &T, number: u64) -> Result<Summary, CodecError> {
+        self.summary.identity.whole = self.visit(&Place::root(self.rules, number), value)?;
+        Ok(self.summary)
+    }
+
+    /// Fails if the stack has no room for the parts of the value at this place.
+    #[inline]
+    pub(super) fn descend(&self, place: &Place<'_>) -> Result<(), CodecError> {
+        if self.stack.is_spent() { Err(too_deep_at(place)) } else { Ok(()) }
+    }
+
+    /// Visits a part, and returns its hash as a whole. Its parent must have called [`descend`](Self::descend).
+    // Without optimisation, each copy would take stack space at each level of a nested value.
+    #[cfg_attr(not(debug_assertions), inline(always))]
+    pub(super) fn visit<T: Serialize + ?Sized>(
+        &mut self,
+        place: &Place<'_>,
+        value: &T,
+    ) -> Result<u64, CodecError> {
+        let Whole { hash, kind } = value.serialize(Visitor::new(self, place, type_name::<T>()))?;
+        if HAS_SUMS && self.is_compared {
+            self.add_part(place, kind);
+        }
+        Ok(hash)
+    }
+
+    #[inline]
+    fn add_part(&mut self, place: &Place<'_>, kind: Kind) {
+        self.add_to_structure(place, if kind == Kind::Bytes { Shape::Bytes } else { Shape::Part });
+        self.add_kind(place, kind);
+    }
+
+    #[inline(always)]
+    fn survey(&mut self) -> Option<&mut Survey> {
+        if HAS_SUMS { self.survey.as_deref_mut() } else { None }
+    }
+
+    /// Writes an item, if this walk encodes.
+    #[inline]
+    pub(super) fn pack(&mut self, write: impl FnOnce(&mut Packer<'a>)) {
+        if HAS_SUMS && let Some(packer) = &mut self.packer {
+            write(packer);
+        }
+    }
+
+    #[inline]
+    pub(super) fn try_pack(
+        &mut self,
+        write: impl FnOnce(&mut Packer<'a>) -> Result<(), CodecError>,
+    ) -> Result<(), CodecError> {
+        match &mut self.packer {
+            Some(packer) if HAS_SUMS => write(packer),
+            _ => Ok(()),
+        }
+    }
+
+    /// Begins to write a collection, if this walk encodes.
+    #[inline]
+    pub(super) fn begin(
+        &mut self,
+        kind: Collection,
+        len: Option<usize>,
+    ) -> Result<Length, CodecError> {
+        match &mut self.packer {
+            Some(packer) if HAS_SUMS => packer.begin(kind, len),
+            _ => Ok(Length::Written(0)),
+        }
+    }
+
+    /// Visits the key of a map. Returns the sum over its fields, and its hash as a whole.
+    pub(super) fn visit_key<T: Serialize + ?Sized>(
+        &mut self,
+        key: &T,
+    ) -> Result<[u64; 2], CodecError> {
+        let outer = self.key.replace(0);
+        let whole = self.visit(&Place::root(self.rules, 0), key)?;
+        Ok([std::mem::replace(&mut self.key, outer).unwrap_or_default(), whole])
+    }
+
+    /// Records a detail of the type, such as the name of a struct.
+    #[inline]
+    pub(super) fn note_type(&mut self, hash: u64) {
+        self.summary.identity.types = self.summary.identity.types.wrapping_add(hash);
+    }
+
+    pub(super) fn note_timers(&mut self) {
+        if let Some(survey) = self.survey() {
+            survey.timers = survey.timers.saturating_add(1);
+        }
+    }
+
+    #[inline]
+    pub(super) fn add_to_structure(&mut self, place: &Place<'_>, shape: Shape) {
+        if let Some(survey) = self.survey() {
+            survey.structure = survey.structure.wrapping_add(mix(place.field, shape as u64));
+        }
+    }
+
+    /// Adds the kind of a value. A release with another version may give a field another type.
+    #[inline]
+    pub(super) fn add_kind(&mut self, place: &Place<'_>, kind: Kind) {
+        if let Rules::Comparison { version } = self.rules
+            && kind != Kind::Bytes
+            && self.key.is_none()
+        {
+            self.add_value(place, Aspect::Kind as u64 + u64::from(version), kind as u64);
+        }
+    }
+
+    /// Adds one aspect of a value. Zero is empty.
+    #[inline]
+    pub(super) fn add_aspect(&mut self, place: &Place<'_>, aspect: Aspect, value: u64) {
+        self.add_value(place, aspect as u64, value);
+    }
+
+    /// Adds an aspect that the digests of earlier releases lack. It stays out of the sums that they have.
+    pub(super) fn add_detail(&mut self, place: &Place<'_>, aspect: Aspect, value: u64) {
+        let (Rules::Comparison { .. }, Some(survey)) = (self.rules, &mut self.survey) else {
+            return;
+        };
+        // The keys of all maps share their places, and a release may add a map.
+        if self.key.is_none()
+            && let Some(at) = survey.find(place.field.wrapping_add(aspect as u64), place)
+            && value != 0
+        {
+            let (_, sum) = &mut survey.digest.fields[at];
+            *sum = sum.wrapping_add(mix(place.exact, value));
+        }
+    }
+
+    #[inline(always)]
+    fn add_value(&mut self, place: &Place<'_>, aspect: u64, value: u64) {
+        let hash = if value == 0 { 0 } else { mix(place.exact.wrapping_add(aspect), value) };
+        self.add_to_field(place.field.wrapping_add(aspect), hash, place);
+    }
+
+    /// Adds `hash` to a field, and creates the field if it is new.
+    #[inline]
+    pub(super) fn add_to_field(&mut self, id: u64, hash: u64, place: &Place<'_>) {
+        let (true, Some(survey)) = (HAS_SUMS, &mut self.survey) else { return };
+        if let Some(key) = &mut self.key {
+            *key = key.wrapping_add(hash);
+            return;
+        }
+        survey.total = survey.total.wrapping_add(hash);
+        survey.add_to_field(id, hash, place);
+    }
+}
+
+#[cold]
+fn too_deep_at(place: &Place<'_>) -> CodecError {
+    too_deep(&place.path())
+}

@@ -1,0 +1,102 @@
+//! Checks that decoding gives back the value that was encoded.
+//!
+//! Serde does not promise that: `untagged` takes the first variant that fits, a skipped field gets
+//! its default, and bincode takes the next field for one that was skipped. So every command,
+//! response and state is decoded once, and compared with the original in serde's data model.
+
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use super::digest::{Rules, Summary, Survey};
+use crate::app::App;
+use crate::codec::{CodecError, Encoding};
+
+/// The room with which the encoding of a row begins. The tables keep only a copy.
+const USUAL_ROW_BYTES: usize = 512;
+
+/// A value that is being encoded.
+pub(crate) struct Original<'a, T> {
+    pub(crate) value: &'a T,
+    /// The survey to which the value was added, and the result.
+    pub(crate) survey: &'a Survey,
+    pub(crate) summary: Summary,
+    pub(crate) encoding: Encoding,
+}
+
+impl<T: Serialize> Original<'_, T> {
+    /// Fails unless `decoded` equals the original.
+    #[inline(always)]
+    pub(crate) fn check<A: App>(&self, decoded: &T) -> Result<(), CodecError> {
+        if self.survey.summarize(decoded)?.identity == self.summary.identity {
+            return Ok(());
+        }
+        Err(self.refusal::<A>(changed(&fields_of(self.value)?, &fields_of(decoded)?)))
+    }
+
+    /// Adds advice to the reason why the value does not come back.
+    pub(crate) fn refusal<A: App>(&self, reason: impl std::fmt::Display) -> CodecError {
+        refusal(self.encoding, A::ENCODING, &reason)
+    }
+}
+
+/// Encodes the value of a row after `gap` zeros. Also returns a hash of its data, which depends neither
+/// on empty fields nor on the order of hash maps.
+pub(crate) fn encode_row<T: Serialize + DeserializeOwned>(
+    value: &T,
+    gap: usize,
+) -> Result<(Vec<u8>, u64), CodecError> {
+    let mut survey = Survey::for_total(Rules::Fields);
+    let mut row = Vec::with_capacity(USUAL_ROW_BYTES);
+    row.resize(gap, 0);
+    let summary = survey.add_and_pack(0, value, Some(&mut row))?;
+    let decoded: T = Encoding::MessagePack.decode(&row[gap..])?;
+    if survey.summarize(&decoded)?.identity != summary.identity {
+        return Err(CodecError::new(changed(&fields_of(value)?, &fields_of(&decoded)?)));
+    }
+    Ok((row, survey.total))
+}
+
+/// Returns the fields of a value, with their paths.
+fn fields_of(value: &impl Serialize) -> Result<Survey, CodecError> {
+    let mut survey = Survey::new(Rules::Fields);
+    survey.add(0, value)?;
+    Ok(survey)
+}
+
+/// Says where a decoded value differs from the original.
+pub(crate) fn changed(original: &Survey, decoded: &Survey) -> String {
+    let only_in = |one: &Survey, other: &Survey| {
+        let id = one.digest.used().find(|id| other.digest.lacks(*id))?;
+        Some(one.path(id).to_owned())
+    };
+    let differing = original.digest.difference(&decoded.digest);
+    let path = only_in(original, decoded)
+        .or_else(|| only_in(decoded, original))
+        .or_else(|| Some(original.path(differing?).to_owned()));
+    match path.filter(|path| !path.is_empty()) {
+        Some(path) => format!("it would come back changed in `{path}`"),
+        None => "it would come back changed".into(),
+    }
+}
+
+/// Adds advice to the reason why a value does not come back from an encoding. The app has chosen `own`.
+pub(crate) fn refusal(
+    encoding: Encoding,
+    own: Encoding,
+    reason: &dyn std::fmt::Display,
+) -> CodecError {
+    let advice = match (encoding, own) {
+        (Encoding::MessagePack, _) => {
+            "check that the variants of an `untagged` enum do not overlap, that a skipped value \
+             equals the default of its field, and that no flattened key repeats a field"
+        }
+        (Encoding::Bincode, Encoding::Bincode) => {
+            "bincode does not support `skip_serializing_if`, `flatten`, `tag` and `untagged`, so \
+             use `Encoding::MessagePack`"
+        }
+        (Encoding::Bincode, _) => {
+            "the group still writes this value in bincode, so upgrade Kontiki on all members"
+        }
+    };
+    CodecError::new(format!("{reason}; {advice}"))
+}
