@@ -15,6 +15,7 @@ use kontiki_core::{Entry, Index, LogPosition, LogReader, Payload, Saved, Snapsho
 use crate::clock::ReplicatedClock;
 use crate::driver::{Batch, Progress, Task};
 use crate::machine::{Applied, StateMachine};
+use crate::panics::describe;
 use crate::sessions;
 use crate::source_reader::SourceReader;
 use crate::threshold::Threshold;
@@ -322,13 +323,6 @@ impl<W, S: StateMachine> Feed<'_, W, S> {
         }
         Ok(entries.iter().map(|entry| entry.size_bytes() as u64).sum())
     }
-}
-
-/// Returns the message of a panic.
-pub fn describe(panic: &(dyn Any + Send)) -> String {
-    let text = panic.downcast_ref::<&str>().copied();
-    let text = text.or_else(|| panic.downcast_ref::<String>().map(String::as_str));
-    format!("it panicked: {}", text.unwrap_or("no message"))
 }
 
 #[cfg(test)]

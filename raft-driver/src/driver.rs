@@ -34,6 +34,7 @@ use kontiki_core::{
 };
 
 use crate::clock::ReplicatedClock;
+use crate::outcome::{NoSnapshot, RequestResult};
 use crate::threshold::Threshold;
 use crate::waiters::Waiters;
 use observer::Observed;
@@ -49,8 +50,8 @@ pub use snapshots::{DurableState, SnapshotPolicy};
 use snapshots::{SnapshotRequest, Snapshots};
 use stamping::ClockWait;
 pub use work::{
-    Batch, BuildFailed, Input, Load, MembershipUpdate, NoSnapshot, Progress, Regression,
-    RequestResult, SnapshotJob, Task, Work,
+    Batch, BuildFailed, Input, Load, MembershipUpdate, Progress, Regression, SnapshotJob, Task,
+    Work,
 };
 
 /// The maximum number of batches in the queue of the apply thread: one in progress, and the next

@@ -32,6 +32,8 @@ pub mod host;
 #[doc(hidden)]
 pub mod life;
 mod machine;
+mod outcome;
+mod panics;
 pub mod sessions;
 mod snapshot;
 mod source_reader;
@@ -46,15 +48,14 @@ mod values;
 mod waiters;
 
 pub use app::protocol;
-pub use app::{App, Queries, Query, Rejected, Runner, View};
-pub use applier::{
-    Answer, Applier, Captured, TaskError, TaskOutput, TaskResult, describe, preview,
-};
+pub use app::{App, Queries, Query, Runner, View};
+pub use applier::{Answer, Applier, Captured, TaskError, TaskOutput, TaskResult, preview};
 pub use driver::{
-    Batch, BuildFailed, Driver, DurableState, Input, Load, MembershipUpdate, NoSnapshot, Observer,
-    Progress, Questions, ReadKind, Regression, RequestResult, Settings, SnapshotJob,
-    SnapshotPolicy, Task, Work,
+    Batch, BuildFailed, Driver, DurableState, Input, Load, MembershipUpdate, Observer, Progress,
+    Questions, ReadKind, Regression, Settings, SnapshotJob, SnapshotPolicy, Task, Work,
 };
 pub use machine::{Applied, StateMachine};
+pub use outcome::{NoSnapshot, Rejected, RequestResult};
+pub use panics::describe;
 pub use snapshot::build_snapshot;
 pub use timers::{TimerId, Timers};

@@ -8,7 +8,9 @@ use kontiki_core::{
     Saved, SnapshotStore,
 };
 
-use crate::{Driver, DurableState, Settings, SnapshotPolicy, StateMachine, preview};
+use crate::applier::preview;
+use crate::driver::{Driver, DurableState, Settings, SnapshotPolicy};
+use crate::machine::StateMachine;
 
 /// The size of the longest log that stays in memory from the start until it is applied. Each of the
 /// many replicas of a host may keep that much.

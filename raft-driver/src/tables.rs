@@ -33,8 +33,9 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use crate::app::{Rejected, encode_row};
 use crate::codec::Encoding;
+use crate::outcome::Rejected;
+use crate::values::fidelity::encode_row;
 pub use key::{AsKey, Key, KeyRange};
 pub use prefetch::Prefetch;
 use rows::{HASH_BYTES, Rows};

@@ -304,7 +304,7 @@ impl<A: App> AnyApp for A {
         let survey = &Survey::without_paths(Rules::Fields);
         let summary = survey.summarize(self)?;
         let original = Original { value: self, survey, summary, encoding: A::ENCODING };
-        original.check::<A>(&A::ENCODING.decode(bytes)?)
+        original.check(&A::ENCODING.decode(bytes)?, A::ENCODING)
     }
 
     fn execute(&mut self, execution: &mut Execution<'_>) -> Result<(), CodecError> {

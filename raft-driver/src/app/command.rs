@@ -5,11 +5,12 @@ mod sample;
 use bytes::Bytes;
 use kontiki_core::Index;
 
+use super::App;
 use super::entry::format::Format;
+use super::entry::key::{CommandKey, Fingerprint};
 use super::entry::{Command, Contents, Label, admit_key, key_prefix};
-use super::group::keys::{CommandKey, Fingerprint};
-use super::{App, Rejected};
 use crate::codec::{CodecError, Encoding, decode};
+use crate::outcome::Rejected;
 use crate::sessions::Head;
 use crate::sessions::client::Commands;
 use crate::values::completeness::check_kept;
@@ -17,7 +18,7 @@ use crate::values::digest::{Digest, Rules, Summary, Survey};
 use crate::values::fidelity::Original;
 
 /// The first byte of the response to a command that panicked. Its index follows. Other responses
-/// begin with the tag of their encoding, or are a [`KeyRefusal`](super::group::keys::KeyRefusal).
+/// begin with the tag of their encoding, or are a [`KeyRefusal`](super::entry::key::KeyRefusal).
 const PANICKED: u8 = 0xff;
 /// The first byte of a response that would not come back as it was. The reason follows.
 const UNREADABLE: u8 = 0xfe;
@@ -88,16 +89,16 @@ impl Prepared {
         }
         let original = Original { value, survey, summary, encoding };
         match encoding.decode(encoded.first().1) {
-            Ok(decoded) => original.check::<A>(&decoded).map(Ok),
+            Ok(decoded) => original.check(&decoded, A::ENCODING).map(Ok),
             // The format of the group is at fault, and not the command.
             Err(error) if format == Format::Two && encoding != A::ENCODING => {
-                Err(original.refusal::<A>(error))
+                Err(original.refusal(error, A::ENCODING))
             }
             Err(error) => Ok(Err(error)),
         }
     }
 
-    /// Gives the command a [valid](super::group::keys::is_valid_key) key. Its group must have format 4.
+    /// Gives the command a [valid](super::entry::key::is_valid_key) key. Its group must have format 4.
     ///
     /// # Errors
     /// Serde cannot serialize the command.
@@ -234,8 +235,8 @@ pub(super) fn encode_response<A: App>(
         let original = Original { value, survey, summary, encoding };
         let appended = if is_packed { Ok(()) } else { encoding.append(value, buffer) };
         let checked = appended.map(|()| match encoding.decode(&buffer[tag_at + 1..]) {
-            Ok(decoded) => original.check::<A>(&decoded),
-            Err(error) => Err(original.refusal::<A>(error)),
+            Ok(decoded) => original.check(&decoded, A::ENCODING),
+            Err(error) => Err(original.refusal(error, A::ENCODING)),
         });
         if let Ok(Ok(())) = checked {
             return Ok(summary);

@@ -4,3 +4,24 @@ pub(super) mod pauses;
 pub(super) mod savepoint;
 pub(super) mod standby;
 pub(super) mod steps;
+
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+
+use super::any::AnyApp;
+use crate::values::digest::{Rules, Survey};
+
+/// The most checks that wait for their digest: those of the last reports in the log at the start,
+/// and the newest one.
+pub(super) const DIGESTS_MAX: usize = 8;
+
+/// Surveys a state. One that cannot be serialized is not compared.
+pub(super) fn survey(state: &dyn AnyApp, rules: Rules) -> Survey {
+    /// A state that fails does so at each check, so the warnings become rarer.
+    static FAILURES: AtomicU64 = AtomicU64::new(1);
+    state.survey(rules).unwrap_or_else(|error| {
+        if FAILURES.fetch_add(1, Relaxed).is_power_of_two() {
+            tracing::warn!(%error, "the state is neither compared nor saved");
+        }
+        Survey::default()
+    })
+}

@@ -16,19 +16,22 @@
 //! From format 4 on, any entry of a format begins that format.
 
 pub(super) mod format;
+pub(super) mod key;
+pub(super) mod registration;
+pub(super) mod skip_vote;
 
 use bytes::{Buf, Bytes};
 use kontiki_core::{Entry, Index, Membership, Payload};
 use serde::{Deserialize, Serialize};
 
-use super::group::keys::{CommandKey, set_verdict};
-use super::group::registry::Registration;
-use super::group::skips::SkipVote;
 use crate::codec::{CodecError, Encoding, decode, encode};
 use crate::sessions::client::CommandId;
 use crate::sessions::{Frame, Head, Order, SecretOpening};
 use crate::values::digest::Digest;
 use format::FormatNumber;
+use key::{CommandKey, set_verdict};
+use registration::Registration;
+use skip_vote::SkipVote;
 
 const MAGIC: [u8; 2] = [0xf5, b'K'];
 const COMMAND: u8 = 1;

@@ -5,17 +5,15 @@
 //! caller can neither move the clock, nor propose a control entry, nor stop replicas with bytes that they cannot read.
 //! Its sessions are [secret](SecretOpening), so it cannot use those of others either.
 
-use std::panic::{self, AssertUnwindSafe};
-
 use bytes::Bytes;
 
 use super::App;
 use super::command::Prepared;
 use super::entry::format::Format;
+use super::entry::key::CommandKey;
 use super::entry::{Command, Label};
-use super::group::keys::CommandKey;
-use crate::applier::describe;
 use crate::codec::{CodecError, Encoding};
+use crate::panics::without_panic;
 use crate::sessions::{Frame, Head, Request, SecretOpening, is_secret};
 use crate::values::completeness::check_kept;
 
@@ -94,12 +92,6 @@ fn prepare<A: App>(
         None => {}
     }
     Ok((A::version_of(&command), prepared))
-}
-
-/// Calls code of the application with the input of a caller.
-pub fn without_panic<T>(call: impl FnOnce() -> Result<T, CodecError>) -> Result<T, CodecError> {
-    panic::catch_unwind(AssertUnwindSafe(call))
-        .unwrap_or_else(|it| Err(CodecError::new(describe(&*it))))
 }
 
 fn unknown_format() -> CodecError {

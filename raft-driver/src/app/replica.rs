@@ -23,6 +23,7 @@ use std::time::Duration;
 use kontiki_core::{Entry, Index, Payload};
 
 use super::any::{AnyApp, AppType};
+use super::contract::host::Host;
 use super::copies::pauses::Pauses;
 use super::copies::savepoint::Savepoint;
 use super::entry::format::{Format, FormatNumber, NEWEST_FORMAT_NUMBER};
@@ -36,11 +37,10 @@ use crate::sessions::{Admission, Answer, Head, Outcome, Sessions};
 use crate::threshold::Threshold;
 use crate::values::digest::{Rules, Survey};
 pub use aborts::AbortNote;
-pub(super) use digests::{DIGESTS_MAX, survey};
 use execute::Executor;
 use founding::{First, FirstState};
 use replay::Replay;
-use runner::{Host, WeakView};
+use runner::WeakView;
 pub use stepping::Executed;
 pub use veto::{PROMISES_MAX, RejectReply};
 
@@ -79,7 +79,7 @@ pub struct Replica<A: ?Sized> {
     /// The same for the entry that has converted the group from format 1.
     converted_at: Index,
     /// The lock around this replica, which a standby needs.
-    pub(super) view: Option<WeakView>,
+    view: Option<WeakView>,
     storage: Option<Box<saving::Storage>>,
     /// The index of the last check.
     checked: Index,

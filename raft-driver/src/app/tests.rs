@@ -17,14 +17,21 @@ mod values;
 mod walks;
 
 use std::sync::atomic::{AtomicU32, Ordering};
+use std::time::Duration;
 
 use bytes::Bytes;
 use kontiki_core::{Entry, Index, Payload, Term};
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
 
 use super::*;
 use crate::StateMachine;
+use crate::codec::Encoding;
 use crate::codec::{decode, encode};
-use crate::sessions::{Answer, Frame, Outcome, Request};
+use crate::outcome::Rejected;
+use crate::sessions::{Answer, Context, Frame, Outcome, Request};
+use crate::tables::{Prefetch, Tables};
+use crate::timers::Timers;
 
 /// A list of numbers, with commands that panic.
 #[derive(Debug, Default, Serialize, Deserialize)]

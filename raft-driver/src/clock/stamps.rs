@@ -9,8 +9,8 @@
 use bytes::Bytes;
 use kontiki_core::{Entries, Entry, Payload};
 
+use crate::app::protocol::Control;
 use crate::app::{fired_at, head_in};
-use crate::protocol::Control;
 use crate::sessions::{Frame, Head, Request, SecretOpening};
 
 /// No entry with a time is larger, unless it has a command.

@@ -3,9 +3,11 @@
 use std::sync::Arc;
 
 use kontiki_core::{
-    Entries, Envelope, Incarnation, Index, Instant, LogPosition, Membership, NodeId, Refusal,
-    RoleChange, Snapshot, Term, Ticket, Write,
+    Entries, Envelope, Incarnation, Index, LogPosition, Membership, NodeId, RoleChange, Snapshot,
+    Term, Ticket, Write,
 };
+
+use crate::outcome::RequestResult;
 
 /// An input of the driver, other than the requests of callers.
 #[derive(Debug)]
@@ -169,41 +171,6 @@ pub enum SnapshotJob {
     Cancel,
     /// Remove the files that end before this position.
     Retain(LogPosition),
-}
-
-/// The result of a request.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum RequestResult {
-    /// Not executed: refused.
-    Refused(Refusal),
-    /// Not executed: another entry was committed in its place.
-    Superseded,
-    /// The outcome is unknown.
-    Unknown,
-    /// Not executed: the node is stopping.
-    Stopped,
-    /// The state can be read now.
-    Readable {
-        /// The last applied index.
-        index: Index,
-        /// For a read under a lease, the end of the lease.
-        until: Option<Instant>,
-    },
-    /// The membership change is complete. The new configuration has this index.
-    Changed(Index),
-    /// The leadership was transferred to this node.
-    Transferred(NodeId),
-    /// The index of the last entry in the new snapshot, or the reason why there is none.
-    Snapshot(Result<Index, NoSnapshot>),
-}
-
-/// The reason why no snapshot was taken.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum NoSnapshot {
-    /// Nothing was applied after the last snapshot, which ends at this index.
-    NothingNew(Index),
-    /// The state machine could not be captured, or the file could not be written.
-    Failed,
 }
 
 /// A change of the configuration in force.

@@ -34,8 +34,8 @@ mod tests {
     use kontiki_core::{GroupId, Instant, Membership, NodeId, Raft, ReplicaId, Saved};
 
     use super::*;
+    use crate::driver::{Driver, DurableState, Settings, SnapshotPolicy, Work};
     use crate::host::{Host, HostLimits};
-    use crate::{Driver, DurableState, Settings, SnapshotPolicy, Work};
 
     #[test]
     fn a_turn_on_a_busy_host_delays_the_timer_of_the_core() {

@@ -12,7 +12,7 @@ use kontiki_core::{
 use super::claims::Claim;
 use super::note::{GroupNote, Report};
 use super::{Host, ReplicaState};
-use crate::{Driver, Input, Questions, Work};
+use crate::driver::{Driver, Input, Questions, Work};
 
 /// An input that waits for the next turn of its replica.
 #[derive(Debug)]

@@ -17,8 +17,8 @@ use xxhash_rust::xxh3::xxh3_64;
 use super::COMMAND_BYTES_MAX;
 use super::database::{Pin, RowsView, Space};
 use super::scan::Scan;
-use crate::app::Rejected;
 use crate::codec::CodecError;
+use crate::outcome::Rejected;
 
 pub(super) const HASH_BYTES: usize = 8;
 /// The weight of a write besides its bytes. Each takes memory, and changes a page of the store.

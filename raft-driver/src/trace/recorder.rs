@@ -12,7 +12,7 @@ use super::{
     EntryMark, HardStateMark, MembersMark, MessageSummary, Outcome, Persist, Position, Record,
     RecordKind, Role, SnapshotNote, Start, VERSION,
 };
-use crate::Observer;
+use crate::driver::Observer;
 
 /// Receives trace records. The driver waits for it, so it must be fast: if necessary, it should
 /// drop records and count them rather than block.

@@ -8,7 +8,6 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::digest::{Rules, Summary, Survey};
-use crate::app::App;
 use crate::codec::{CodecError, Encoding};
 
 /// The room with which the encoding of a row begins. The tables keep only a copy.
@@ -24,18 +23,18 @@ pub(crate) struct Original<'a, T> {
 }
 
 impl<T: Serialize> Original<'_, T> {
-    /// Fails unless `decoded` equals the original.
+    /// Fails unless `decoded` equals the original. `own` is the encoding that the app has chosen.
     #[inline(always)]
-    pub(crate) fn check<A: App>(&self, decoded: &T) -> Result<(), CodecError> {
+    pub(crate) fn check(&self, decoded: &T, own: Encoding) -> Result<(), CodecError> {
         if self.survey.summarize(decoded)?.identity == self.summary.identity {
             return Ok(());
         }
-        Err(self.refusal::<A>(changed(&fields_of(self.value)?, &fields_of(decoded)?)))
+        Err(self.refusal(changed(&fields_of(self.value)?, &fields_of(decoded)?), own))
     }
 
     /// Adds advice to the reason why the value does not come back.
-    pub(crate) fn refusal<A: App>(&self, reason: impl std::fmt::Display) -> CodecError {
-        refusal(self.encoding, A::ENCODING, &reason)
+    pub(crate) fn refusal(&self, reason: impl std::fmt::Display, own: Encoding) -> CodecError {
+        refusal(self.encoding, own, &reason)
     }
 }
 

@@ -5,8 +5,8 @@ use std::fmt;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use crate::app::outside::without_panic;
 use crate::codec::{CodecError, Encoding};
+use crate::panics::without_panic;
 use crate::values::completeness::check_kept;
 use crate::values::fidelity::encode_row;
 

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
-use crate::app::replica::runner::Host;
+use crate::app::contract::host::Host;
 
 /// The pause above which the user hears of the remedies.
 const LONG: Duration = Duration::from_millis(100);

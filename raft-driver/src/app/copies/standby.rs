@@ -31,8 +31,7 @@ use kontiki_core::Index;
 
 use super::steps::Steps;
 use crate::app::any::{AnyApp, AppType};
-use crate::app::replica::Replica;
-use crate::app::replica::runner::{Host, View};
+use crate::app::contract::host::Host;
 use crate::app::snapshot::{Capture, later};
 use crate::codec::CodecError;
 use crate::values::digest::{Rules, Survey};
@@ -45,6 +44,26 @@ pub(crate) struct Standby {
     copies: Mutex<Copies>,
     queue: Mutex<Queue>,
     has_progressed: Condvar,
+}
+
+/// The replica to which a standby belongs.
+pub(crate) trait Owner {
+    /// Returns the serving copy, unless another standby has replaced `standby`.
+    fn state_beside(&mut self, standby: &Arc<Standby>) -> Option<&mut dyn AnyApp>;
+
+    /// Handles the results of `standby`, unless another standby has replaced it.
+    fn on_findings(&mut self, standby: &Arc<Standby>, findings: Vec<Finding>);
+}
+
+/// The lock around an [`Owner`].
+pub(crate) trait OwnerLock: Send + 'static {
+    type Owner: Owner + ?Sized;
+
+    /// Returns the engine of the replica, if it has one.
+    fn host(&self) -> Option<Arc<dyn Host>>;
+
+    /// Calls `change` while the replica is locked for writing.
+    fn with_owner<T>(&self, change: impl FnOnce(&mut Self::Owner) -> T) -> T;
 }
 
 /// Steps that the serving copy has made.
@@ -101,7 +120,7 @@ impl Standby {
     pub(crate) fn snapshot(
         self: &Arc<Self>,
         capture: Capture,
-        view: View<dyn AnyApp>,
+        view: impl OwnerLock,
     ) -> Box<dyn Read + Send> {
         let slot = Slot::default();
         self.queue().push(Job::Snapshot(Box::new(capture), Arc::clone(&slot)));
@@ -136,7 +155,7 @@ impl Standby {
     }
 
     /// Delays the next commands as far as the lag requires. Returns whether it has.
-    pub(crate) fn hold_back(self: &Arc<Self>, view: &View<dyn AnyApp>, state_bytes: u64) -> bool {
+    pub(crate) fn hold_back(self: &Arc<Self>, view: &impl OwnerLock, state_bytes: u64) -> bool {
         let mut queue = self.queue();
         let time_max = queue.time_for_next_batch();
         let must_wait = |queue: &mut Queue| queue.holds_back(time_max, state_bytes);
@@ -150,11 +169,11 @@ impl Standby {
     }
 
     /// Does the jobs that wait now. If one was a capture, catches up, exchanges the copies, and compares them.
-    pub(crate) fn work(self: &Arc<Self>, view: &View<dyn AnyApp>) {
+    pub(crate) fn work(self: &Arc<Self>, view: &impl OwnerLock) {
         let _turn = lock(&self.turn);
         self.queue().has_worker = true;
         let _worker = Worker(self);
-        let host = view.look(|replica| replica.host());
+        let host = view.host();
         let mut count = self.queue().len();
         loop {
             self.do_next_job(host.as_deref());
@@ -181,7 +200,7 @@ impl Standby {
     }
 
     /// Lets the standby serve, and compares the copy that has served. Returns false if it is too far behind.
-    fn try_exchange(self: &Arc<Self>, view: &View<dyn AnyApp>) -> bool {
+    fn try_exchange(self: &Arc<Self>, view: &impl OwnerLock) -> bool {
         if !self.queue().is_close() {
             return false;
         }
@@ -189,14 +208,14 @@ impl Standby {
             let has_captures = self.queue().has_captures();
             (!has_captures).then(|| self.exchange(replica))
         };
-        let Some(exchanged) = view.change(exchange) else { return false };
+        let Some(exchanged) = view.with_owner(exchange) else { return false };
         let are_equal = exchanged.is_none_or(|mut copies| {
             self.queue().stands_still = true;
             self.has_progressed.notify_all();
             copies.compare()
         });
         if !are_equal {
-            view.change(|replica| {
+            view.with_owner(|replica| {
                 // Callers have seen the first copy, so that is the one which `force_state` should keep.
                 let copies = self.exchange(replica).zip(replica.state_beside(self));
                 let difference =
@@ -210,7 +229,7 @@ impl Standby {
     /// Makes the last steps, and exchanges the copies. Returns `None` if the replica has another standby.
     fn exchange(
         self: &Arc<Self>,
-        replica: &mut Replica<dyn AnyApp>,
+        replica: &mut (impl Owner + ?Sized),
     ) -> Option<MutexGuard<'_, Copies>> {
         let serving = replica.state_beside(self)?;
         while self.do_next_job(None) {}
@@ -219,10 +238,10 @@ impl Standby {
         Some(copies)
     }
 
-    fn report(self: &Arc<Self>, view: &View<dyn AnyApp>) {
+    fn report(self: &Arc<Self>, view: &impl OwnerLock) {
         let findings = std::mem::take(&mut self.queue().findings);
         if !findings.is_empty() {
-            view.change(|replica| replica.on_findings(self, findings));
+            view.with_owner(|replica| replica.on_findings(self, findings));
         }
     }
 

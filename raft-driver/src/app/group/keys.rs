@@ -3,48 +3,18 @@
 //! Invariants:
 //! - A key is forgotten only when its time has passed. A full table refuses new keys instead.
 //! - The member that proposes a command decides whether its key has room, and the entry carries that
-//!   [verdict](set_verdict) and the retention. Replicas measure different sizes during a rollout.
+//!   [verdict](crate::app::entry::key::set_verdict) and the retention. Replicas measure different sizes during a rollout.
 //! - A rejected command has had no effect, and leaves no key.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use bytes::{Buf, Bytes};
+use bytes::Bytes;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
-use xxhash_rust::xxh3::xxh3_64;
 
-use crate::app::App;
-use crate::codec::CodecError;
-use crate::values::digest::{Rules, Survey};
+use crate::app::entry::key::{CommandKey, Fingerprint, KeyRefusal};
 
-/// The longest key.
-const NAME_BYTES_MAX: usize = 128;
 /// The memory that a key takes besides its name and its response.
 const OVERHEAD_BYTES: usize = 128;
-
-/// The key in the entry of a command.
-///
-/// ```text
-///   length u8 │ name │ fingerprint 3 × u64 │ retention ms u64 │ memory bytes u64        little-endian
-/// ```
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct CommandKey<'a> {
-    pub(crate) name: &'a [u8],
-    pub(crate) fingerprint: Fingerprint,
-    retention_ms: u64,
-    /// The size of the table at which a new key is refused. A verdict makes it zero or unlimited. Entries
-    /// that 0.1.4 has proposed have the limit itself.
-    memory_bytes: u64,
-}
-
-/// The reason why a command with a key was not executed. Its number is the whole response.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
-pub enum KeyRefusal {
-    /// The key belongs to another command.
-    Reused = 0xfd,
-    /// The keys have reached their limit.
-    Full = 0xfc,
-}
 
 /// The keys that a group remembers. It is serialized as its records.
 #[derive(Clone, Debug, Default)]
@@ -62,71 +32,6 @@ type OwnHash = Option<u64>;
 
 /// The last millisecond in which a key is remembered.
 type Expiry = u64;
-
-/// The [hashes](crate::values::digest) of a command: the sum of its fields, its structure, and the whole.
-#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
-pub(crate) struct Fingerprint(u64, u64, u64);
-
-impl Fingerprint {
-    pub(crate) fn of_command<A: App>(command: &A::Command) -> Result<Self, CodecError> {
-        let survey = Survey::of(command, Rules::Comparison { version: 0 })?;
-        Ok(Self(survey.total, survey.structure, survey.whole))
-    }
-
-    /// Returns the fingerprint of any command that was built from this request. Bytes have no structure.
-    pub(crate) fn of_request(request: &[u8]) -> Self {
-        Self(xxh3_64(request), 0, 0)
-    }
-
-    pub(crate) fn is_of_request(&self) -> bool {
-        matches!(self, Self(_, 0, 0))
-    }
-}
-
-/// Writes into an encoded key whether the table has room for it. A key that the table has needs no room.
-pub(crate) fn set_verdict(key: &mut [u8], has_room: bool) {
-    let Some((_, rest)) = CommandKey::decode(key) else { return };
-    let end = key.len() - rest.len();
-    key[end - size_of::<u64>()..end].fill(if has_room { u8::MAX } else { 0 });
-}
-
-/// Returns whether a key has from 1 to 128 bytes. An empty one is most likely a missing one.
-pub fn is_valid_key(name: &[u8]) -> bool {
-    (1..=NAME_BYTES_MAX).contains(&name.len())
-}
-
-impl<'a> CommandKey<'a> {
-    /// `name` must be [valid](is_valid_key).
-    pub(crate) fn of<A: App>(name: &'a [u8], fingerprint: Fingerprint) -> Self {
-        let retention_ms = A::KEY_RETENTION.as_millis().try_into().unwrap_or(u64::MAX);
-        Self { name, fingerprint, retention_ms, memory_bytes: A::KEY_MEMORY_BYTES }
-    }
-
-    pub(crate) fn encode(self) -> Vec<u8> {
-        let Fingerprint(total, structure, whole) = self.fingerprint;
-        let numbers = [total, structure, whole, self.retention_ms, self.memory_bytes];
-        [&[self.name.len() as u8], self.name, numbers.map(u64::to_le_bytes).as_flattened()].concat()
-    }
-
-    /// Returns the key with which the bytes begin, and the rest.
-    pub(crate) fn decode(bytes: &'a [u8]) -> Option<(Self, &'a [u8])> {
-        let (len, rest) = bytes.split_first()?;
-        let (name, mut rest) = rest.split_at_checked((*len).into())?;
-        let mut next = || rest.try_get_u64_le().ok();
-        let fingerprint = Fingerprint(next()?, next()?, next()?);
-        let retention_ms = next()?;
-        let memory_bytes = next()?;
-        is_valid_key(name).then_some((Self { name, fingerprint, retention_ms, memory_bytes }, rest))
-    }
-}
-
-impl KeyRefusal {
-    /// Returns the refusal, if this response is one.
-    #[inline]
-    pub fn in_response(response: &[u8]) -> Option<Self> {
-        [Self::Reused, Self::Full].into_iter().find(|refusal| response == [*refusal as u8])
-    }
-}
 
 impl Keys {
     pub(crate) fn is_empty(&self) -> bool {

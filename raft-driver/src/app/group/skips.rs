@@ -11,11 +11,9 @@
 //! - Until the decision, the replica neither serves nor saves its state. So a restart finds the same skip in
 //!   the operator's file, and the same votes in the log.
 
-use bytes::{Buf, Bytes};
 use kontiki_core::{GroupId, Index};
 
-/// A vote changes no replicated state, so it needs no format: earlier releases ignore such an entry.
-const VOTE: &[u8] = b"\xf5kontiki-skip";
+use crate::app::entry::skip_vote::SkipVote;
 
 /// A command that this replica skips.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -26,18 +24,6 @@ pub struct Skip {
     pub voters: Vec<u64>,
 }
 
-/// The entry in which a member says that it has skipped a command.
-///
-/// ```text
-///   f5 "kontiki-skip" │ index u64 │ member u64        little-endian
-/// ```
-#[derive(Clone, Copy, Debug)]
-#[doc(hidden)]
-pub struct SkipVote {
-    pub index: Index,
-    pub member: u64,
-}
-
 /// The skips of one replica.
 #[derive(Default)]
 pub(crate) struct Skips {
@@ -46,20 +32,6 @@ pub(crate) struct Skips {
     pub(crate) last: Index,
     /// The group that an operator must name, on a host.
     pub(crate) group: Option<GroupId>,
-}
-
-impl SkipVote {
-    pub fn encode(self) -> Bytes {
-        [VOTE, &self.index.0.to_le_bytes(), &self.member.to_le_bytes()].concat().into()
-    }
-
-    pub fn decode(entry: &[u8]) -> Option<Self> {
-        let mut rest = entry.strip_prefix(VOTE)?;
-        Some(Self {
-            index: Index(rest.try_get_u64_le().ok()?),
-            member: rest.try_get_u64_le().ok()?,
-        })
-    }
 }
 
 impl Skips {

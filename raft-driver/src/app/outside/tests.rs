@@ -4,8 +4,8 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use super::*;
-use crate::Query;
-use crate::protocol::{AnyQuery, Control, encode_value};
+use crate::app::contract::query::{AnyQuery, Query, encode_value};
+use crate::app::entry::Control;
 use crate::sessions::Context;
 
 #[derive(Serialize, Deserialize)]

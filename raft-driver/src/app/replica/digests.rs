@@ -2,7 +2,6 @@
 
 use std::mem;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
 use kontiki_core::Index;
@@ -10,14 +9,12 @@ use kontiki_core::Index;
 use super::Replica;
 use super::runner::View;
 use crate::app::any::AnyApp;
+use crate::app::contract::host::Host;
 use crate::app::copies::savepoint::Savepoint;
-use crate::app::copies::standby::{Finding, Standby};
+use crate::app::copies::standby::{Finding, Owner, OwnerLock, Standby};
+use crate::app::copies::{DIGESTS_MAX, survey};
 use crate::app::group::comparison::{Own, Remedy};
 use crate::values::digest::{Rules, Survey};
-
-/// The most checks that wait for their digest: those of the last reports in the log at the start,
-/// and the newest one.
-pub(in crate::app) const DIGESTS_MAX: usize = 8;
 
 impl<A: AnyApp + ?Sized> Replica<A> {
     /// Returns whether the engine should call [`View::work_in_background`].
@@ -103,16 +100,23 @@ impl Replica<dyn AnyApp> {
         })
     }
 
-    /// Returns the serving copy, unless another standby has taken the place of this one.
-    pub(in crate::app) fn state_beside(
-        &mut self,
-        standby: &Arc<Standby>,
-    ) -> Option<&mut dyn AnyApp> {
+    fn on_difference(&mut self, finding: String) {
+        self.comparison.diverge(finding, Remedy::Repair);
+        self.is_news = true;
+        // The replica still executes commands, and `force_state` may keep its state.
+        if let Ok(savepoint) = Savepoint::new(&self.app.state, self.app.state_bytes, None) {
+            self.app.savepoint = savepoint;
+        }
+    }
+}
+
+impl Owner for Replica<dyn AnyApp> {
+    fn state_beside(&mut self, standby: &Arc<Standby>) -> Option<&mut dyn AnyApp> {
         let is_own = self.app.savepoint.standby().is_some_and(|own| Arc::ptr_eq(own, standby));
         is_own.then_some(&mut self.app.state)
     }
 
-    pub(in crate::app) fn on_findings(&mut self, standby: &Arc<Standby>, findings: Vec<Finding>) {
+    fn on_findings(&mut self, standby: &Arc<Standby>, findings: Vec<Finding>) {
         for finding in findings {
             if self.state_beside(standby).is_none() {
                 return;
@@ -123,14 +127,17 @@ impl Replica<dyn AnyApp> {
             }
         }
     }
+}
 
-    fn on_difference(&mut self, finding: String) {
-        self.comparison.diverge(finding, Remedy::Repair);
-        self.is_news = true;
-        // The replica still executes commands, and `force_state` may keep its state.
-        if let Ok(savepoint) = Savepoint::new(&self.app.state, self.app.state_bytes, None) {
-            self.app.savepoint = savepoint;
-        }
+impl OwnerLock for View<dyn AnyApp> {
+    type Owner = Replica<dyn AnyApp>;
+
+    fn host(&self) -> Option<Arc<dyn Host>> {
+        self.look(Replica::host)
+    }
+
+    fn with_owner<T>(&self, change: impl FnOnce(&mut Self::Owner) -> T) -> T {
+        self.change(change)
     }
 }
 
@@ -171,16 +178,4 @@ impl View<dyn AnyApp> {
             standby.work(self);
         }
     }
-}
-
-/// Surveys a state. One that cannot be serialized is not compared.
-pub(in crate::app) fn survey(state: &dyn AnyApp, rules: Rules) -> Survey {
-    /// A state that fails does so at each check, so the warnings become rarer.
-    static FAILURES: AtomicU64 = AtomicU64::new(1);
-    state.survey(rules).unwrap_or_else(|error| {
-        if FAILURES.fetch_add(1, Relaxed).is_power_of_two() {
-            tracing::warn!(%error, "the state is neither compared nor saved");
-        }
-        Survey::default()
-    })
 }

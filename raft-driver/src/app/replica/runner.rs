@@ -1,10 +1,9 @@
 //! The state machine of an [`App`], and the view that it shares with readers.
 
 use std::fmt;
-use std::io::{self, Read};
+use std::io::Read;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, PoisonError, RwLock, RwLockWriteGuard, TryLockError, Weak};
-use std::time::Duration;
 
 use kontiki_core::{Entry, Index};
 
@@ -47,40 +46,6 @@ impl Drop for Reading<'_> {
     fn drop(&mut self) {
         self.0.fetch_sub(1, Relaxed);
     }
-}
-
-/// The threads and the clock of an engine.
-pub trait Host: Send + Sync {
-    /// Called after the replica was unlocked or saved. `is_news` is set if its overview may have changed.
-    fn on_unlock(&self, is_news: bool);
-
-    /// Called with the size of the keys before the replica is unlocked.
-    #[doc(hidden)]
-    fn note_key_bytes(&self, _: u64) {}
-
-    /// Called with [`Replica::is_in_doubt`] and [`Replica::replaced_at`] before the replica is unlocked.
-    #[doc(hidden)]
-    fn note_doubt(&self, _: bool, _: Index) {}
-
-    /// Runs a job on a thread of its own.
-    ///
-    /// # Errors
-    /// The thread cannot be created.
-    fn spawn(&self, job: Box<dyn FnOnce() + Send>) -> io::Result<()>;
-
-    /// Runs a job that decodes a large state as a check, now or on another thread. The job does not panic.
-    fn decode(&self, job: Box<dyn FnOnce() + Send>) {
-        job();
-    }
-
-    /// Runs a job that reads rows on another thread, if one is free. Returns whether the job was taken.
-    #[doc(hidden)]
-    fn offer_reads(&self, _: Box<dyn FnOnce() + Send>) -> bool {
-        false
-    }
-
-    /// Returns the time on a monotonic clock.
-    fn now(&self) -> Duration;
 }
 
 impl<A: ?Sized> View<A> {

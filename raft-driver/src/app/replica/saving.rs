@@ -13,13 +13,14 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use kontiki_core::{Index, ReplicaId};
 
 use super::Replica;
-use super::runner::Host;
+use super::runner::View;
 use crate::app::any::AnyApp;
+use crate::app::contract::host::Host;
 use crate::app::entry::format::{Format, FormatNumber};
 use crate::app::group::comparison::Standing;
 use crate::app::group::{Group, Phase};
-use crate::app::{Rejected, View};
 use crate::codec::CodecError;
+use crate::outcome::Rejected;
 use crate::tables::database::{Checkpoint, Database, Loaded, Saveable, Saving, Use};
 use crate::tables::rows::{Contents, Rows};
 use crate::tables::stream::{Destination, Incoming};
@@ -168,7 +169,7 @@ impl<A: AnyApp + ?Sized> View<A> {
             let Some(rows) = replica.app.rows.clone() else { return Ok((advance(replica)?, None)) };
             let run = AssertUnwindSafe(|| guard(Some(&rows), || advance(replica)).flatten());
             let result = panic::catch_unwind(run)
-                .unwrap_or_else(|it| Err(CodecError::new(crate::describe(&*it))));
+                .unwrap_or_else(|it| Err(CodecError::new(crate::panics::describe(&*it))));
             let result = result.inspect_err(|error| rows.fail(error.to_string()))?;
             let weight = rows.take_unreported();
             let has_rows = rows.size().bytes > 0 && replica.phase() != Phase::New;

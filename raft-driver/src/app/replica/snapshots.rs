@@ -5,9 +5,10 @@ use std::sync::Arc;
 
 use kontiki_core::Index;
 
-use super::runner::{Host, WeakView};
+use super::runner::WeakView;
 use super::{Executor, Replica};
 use crate::app::any::{AnyApp, attach};
+use crate::app::contract::host::Host;
 use crate::app::copies::savepoint::Savepoint;
 use crate::app::entry::format::FormatNumber;
 use crate::app::group::comparison::Standing;

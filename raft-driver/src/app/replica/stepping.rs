@@ -5,10 +5,11 @@ use std::time::Duration;
 
 use kontiki_core::{Entry, Index, Payload, Term};
 
+use super::runner::Runner;
 use super::{Replica, control_in};
+use crate::app::App;
 use crate::app::entry::{Command, Control};
 use crate::app::group::comparison::Standing;
-use crate::app::{App, Runner};
 use crate::codec::{CodecError, Encoding};
 use crate::machine::StateMachine;
 

@@ -8,11 +8,11 @@ use bytes::Bytes;
 
 use super::{Header, MAGIC, Unreadable, stream, tag_of};
 use crate::app::any::{AnyApp, AppType};
+use crate::app::contract::host::Host;
 use crate::app::entry::format::Format;
 use crate::app::group::Group;
-use crate::app::replica::runner::Host;
-use crate::applier::describe;
 use crate::codec::{CodecError, Encoding};
+use crate::panics::describe;
 use crate::sessions::Sessions;
 use crate::threshold::Threshold;
 use crate::values::digest::{Digest, Identity, Survey};

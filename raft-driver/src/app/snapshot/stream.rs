@@ -6,7 +6,7 @@ use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 
 use bytes::Bytes;
 
-use crate::app::replica::runner::Host;
+use crate::app::contract::host::Host;
 use crate::codec::CodecError;
 
 /// The size of the chunks between the threads, and the number of them that may wait.

@@ -7,6 +7,7 @@ use serde::ser::{SerializeSeq, SerializeTuple};
 
 use super::*;
 use crate::values::digest::{Rules, Survey};
+use crate::values::fidelity::encode_row;
 
 const RULES: [Rules; 3] = [Rules::Format2, Rules::Fields, Rules::Comparison { version: 2 }];
 

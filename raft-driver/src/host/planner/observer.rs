@@ -13,7 +13,7 @@ use kontiki_core::{GroupId, Index, Instant, MemberState, Membership, NodeId, Ter
 use serde::{Deserialize, Serialize};
 
 use super::view::{GroupView, HostState, HostView, View, is_leaving};
-use crate::protocol::Directives;
+use crate::app::protocol::Directives;
 
 /// The time for which a new member may fail before its move is cancelled, and the time for which its
 /// host is avoided afterwards, in election timeouts.

@@ -6,12 +6,12 @@ use bytes::Bytes;
 
 use super::{Batch, Finding, Job, Slot};
 use crate::app::any::{AnyApp, AppType};
+use crate::app::contract::host::Host;
 use crate::app::copies::steps;
-use crate::app::replica::runner::Host;
-use crate::app::replica::survey;
+use crate::app::copies::survey;
 use crate::app::snapshot::Capture;
-use crate::applier::describe;
 use crate::codec::CodecError;
+use crate::panics::describe;
 use crate::values::digest::{Rules, Survey};
 
 pub(super) struct Copies {

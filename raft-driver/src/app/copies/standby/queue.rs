@@ -9,7 +9,7 @@ use std::time::Duration;
 use kontiki_core::Index;
 
 use super::{Finding, Job};
-use crate::app::replica::DIGESTS_MAX;
+use crate::app::copies::DIGESTS_MAX;
 use crate::threshold::Threshold;
 
 /// The lag that a small state may have.

@@ -1,0 +1,40 @@
+//! The services that a replica needs from its engine.
+
+use std::io;
+use std::time::Duration;
+
+use kontiki_core::Index;
+
+/// The threads and the clock of an engine.
+pub trait Host: Send + Sync {
+    /// Called after the replica was unlocked or saved. `is_news` is set if its overview may have changed.
+    fn on_unlock(&self, is_news: bool);
+
+    /// Called with the size of the keys before the replica is unlocked.
+    #[doc(hidden)]
+    fn note_key_bytes(&self, _: u64) {}
+
+    /// Called with `Replica::is_in_doubt` and `Replica::replaced_at` before the replica is unlocked.
+    #[doc(hidden)]
+    fn note_doubt(&self, _: bool, _: Index) {}
+
+    /// Runs a job on a thread of its own.
+    ///
+    /// # Errors
+    /// The thread cannot be created.
+    fn spawn(&self, job: Box<dyn FnOnce() + Send>) -> io::Result<()>;
+
+    /// Runs a job that decodes a large state as a check, now or on another thread. The job does not panic.
+    fn decode(&self, job: Box<dyn FnOnce() + Send>) {
+        job();
+    }
+
+    /// Runs a job that reads rows on another thread, if one is free. Returns whether the job was taken.
+    #[doc(hidden)]
+    fn offer_reads(&self, _: Box<dyn FnOnce() + Send>) -> bool {
+        false
+    }
+
+    /// Returns the time on a monotonic clock.
+    fn now(&self) -> Duration;
+}

@@ -1,0 +1,33 @@
+//! The entry with which a member votes to skip a poison command.
+
+use bytes::{Buf, Bytes};
+use kontiki_core::Index;
+
+/// A vote changes no replicated state, so it needs no format: earlier releases ignore such an entry.
+const VOTE: &[u8] = b"\xf5kontiki-skip";
+
+/// The entry in which a member says that it has skipped a command.
+///
+/// ```text
+///   f5 "kontiki-skip" │ index u64 │ member u64        little-endian
+/// ```
+#[derive(Clone, Copy, Debug)]
+#[doc(hidden)]
+pub struct SkipVote {
+    pub index: Index,
+    pub member: u64,
+}
+
+impl SkipVote {
+    pub fn encode(self) -> Bytes {
+        [VOTE, &self.index.0.to_le_bytes(), &self.member.to_le_bytes()].concat().into()
+    }
+
+    pub fn decode(entry: &[u8]) -> Option<Self> {
+        let mut rest = entry.strip_prefix(VOTE)?;
+        Some(Self {
+            index: Index(rest.try_get_u64_le().ok()?),
+            member: rest.try_get_u64_le().ok()?,
+        })
+    }
+}
