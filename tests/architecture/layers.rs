@@ -1,4 +1,4 @@
-//! The order of the layers in the engine, the host, the transport, the log, the server and the store.
+//! The order of the layers in the engine, the host, the driver, the transport, the log, the server and the store.
 
 use std::fs;
 
@@ -97,6 +97,64 @@ const START: Layers = Layers {
     exported: &[],
 };
 
+const DRIVER: Layers = Layers {
+    source: "raft-driver/src",
+    folder: "",
+    order: &[
+        "start",
+        "host",
+        "trace",
+        "applier",
+        "driver",
+        "clock",
+        "app",
+        "tables",
+        "values",
+        "timers",
+        "sessions",
+        "life",
+        "transfer",
+        "snapshot",
+        "source_reader",
+        "waiters",
+        "machine",
+        "outcome",
+        "panics",
+        "codec",
+        "threshold",
+    ],
+    exported: &["RequestResult"],
+};
+
+const APP: Layers = in_driver(
+    "app",
+    &[
+        "listing", "replica", "copies", "snapshot", "group", "any", "outside", "command", "entry",
+        "contract",
+    ],
+    &["App"],
+);
+
+/// The order within the layers of the driver and of its `app`.
+const DRIVER_LAYERS: [Layers; 4] = [
+    in_driver(
+        "app/copies",
+        &["savepoint", "standby", "steps", "pauses"],
+        &["DIGESTS_MAX", "survey"],
+    ),
+    in_driver("app/group", &["comparison", "skips", "rejections", "registry", "keys"], &[]),
+    in_driver("app/entry", &["skip_vote", "registration", "key", "format"], &[]),
+    in_driver("values", &["fidelity", "completeness", "digest"], &[]),
+];
+
+const fn in_driver(
+    folder: &'static str,
+    order: &'static [&'static str],
+    exported: &'static [&'static str],
+) -> Layers {
+    Layers { source: DRIVER.source, folder, order, exported }
+}
+
 const TRANSPORT: Layers = Layers {
     source: "raft-grpc/src",
     folder: "",
@@ -191,6 +249,25 @@ fn layers_use_only_those_below() {
             _ => layers.upward_paths(module, text),
         });
     }
+}
+
+/// The order has no ties, so this also rules out a cycle, such as one between `app` and `tables`.
+#[test]
+fn the_layers_of_the_driver_use_only_those_below() {
+    for layers in [DRIVER, APP].into_iter().chain(DRIVER_LAYERS) {
+        check(layers.source, layers.folder, |module, text| match module {
+            ["lib"] | ["app", "tests", ..] => Vec::new(),
+            _ => layers.upward_paths(module, text),
+        });
+    }
+}
+
+#[test]
+fn an_app_has_at_most_twelve_modules_at_its_top() {
+    let folder = root().join(APP.source).join(APP.folder);
+    let mut modules = sources(&folder);
+    modules.retain(|file| file.parent() == Some(&folder));
+    assert!(modules.len() <= 12, "move some of these into a layer: {modules:?}");
 }
 
 /// An unbiased `select!` chooses with a generator that no seed controls.
