@@ -1,26 +1,34 @@
-//! Runs an [`App`]: typed commands on a state, each executed exactly once.
+//! The replicated state machine of an [`App`]: typed commands on a state, each executed exactly
+//! once.
 //!
-//! The rule is that a replica has the state that the group acknowledged, or does not serve:
+//! Invariant: a replica has the state that the group acknowledged, or it does not serve.
 //!
-//! | module | rule |
+//! A replica only applies entries. The engine proposes them; see [`protocol`].
+//!
+//! # Layers
+//! A module uses only the modules after it, which `tests/architecture/layers.rs` checks.
+//!
+//! | module | job |
 //! |---|---|
-//! | `command` | a command is executed only if all of it is decoded |
-//! | `outside` | the entry of a caller that is no member is rewritten before it is proposed |
-//! | `fidelity` | a value is written only if decoding gives it back |
-//! | `format` | a group writes only what all of its members can read |
-//! | `group` | the first state and the active version are replicated |
-//! | `keys` | a command with a key is executed once while the group remembers that key |
-//! | `registry` | the root of the hosts registers the id of each group once |
-//! | `rejections` | a command that panics is rejected by an entry, so that no later release executes it |
-//! | `digest`, `comparison` | replicas compare their responses and states through the log |
-//! | `image` | a snapshot is written only if it can be read, and read only if nothing is lost |
-//! | `replica/aborts` | a command that ends the process is named |
-//! | `skips` | an operator may have that command rejected, if no member has executed it |
-//! | `replica` | applies entries under these rules |
-//! | `savepoint` | undoes a command that has panicked |
-//! | `standby` | a second copy of the state is captured in place of the first, and must equal it |
+//! | `listing` | decodes entries and snapshots without their types, for the command line |
+//! | `replica` | applies entries, and tells the engine what to propose |
+//! | `copies` | rolls back a command that has panicked; keeps a standby, which must equal the state |
+//! | `snapshot` | writes a snapshot only if it can be read, and reads one only if nothing is lost |
+//! | `group` | the replicated metadata: versions, keys, rejections, comparisons and the registry |
+//! | `any` | erases the type of the state, so that the layers above are compiled once |
+//! | `outside` | rewrites the entry of a caller that is not a member, before it is proposed |
+//! | `command` | encodes commands and responses; a command runs only if all of it is decoded |
+//! | `entry` | the formats of entries; a group writes only what all of its members can read |
+//! | `contract` | the traits that an application and an engine implement, and queries |
 //!
-//! A replica only reacts to entries. The engine proposes them; see [`protocol`].
+//! Digests and the round-trip checks of values are in `crate::values`, because tables use them too.
+//!
+//! # Terms
+//! - To *found* a group is to bootstrap it: the first leader replicates the initial state.
+//! - A *check* is a log entry at which every replica computes a digest of its state. Each member
+//!   then proposes its digest in a *report*.
+//! - A *capture* is a pass over the whole state, for a snapshot or a digest.
+//! - An *image* is the in-memory part of a snapshot: everything except the rows of the tables.
 
 mod any;
 mod command;

@@ -1,5 +1,5 @@
-//! Applies committed entries to the state machine, in order. Restoring and capturing the state use
-//! the same queue, so that they keep their place between the entries.
+//! The apply loop: applies committed entries to the state machine, in order. Restoring and
+//! capturing the state use the same queue, so that they are ordered with the entries.
 //!
 //! This module starts no threads. Its caller decides where the work is done.
 
@@ -70,6 +70,7 @@ pub enum TaskError {
 }
 
 /// Runs the state machine. The apply thread and the driver's thread share it and take turns.
+#[doc(alias("apply loop", "FSM runner"))]
 pub struct Applier<S, L> {
     replica: Mutex<Replica<S>>,
     reader: L,

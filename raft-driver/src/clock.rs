@@ -1,19 +1,21 @@
-//! A replica's view of the [replicated clock](crate::sessions::Context::time). It is not a stable API.
+//! Leader-assigned timestamps: a replica's view of the [replicated
+//! clock](crate::sessions::Context::time). It is not a stable API.
 //!
-//! Invariant: the clock never gains on real time. Two rules keep that:
+//! Invariant: the clock never runs ahead of elapsed real time. Two rules ensure that:
 //!
 //! 1. The leader is the only source. It writes its time into each proposal that it appends.
 //! 2. A new leader begins at or below the clock of the last term in its log. It continues from a
-//!    [`Reading`] of that clock, which is behind by the time that it has travelled. Readings of earlier
-//!    terms do not count, because a leader in between may have lost time.
+//!    [`Reading`] of that clock, which is behind by its network delay. Readings of earlier terms do
+//!    not count, because a leader in between may have lost time.
 //!
 //! ```text
 //!               elected                   has a reading, or its peers have none
 //!   Following ──────────▶ Waiting ───────────────────────────────────────────────▶ Leading
 //!                     holds proposals
 //! ```
-//! Followers ask the leader for readings, because the last entry of an idle group is old. The groups of
-//! a host ask nobody, so that they can sleep: their leaders keep up with the clock of the root.
+//! Followers ask the leader for readings, because the last entry of an idle group is old. The
+//! groups of a host send no such RPCs, so that they can sleep: their leaders follow the clock of
+//! the root.
 
 mod stamps;
 
@@ -32,6 +34,7 @@ const LED_ROOT_TIMEOUTS: u32 = 20;
 
 /// The clock of one replica. Its driver, its applier and its engine share clones.
 #[derive(Clone, Debug)]
+#[doc(alias("cluster time", "log time", "timestamp"))]
 pub struct ReplicatedClock(Arc<Mutex<State>>);
 
 /// A time that the clock of a leader has reached.
@@ -61,9 +64,9 @@ struct State {
     current: Option<Running>,
     /// The time of the state machine, which is as old as its last entry.
     applied: Option<Running>,
-    /// The successor of `applied`, until the driver supplies the local time.
+    /// The next value of `applied`, until the driver supplies the local time.
     applying: Option<Reading>,
-    /// True if the leader gives no readings, so that `applied` has to do.
+    /// True if the leader gives no readings, so that `applied` is the only source.
     relies_on_log: bool,
     /// The time at which the first group of the host needed this clock.
     awaited_since: Option<Instant>,
@@ -110,13 +113,13 @@ impl ReplicatedClock {
         })
     }
 
-    /// Returns the answer to a peer that asks for the time, if this replica knows it.
+    /// Returns the reply to a peer's request for the time, if this replica knows the time.
     pub fn reading(&self, now: Instant) -> Option<Reading> {
         let current = self.state().current?;
         Some(Reading { clock_ms: current.ms_at(now), ..current.reading })
     }
 
-    /// Handles the answer of a peer.
+    /// Handles the reply of a peer.
     pub fn on_reading(&self, now: Instant, reading: Reading) {
         let mut state = self.state();
         let is_useful = match state.role {
@@ -149,7 +152,7 @@ impl ReplicatedClock {
         self.state().relies_on_log = true;
     }
 
-    /// `previous` is the last term in the log before the change.
+    /// Handles a change of the role. `previous` is the last term in the log before the change.
     pub(crate) fn on_role_changed(&self, now: Instant, raft: &Raft, previous: Term) {
         let mut state = self.state();
         state.has_leader = raft.leader().is_some();
@@ -278,7 +281,8 @@ impl Reading {
 }
 
 impl Running {
-    /// `now` may precede the reading, which another task can make during a turn of the engine.
+    /// Returns the time at `now`. `now` may precede the reading, which another task can make during
+    /// a turn of the engine.
     fn ms_at(self, now: Instant) -> u64 {
         let later_ms = now.since(self.at).as_millis() as u64;
         let earlier_ms = self.at.since(now).as_millis() as u64;

@@ -1,4 +1,4 @@
-//! The encodings of commands, responses and states.
+//! Serialization of commands, responses and states, in MessagePack or bincode.
 //!
 //! [`encode`] and [`decode`] use the standard format of bincode. An [`App`](crate::App) chooses its
 //! [`Encoding`].
@@ -58,6 +58,7 @@ impl serde::de::Error for CodecError {
 /// its encoding, so a node reads both.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
+#[doc(alias("serialization", "wire format"))]
 pub enum Encoding {
     /// MessagePack with the names of fields and variants. Serde's attributes mean what they mean in
     /// JSON, so a type may get new variants, and new fields with `#[serde(default)]`.

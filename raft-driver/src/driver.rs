@@ -1,5 +1,6 @@
-//! The driver: connects the core with its callers, and turns its effects into work for the engine.
-//! The tokio engine and the simulator run the same code.
+//! The sans-I/O event loop of one replica. The driver connects the Raft core with its callers, and
+//! turns its effects into work for the engine. The tokio engine and the simulator run the same
+//! code.
 //!
 //! ```text
 //!   proposals ─┐                    ┌─▶ writes     (storage thread)
@@ -59,7 +60,7 @@ pub use work::{
 const APPLY_BATCHES_MAX: usize = 2;
 /// The maximum size of a batch to apply. A larger entry is applied alone.
 const APPLY_BYTES_MAX: Threshold = Threshold { usual: 1 << 20, shrunk: 8 << 10 };
-/// The maximum number of open requests. Further ones are refused.
+/// The maximum number of pending requests. Admission control refuses further ones.
 const CALLS_MAX: Threshold = Threshold { usual: 1 << 17, shrunk: 800 };
 
 /// Runs the core, and answers the callers that wait for it.
@@ -68,6 +69,7 @@ const CALLS_MAX: Threshold = Threshold { usual: 1 << 17, shrunk: 800 };
 /// because the leader changed are sent to the next leader, until the time that
 /// [`with_retry_timeout`](Self::with_retry_timeout) sets has passed.
 #[derive(Debug)]
+#[doc(alias("RawNode", "event loop"))]
 pub struct Driver<W> {
     raft: Raft,
     effects: Vec<Effect>,
@@ -97,7 +99,7 @@ pub struct Driver<W> {
     snapshot_calls: SnapshotCalls<W>,
     /// Whether the engine knows that the configuration in force is committed.
     is_membership_committed: bool,
-    /// `None` unless the engine carries reports.
+    /// `None` unless the engine sends and receives peer reports.
     exchanges: Option<Exchanges>,
     observed: Observed,
     clock: Option<ReplicatedClock>,
@@ -110,7 +112,7 @@ pub struct Driver<W> {
 #[derive(Debug)]
 struct Call<W> {
     kind: Kind,
-    /// The end of its retries.
+    /// The deadline of its retries.
     until: Instant,
     waiter: W,
 }
@@ -203,6 +205,7 @@ impl<W> Driver<W> {
     }
 
     /// Proposes a batch of commands. Leaves `proposals` empty.
+    #[doc(alias("client_write", "submit"))]
     pub fn propose(&mut self, now: Instant, proposals: &mut Vec<(Bytes, W)>, work: &mut Work<W>) {
         if proposals.is_empty() {
             return;
@@ -253,6 +256,7 @@ impl<W> Driver<W> {
     }
 
     /// Changes the members or transfers leadership. Any node accepts the request.
+    #[doc(alias("ConfChange", "membership change", "leadership transfer"))]
     pub fn admin(&mut self, now: Instant, operation: AdminRequest, waiter: W, work: &mut Work<W>) {
         if self.is_full() {
             return refuse_all([waiter], Refusal::Overloaded, work);
@@ -262,6 +266,7 @@ impl<W> Driver<W> {
     }
 
     /// Transfers leadership to the most suitable voter if this node is the leader.
+    #[doc(alias("step down", "TimeoutNow"))]
     pub fn resign(&mut self, now: Instant, waiter: W, work: &mut Work<W>) {
         let (operation, until) = (Box::new(AdminRequest::Transfer(None)), now + self.retry_timeout);
         self.submit_admin(now, (operation, AllowedLeader::ThisNode), (until, waiter), work);
@@ -289,6 +294,7 @@ impl<W> Driver<W> {
     }
 
     /// Lets the next snapshot remove the entries up to `index`; see [`Raft::release_log`].
+    #[doc(alias = "compaction")]
     pub fn release_log(&mut self, index: Index) {
         self.raft.release_log(index);
     }

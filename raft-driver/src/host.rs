@@ -1,7 +1,11 @@
-//! The logic of a host with many groups, without I/O. The tokio engine and the simulator run it.
+//! Multi-Raft: the scheduler of a host with many groups, without I/O. The tokio engine and the
+//! simulator run it.
 //!
 //! A [`Host`] routes messages to its replicas, decides when each needs a turn, and collects their
-//! writes into one batch. The engine owns the [`Driver`](crate::Driver) of each replica, and repeats:
+//! writes into one batch (group commit). A *turn* is one pass over the waiting inputs of a replica.
+//! An idle replica *sleeps* (is quiesced): it has no timers, and one heartbeat between hosts, the
+//! *pulse*, serves all groups. The engine owns the [`Driver`](crate::Driver) of each replica, and
+//! repeats:
 //!
 //! ```text
 //!   receive, on_persisted, notify, on_timer      whatever has happened
@@ -76,8 +80,8 @@ pub struct HostLimits {
     /// The number of replicas. Together with the tombstones of removed ones, the limit is ten times
     /// as high. Default 100 000.
     pub groups: usize,
-    /// The size of the entries that wait for the disk. Further entries from peers are dropped, and
-    /// sent again later. Default 64 MiB.
+    /// The size of the entries that wait for the disk. Beyond it there is backpressure: entries
+    /// from peers are dropped, and sent again later. Default 64 MiB.
     pub unsynced_bytes: usize,
     /// The size of the durable entries that stay in memory. Default 64 MiB.
     pub cached_bytes: usize,
@@ -99,11 +103,12 @@ impl Default for HostLimits {
 
 /// The replicas of one host, and what it knows of the other hosts.
 #[derive(Debug)]
+#[doc(alias("multi-Raft", "NodeHost", "store"))]
 pub struct Host {
     /// The settings of the root's core.
     config: Config,
     limits: HostLimits,
-    /// The groups that existed when this run began on a restored disk, once they are known.
+    /// The groups that existed when this process started on a restored disk, once they are known.
     earlier_groups: BTreeSet<GroupId>,
     /// True while the restored disk may lack groups that this host has founded.
     lacks_groups: bool,
@@ -171,6 +176,7 @@ pub enum ReplicaState {
     /// The replica runs, with timers.
     Awake,
     /// The replica runs, and needs no timers.
+    #[doc(alias("quiesced", "hibernated"))]
     Asleep,
     /// The replica has stopped until the next start of the host. Its data stays.
     Stopped,
@@ -253,6 +259,7 @@ impl Host {
 
     /// Returns whether the entries that wait for the disk are within their
     /// [limit](HostLimits::unsynced_bytes). Refuse the proposals of callers while they are not.
+    #[doc(alias("backpressure", "admission control"))]
     pub fn has_room(&self) -> bool {
         self.unsynced_bytes < self.limits.unsynced_bytes
     }
@@ -267,7 +274,7 @@ impl Host {
             HostMessage::Raft { group, fingerprint, envelope } => {
                 self.on_envelope(group, fingerprint, envelope);
             }
-            // A note that cannot be decoded is of a later release.
+            // A note that cannot be decoded comes from a later release.
             HostMessage::Note { bytes, .. } => match Note::decode(&bytes) {
                 Some(Note::Pulse(pulse)) => self.on_pulse(now, from, pulse),
                 Some(Note::Following(following)) => self.on_following(from, &following),
@@ -385,9 +392,9 @@ impl Host {
 
     /// Returns the messages for other hosts. They may be lost.
     ///
-    /// A host whose log is [stuck](Config::disk_stuck_timeout) falls silent, so that all of its groups
-    /// choose other leaders, even those that have not tried to write. Until then it may only be slow,
-    /// and its groups may need it, so each leader decides for itself whether to resign.
+    /// A host whose log is [stuck](Config::disk_stuck_timeout) stops sending, so that all of its
+    /// groups choose other leaders, even those that have not tried to write. Until then it may only
+    /// be slow, and its groups may need it, so each leader decides for itself whether to resign.
     pub fn take_sends(&mut self, now: Instant) -> Vec<HostMessage> {
         self.slack.on_sent(mem::take(&mut self.turns));
         let is_overdue = |it: &Unsynced| now.since(it.since) >= self.config.disk_stuck_timeout();
@@ -400,6 +407,7 @@ impl Host {
     }
 
     /// Returns the next batch for the log, and its number for [`on_persisted`](Self::on_persisted).
+    #[doc(alias = "group commit")]
     pub fn take_batch(&mut self, now: Instant) -> Option<(u64, Vec<GroupWrite>)> {
         if self.writes.is_empty() {
             return None;

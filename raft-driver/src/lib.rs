@@ -9,31 +9,47 @@
 //! and the simulator (`kontiki-testkit`) can run it.
 //!
 //! ```text
-//!            ┌──────────── engine, or simulator ────────────┐
-//!   Input ──▶│ Driver ─▶ Work ─▶ log, transport, files      │
-//!            │    ▲       └──▶ Task ─▶ Applier ─▶ TaskOutput ──┐  │
-//!            │    └──────────────────────────────────────┘  │
-//!            └──────────────────────────────────────────────┘
+//!   Input ──▶ Driver ──▶ Work ──┬──▶ log, transport, snapshot files ──┐
+//!               ▲               └──▶ Task ──▶ Applier ──▶ TaskOutput ─┤
+//!               └───────────── the engine, or a simulator ────────────┘
 //! ```
 //!
-//! Most users want the crate `kontiki`, which exports [`App`], [`StateMachine`] and the sessions. The
-//! modules [`clock`], [`host`], [`protocol`], [`start`] and [`transfer`] are for the authors of an engine.
+//! Most users want the crate `kontiki`, which exports [`App`], [`StateMachine`] and the sessions.
+//! The modules [`clock`], [`host`], [`protocol`], [`start`] and [`transfer`] are for the authors of
+//! an engine.
 //!
 //! The module [`host`] has only a part of the logic of a host with many groups: it routes messages,
 //! schedules the replicas, batches their writes and plans moves. The async procedures that create,
 //! move, back up and call groups are in the crate `kontiki`.
+//!
+//! # Layers
+//! A module uses only the modules after it, which `tests/architecture/layers.rs` checks.
+//!
+//! | modules | job |
+//! |---|---|
+//! | `start`, `host`, `trace` | restore a replica, schedule many replicas, and record their steps |
+//! | `applier`, `driver`, `clock` | run the state machine and the core of one replica |
+//! | `app` | the state machine of an [`App`], which has layers of its own |
+//! | `tables`, `values`, `timers` | the parts of an app's state, and their digests |
+//! | `sessions` | exactly-once commands |
+//! | `life` | the decisions to bootstrap, join or rejoin a group |
+//! | `transfer`, `snapshot`, `source_reader` | send, write and read snapshots |
+//! | `waiters`, `machine`, `outcome`, `panics`, `codec`, `threshold` | interfaces and helpers |
 
 mod app;
 mod applier;
 pub mod clock;
+#[doc(alias = "serialization")]
 pub mod codec;
 mod driver;
+#[doc(alias("multi-Raft", "sharding"))]
 pub mod host;
 #[doc(hidden)]
 pub mod life;
 mod machine;
 mod outcome;
 mod panics;
+#[doc(alias("exactly-once", "deduplication", "client session"))]
 pub mod sessions;
 mod snapshot;
 mod source_reader;
@@ -43,6 +59,7 @@ pub mod tables;
 pub mod threshold;
 mod timers;
 pub mod trace;
+#[doc(alias = "InstallSnapshot")]
 pub mod transfer;
 mod values;
 mod waiters;

@@ -1,9 +1,11 @@
-//! The life of a member as pure decisions: how a node founds a group, joins it, and returns to it.
+//! Bootstrap and membership discovery as pure decisions: how a node founds (bootstraps) a group,
+//! joins it, and rejoins it.
 //!
-//! An empty directory is ambiguous: the group may be new, or the node may have lost its disk, and with
-//! it its votes and entries. `decide` chooses each step of a start from the node's settings, its disk
-//! and the answers of the other nodes. If the group has no place for the node, it sends a [`Request`], on
-//! which a member decides with `admit`. The engine only performs the steps and the changes.
+//! An empty directory is ambiguous: the group may be new, or the node may have lost its disk, and
+//! with it its votes and entries. `decide` chooses each step of a start from the node's settings,
+//! its disk and the replies of the other nodes. If the group does not expect the node, it sends a
+//! [`Request`], on which a member decides with `admit`. The engine only performs the steps and the
+//! changes.
 
 mod admit;
 mod decide;

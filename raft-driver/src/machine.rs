@@ -1,4 +1,4 @@
-//! The interface between the engine and the replicated state.
+//! The replicated state machine interface, between the engine and the application's state.
 
 use std::fmt::Display;
 use std::io::Read;
@@ -13,6 +13,7 @@ use kontiki_core::{Entry, Index};
 ///
 /// The engine calls it from one thread at a time. How readers share the state with it is up to you;
 /// `Handle::read` waits until they may read.
+#[doc(alias("FSM", "RSM"))]
 pub trait StateMachine: Send + 'static {
     /// The response to the caller of a command.
     type Response: Send + 'static;
@@ -22,6 +23,7 @@ pub trait StateMachine: Send + 'static {
 
     /// Returns the index of the last entry whose effects are in the state; zero for a new state.
     /// The engine asks once, at the start, and applies the entries after it.
+    #[doc(alias = "lastApplied")]
     fn applied(&self) -> Index;
 
     /// Returns the index up to which the state survives a crash by itself, or `None` if it lives in
@@ -85,6 +87,7 @@ pub trait StateMachine: Send + 'static {
     ///
     /// # Errors
     /// The bytes cannot be read or decoded, or the state cannot be stored. The node stops.
+    #[doc(alias = "InstallSnapshot")]
     fn restore(&mut self, applied: Index, state: &mut dyn Read) -> Result<(), Self::Error>;
 }
 

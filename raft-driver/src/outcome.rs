@@ -15,6 +15,7 @@ pub enum RequestResult {
     /// Not executed: the node is stopping.
     Stopped,
     /// The state can be read now.
+    #[doc(alias = "ReadIndex")]
     Readable {
         /// The last applied index.
         index: Index,
@@ -41,6 +42,7 @@ pub enum NoSnapshot {
 /// The reason why a command was not executed on any node. A retry would be rejected too.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 #[non_exhaustive]
+#[doc(alias("poison command", "poison pill"))]
 pub enum Rejected {
     /// The command cannot be decoded from its own encoding.
     #[error("the command was rejected: it cannot be decoded; see the log of this node")]

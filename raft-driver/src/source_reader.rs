@@ -1,4 +1,4 @@
-//! Reads a snapshot as a stream, from which a state machine is restored.
+//! A buffered reader over a snapshot, from which a state machine is restored.
 
 use std::io::{self, Read};
 use std::sync::Arc;

@@ -1,5 +1,5 @@
-//! Restores the core and the driver of a replica, for the engine and the simulators. It is not a
-//! stable API.
+//! Crash recovery: restores the core and the driver of a replica from its log and its snapshots,
+//! for the engine and the simulators. It is not a stable API.
 
 use std::time::Duration;
 
@@ -16,7 +16,7 @@ use crate::machine::StateMachine;
 /// many replicas of a host may keep that much.
 const SHORT_LOG_BYTES: usize = 4 << 10;
 
-/// The place of a replica in its process.
+/// The position of a replica in its process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ReplicaKind {
     /// The only replica of a node, or the root of a host.
@@ -28,8 +28,9 @@ pub enum ReplicaKind {
 
 /// The durable state and the settings of a replica.
 #[derive(Debug)]
+#[doc(alias("recovery", "restart"))]
 pub struct Start {
-    /// The place of the replica in its process.
+    /// The position of the replica in its process.
     pub kind: ReplicaKind,
     /// The settings of the core.
     pub config: Config,
@@ -105,7 +106,7 @@ impl Start {
         if let Some(contradiction) = raft.contradiction() {
             return Err(StartFailed::Contradiction(contradiction));
         }
-        // Keep the last election timeout for the leader's answer.
+        // Keep the last election timeout for the leader's reply.
         let retry_timeout = call_timeout.saturating_sub(election_timeout);
         let driver = Driver::new(raft, Settings { election_timeout, policy, durable_state });
         Ok(driver.with_retry_timeout(retry_timeout).with_reports(heartbeat_interval))

@@ -1,4 +1,4 @@
-//! Typed tables: the part of an app's state that stays on disk.
+//! Typed, ordered key-value tables: the part of an app's state that stays on disk.
 //!
 //! ```text
 //!   Tables ──▶ Rows: recent writes, in memory ──▶ Database: saves all replicas at once ──▶ Store
@@ -7,7 +7,7 @@
 //! |---|---|
 //! | `key` | encodes keys, so that their bytes have their order |
 //! | `rows` | the rows of one replica, and the undoing of a command |
-//! | `prefetch` | reads the rows of a batch side by side |
+//! | `prefetch` | reads the rows of a batch in parallel |
 //! | `scan` | merges recent and stored rows |
 //! | `stream` | the rows in a snapshot |
 //! | `snapshots` | receives a snapshot into the database |
@@ -49,6 +49,7 @@ pub const VALUE_BYTES_MAX: usize = 8 << 20;
 pub const COMMAND_BYTES_MAX: usize = 64 << 20;
 
 /// The name of a table, with the types of its keys and values. A table exists while it has rows.
+#[doc(alias("column family", "bucket", "keyspace"))]
 pub struct Table<K, V> {
     name: &'static str,
     types: PhantomData<fn() -> (K, V)>,
@@ -72,6 +73,7 @@ pub struct Table<K, V> {
 ///
 /// No method returns an error, so `apply` cannot take a failed disk for a failed command. If a row
 /// cannot be read or decoded, the call unwinds, and the replica stops.
+#[doc(alias("storage engine", "key-value store", "on-disk state machine"))]
 pub struct Tables {
     totals: Totals,
     place: Place,
@@ -90,6 +92,7 @@ struct Total {
     key_type: u64,
 }
 
+/// The owner of the rows that belong to the totals.
 enum Place {
     /// No replica knows these rows.
     Own(Arc<Rows>),
@@ -131,9 +134,10 @@ impl Tables {
     /// Sets the value of a key, and returns the previous one.
     ///
     /// # Panics
-    /// The value would not come back as it is, or the [key](KEY_BYTES_MAX), the
-    /// [value](VALUE_BYTES_MAX) or the [command](COMMAND_BYTES_MAX) is too large. As with any panic,
-    /// the command is rejected and has no effect. The caller's [`Rejected`] names the limit.
+    /// The value would change in a round trip through its encoding, or the [key](KEY_BYTES_MAX),
+    /// the [value](VALUE_BYTES_MAX) or the [command](COMMAND_BYTES_MAX) is too large. As with any
+    /// panic, the command is rejected and has no effect. The caller's [`Rejected`] names the limit.
+    #[doc(alias("put", "upsert"))]
     pub fn insert<K: Key, V: Serialize + DeserializeOwned>(
         &mut self,
         table: Table<K, V>,
@@ -161,6 +165,7 @@ impl Tables {
     ///
     /// # Panics
     /// The [command](COMMAND_BYTES_MAX) is too large.
+    #[doc(alias = "delete")]
     pub fn remove<K: Key, V: DeserializeOwned>(
         &mut self,
         table: Table<K, V>,
@@ -171,6 +176,7 @@ impl Tables {
 
     /// Returns the rows in a range of keys, in ascending order. They are read as the iterator
     /// advances, from either end. A range that ends before its start is empty.
+    #[doc(alias("scan", "cursor"))]
     pub fn range<K: Key, V: DeserializeOwned, R: KeyRange<K>>(
         &self,
         table: Table<K, V>,
@@ -191,7 +197,7 @@ impl Tables {
         self.totals.by_name.get(table.name).map_or(0, |total| total.rows)
     }
 
-    /// Hands the rows of a first state to its replica.
+    /// Hands the rows of an initial state to its replica.
     pub(crate) fn adopt(&mut self) -> Option<Arc<Rows>> {
         let rows = match &self.place {
             Place::Own(rows) => Arc::clone(rows),

@@ -1,6 +1,8 @@
-//! Sizes at which the engine splits, defers or refuses work. It is not a stable API.
+//! Tuning constants that a simulation can shrink: the sizes at which the engine splits, defers or
+//! refuses work. It is not a stable API.
 //!
-//! A simulated load is too small to reach most of them, so a search shrinks them for some of its seeds.
+//! A simulated load is too small to reach most of them, so a randomized test shrinks them for some
+//! of its seeds.
 
 use std::cell::Cell;
 
@@ -13,7 +15,7 @@ thread_local! {
 pub struct Threshold<T = usize> {
     /// The size that ships.
     pub usual: T,
-    /// A size that the usual load of a search exceeds.
+    /// A size that the usual load of a simulation exceeds.
     pub shrunk: T,
 }
 

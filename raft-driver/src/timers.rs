@@ -1,4 +1,4 @@
-//! Commands that are scheduled for a replicated time.
+//! Durable timers: commands that the group executes at a replicated time.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -13,6 +13,7 @@ use serde::{Deserialize, Serialize};
 /// Commands are executed in the order of their times, and never early. They are late while the
 /// group has no leader. Their responses are dropped.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[doc(alias("scheduler", "delayed command", "TTL"))]
 pub struct Timers<C> {
     /// The number of timers that were ever scheduled.
     scheduled: u64,
@@ -28,7 +29,7 @@ pub(crate) fn is_timers(name: &str, type_name: &str) -> bool {
     name == "Timers" && type_name.contains(concat!(module_path!(), "::Timers<"))
 }
 
-/// The name of a scheduled command.
+/// The id of a scheduled command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct TimerId {
     at_ms: u64,
@@ -120,8 +121,9 @@ impl<C> DueTimers<C> for Timers<C> {
     }
 }
 
-/// The only way to [`DueTimers`]. Because it is a value, the maps are compiled only for an app that creates
-/// timers. They would be a third of the code of any other app.
+/// The only way to reach [`DueTimers`]. It is a function pointer, so the code of the maps is
+/// compiled only for an app that creates timers. That code would be a third of the code of any
+/// other app.
 struct Access<C>(for<'a> fn(&'a mut Timers<C>) -> &'a mut (dyn DueTimers<C> + 'a));
 
 impl<C> Access<C> {

@@ -1,5 +1,5 @@
-//! The trace of a node: every event and effect of the core, as lines of JSON. `kontiki-testkit`
-//! checks and draws traces of real and simulated runs.
+//! The execution trace of a node: every event and effect of the core, as lines of JSON.
+//! `kontiki-testkit` checks and draws traces of real and simulated runs.
 //!
 //! ```text
 //! {"node":1,"run":7,"at":1500000000,"what":{"receive":{"from":2,"term":3,"says":{"vote":{"last":[2,9]}}}}}

@@ -1,4 +1,5 @@
-//! The parts with which the engine and the simulators move a state in chunks. It is not a stable API.
+//! Chunked snapshot transfer (InstallSnapshot), for the engine and the simulators. It is not a
+//! stable API.
 //!
 //! | part | job |
 //! |---|---|
@@ -15,7 +16,9 @@ pub use kontiki_core::transfer::{Extent, Handled, Incident, Receipt, Receiver, S
 pub use stream::{Stream, StreamSource};
 pub use window::{STALL_TIMEOUT, Window, time_on_slow_link};
 
-/// The time without progress for which the transfer of a hosted group, or that for a repair, is resumed.
+/// The timeout without progress, up to which the transfer of a hosted group or of a repair is
+/// resumed.
+#[doc(alias = "timeout")]
 pub const PATIENCE: Duration = Duration::from_secs(30);
 
 /// Returns the space that a transfer, a repair or a backup must leave on a disk that had `free_bytes`: two

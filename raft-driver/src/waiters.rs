@@ -1,5 +1,5 @@
-//! The callers that wait for requests. Requests have consecutive numbers, so a lookup is an array
-//! access.
+//! The table of pending requests and their callers. Requests have consecutive numbers, so a lookup
+//! is an array access.
 
 use std::collections::VecDeque;
 

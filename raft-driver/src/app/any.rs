@@ -1,4 +1,5 @@
-//! An [`App`] whose type is erased.
+//! Type erasure for an [`App`]: the object-safe trait [`AnyApp`], and the function table
+//! [`AppType`].
 //!
 //! A replica and the engine around it are compiled once, for `dyn AnyApp`. The functions in this file, and the
 //! serde code that they call, are compiled again for each `App`.
@@ -59,13 +60,13 @@ pub trait AnyApp: Any + Send + Sync {
         times_ms: &mut Vec<u64>,
     ) -> bool;
 
-    /// Returns the survey with which this state is compared.
+    /// Computes the digest by which this state is compared with other replicas.
     fn survey(&self, rules: Rules) -> Result<Survey, CodecError>;
 
-    /// Adds this state to a survey.
+    /// Adds this state to a digester.
     fn add_to(&self, survey: &mut Survey) -> Result<Summary, CodecError>;
 
-    /// Adds this state to a survey, and appends it to `bytes` as MessagePack.
+    /// Adds this state to a digester, and appends it to `bytes` as MessagePack.
     #[doc(hidden)]
     fn add_and_pack(
         &self,
@@ -91,7 +92,7 @@ pub trait AnyApp: Any + Send + Sync {
     /// The command cannot be decoded. The state is then unchanged.
     fn execute(&mut self, execution: &mut Execution<'_>) -> Result<(), CodecError>;
 
-    /// Makes a step that was made before, or drops a timer. Returns whether its response is the same.
+    /// Replays a recorded step. Returns whether the response equals the recorded one.
     fn repeat(&mut self, step: Step, context: &Context, command: &[u8])
     -> Result<bool, CodecError>;
 }
@@ -114,15 +115,15 @@ pub struct AppType {
     pub(super) hash_command: fn(Encoding, &[u8]) -> Result<u64, CodecError>,
     /// Decodes a command, and calls [`App::PREFETCH`].
     pub(super) name_rows: Option<fn(Encoding, &[u8], &mut Prefetch)>,
-    /// Names the command of a call.
+    /// Returns the type and variant of a caller's command, for the log.
     pub(super) kind_of_call: fn(&Call<'_>) -> Option<String>,
-    /// Names the command of the first timer in a state.
+    /// Returns the type and variant of the first timer's command, for the log.
     pub(super) kind_of_timer: fn(&mut dyn AnyApp) -> Option<String>,
 }
 
 type Decoded = Result<Box<dyn AnyApp>, CodecError>;
 
-/// A change of the state.
+/// A recorded change of the state, which a copy can replay.
 #[derive(Clone, Copy)]
 pub(super) enum Step {
     /// A command was executed.
@@ -146,7 +147,7 @@ pub(super) struct Execution<'a> {
     /// `None` executes the first timer, which must be due.
     pub(super) call: Option<Call<'a>>,
     pub(super) rows: Option<&'a Arc<Rows>>,
-    /// The survey to which the response is added.
+    /// The digester to which the response is added.
     pub(super) survey: &'a mut Survey,
     /// Set once the command has been applied.
     pub(super) is_responding: bool,

@@ -1,4 +1,4 @@
-//! Encodes and decodes commands and responses, so that nothing in them is lost on the way.
+//! Encodes and decodes commands and responses, with a round-trip check that no data is lost.
 
 mod sample;
 
@@ -20,11 +20,11 @@ use crate::values::fidelity::Original;
 /// The first byte of the response to a command that panicked. Its index follows. Other responses
 /// begin with the tag of their encoding, or are a [`KeyRefusal`](super::entry::key::KeyRefusal).
 const PANICKED: u8 = 0xff;
-/// The first byte of a response that would not come back as it was. The reason follows.
+/// The first byte of a response that fails the round-trip check. The reason follows.
 const UNREADABLE: u8 = 0xfe;
 /// The first byte of a response in format 1, where it is the tag of `Ok`.
 const EXECUTED_IN_FORMAT_1: u8 = 0;
-/// The shape of a command of which even its own release drops data, as with `skip_deserializing`.
+/// The [shape] of a command that loses data even in its own release, as with `skip_deserializing`.
 /// Earlier releases of Kontiki have proposed such commands. They are not checked for completeness.
 const LOSSY: u32 = u32::MAX;
 
@@ -39,7 +39,7 @@ pub struct Prepared {
 }
 
 impl Default for Prepared {
-    /// Returns room for a command.
+    /// Returns an empty buffer for a command.
     #[inline]
     fn default() -> Self {
         let survey = Survey::without_paths(Rules::Fields);
@@ -107,7 +107,7 @@ impl Prepared {
         Ok(())
     }
 
-    /// Works like [`set_key`](Self::set_key), but repetitions are recognised by their request.
+    /// Works like [`set_key`](Self::set_key), but retries are recognised by their request.
     #[doc(hidden)]
     pub fn set_request<A: App>(&mut self, key: &[u8], request: &[u8]) {
         self.set_fingerprint::<A>(key, Fingerprint::of_request(request));
@@ -117,7 +117,7 @@ impl Prepared {
         self.key = key_prefix(CommandKey::of::<A>(key, fingerprint));
     }
 
-    /// Says whether the key has room.
+    /// Records whether the table of idempotency keys has space for the key.
     #[doc(hidden)]
     pub fn admit_key(&mut self, has_room: bool) {
         admit_key(&mut self.key, has_room);
@@ -177,7 +177,7 @@ pub enum Response<R> {
     Executed(R),
     /// The command was rejected, in format 1.
     Rejected(Rejected),
-    /// The command at this index has panicked. The caller may hear of it once a
+    /// The command at this index has panicked. The caller may be told once a
     /// [`Reject`](super::entry::Control::Reject) has taken effect.
     Panicked(Index),
 }
@@ -213,7 +213,7 @@ pub(super) fn panic_response(index: Index) -> Bytes {
     [&[PANICKED][..], &index.0.to_le_bytes()].concat().into()
 }
 
-/// Adds the response to the command at `index` to a survey, and appends it to `buffer`.
+/// Adds the response to the command at `index` to a digester, and appends it to `buffer`.
 ///
 /// # Errors
 /// Serde cannot serialize the response.
@@ -243,7 +243,8 @@ pub(super) fn encode_response<A: App>(
         }
         buffer.truncate(tag_at + 1);
         if format == Format::Two && encoding != A::ENCODING {
-            // Only a caller of an earlier release cannot read this, which is better than none.
+            // Only a caller of an earlier release cannot read this encoding, which is better than
+            // no response.
             encoding = A::ENCODING;
             continue;
         }
@@ -316,12 +317,12 @@ pub(super) fn check_complete<A: App>(
     check_kept(bytes, &label.encoding.encode(command)?)
 }
 
-/// Guesses the size of an encoded command. The log may keep the unused room in memory.
+/// Guesses the size of an encoded command. The log may keep the unused capacity in memory.
 fn usual_bytes<T>() -> usize {
     (3 * size_of::<T>()).clamp(80, 512)
 }
 
-/// Returns a hash of the fields in which a command has data.
+/// Returns the *shape* of a command: a hash of the fields in which it has data.
 #[inline]
 fn shape(digest: &Digest) -> u32 {
     digest.used().fold(0, |shape, id| shape ^ id as u32)

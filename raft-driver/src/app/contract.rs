@@ -1,4 +1,5 @@
-//! The interface that an application implements.
+//! The state machine interface that an application implements: [`App`], and its [queries](query).
+//! The trait in [`host`] is the part that an engine implements.
 
 pub(super) mod host;
 pub(super) mod query;
@@ -27,13 +28,16 @@ use query::Queries;
 ///
 /// A later release may add fields with `#[serde(default)]`, and enum variants. A release that
 /// executes a command differently needs a new [`VERSION`](Self::VERSION).
+#[doc(alias("FSM", "state machine", "RSM"))]
 pub trait App: Serialize + DeserializeOwned + Send + Sync + 'static {
     /// The version of this release, from 1 on. Raise it when `apply` changes, or when a field is
     /// removed or renamed.
     ///
-    /// A group has one active version: that of its founders, until it activates another one.
-    /// `apply` must behave like the release of [`Context::version`], because it also executes the
-    /// commands of that release again after a restart. A node below the active version stops.
+    /// A group has one active version: that of the members that founded (bootstrapped) it, until it
+    /// activates another one. `apply` must behave like the release of [`Context::version`], because
+    /// it also executes the commands of that release again after a restart. A node below the active
+    /// version stops.
+    #[doc(alias("rolling upgrade", "cluster version"))]
     const VERSION: u32 = 1;
 
     /// The encoding of new commands, responses and snapshots. Any release may change it.
@@ -47,23 +51,26 @@ pub trait App: Serialize + DeserializeOwned + Send + Sync + 'static {
     const IS_QUICK: bool = false;
 
     /// Set this to keep a second copy of the state, so that commands do not wait for snapshots and
-    /// comparisons. That *standby* repeats each command on another thread, and stands still while it
-    /// is encoded. It costs the memory of another state, and twice the time in [`apply`](Self::apply).
+    /// comparisons. That *standby* repeats each command on another thread, and pauses while it is
+    /// encoded. It costs the memory of another state, and twice the time in [`apply`](Self::apply).
     ///
-    /// The standby is decoded from the first copy, so a field that serde skips has its default in it.
-    /// The two take turns at serving. If they differ, the node stops serving, and saves neither.
-    /// Commands still wait while one that has panicked is undone. That needs a state that comes back from its
-    /// encoding; otherwise the node stops.
+    /// The standby is decoded from the first copy, so a field that serde skips has its default in
+    /// it. The two take turns at serving. If they differ, the node stops serving, and saves
+    /// neither. Commands still wait while one that has panicked is undone. That needs a state that
+    /// survives encoding and decoding unchanged; otherwise the node stops.
     ///
     /// This has no effect with a [cheap copy](Self::cheap_copy) or with [tables](Self::disk_tables).
     /// Any release may change it.
+    #[doc(alias = "shadow copy")]
     const STANDBY: bool = false;
 
     /// The [queries](query::Query) that other processes may ask. None by default.
     const QUERIES: Queries<Self> = &[];
 
-    /// The time for which the group remembers the key of a command, by its [clock](Context::time). A
-    /// repetition with `execute_with_key` gets the first response meanwhile. Ten minutes by default.
+    /// The time for which the group remembers the idempotency key of a command, by its
+    /// [clock](Context::time). During that time, a retry with `execute_with_key` gets the first
+    /// response. Ten minutes by default.
+    #[doc(alias("idempotency", "deduplication", "TTL"))]
     const KEY_RETENTION: Duration = Duration::from_secs(600);
 
     /// The memory for those keys, on each node. A key counts as its own size, that of its response, and
@@ -71,9 +78,9 @@ pub trait App: Serialize + DeserializeOwned + Send + Sync + 'static {
     /// 32 MiB by default. `Builder::key_memory_bytes` overrides this.
     const KEY_MEMORY_BYTES: u64 = 32 << 20;
 
-    /// A function that names the rows of the [tables](Self::disk_tables) that a command will need. If the
-    /// disk is slow, the node reads the rows for a batch of commands side by side, with up to 16 further
-    /// threads in the process. None by default.
+    /// A function that names the rows of the [tables](Self::disk_tables) that a command will need.
+    /// If the disk is slow, the node reads the rows for a batch of commands in parallel, with up to
+    /// 16 further threads in the process. None by default.
     ///
     /// This is only a hint: one that is wrong, or panics, changes no result, and any release may change it.
     /// The hint costs a second decoding of each command, and a second lookup of each row. It is not used for the
@@ -85,6 +92,7 @@ pub trait App: Serialize + DeserializeOwned + Send + Sync + 'static {
     /// # type Command = (String, u64);
     /// const PREFETCH: Option<fn(&Command, &mut Prefetch)> = Some(|(name, _), rows| rows.add(SIZES, name));
     /// ```
+    #[doc(alias = "read-ahead")]
     const PREFETCH: Option<fn(&Self::Command, &mut Prefetch)> = None;
 
     /// A command, which changes the state. A recursive type must limit its depth when it is
@@ -125,6 +133,7 @@ pub trait App: Serialize + DeserializeOwned + Send + Sync + 'static {
     ///
     /// One copy is kept at all times, to undo a command that panics. A copy must never change with the
     /// state, as the clone of an `Arc<Mutex<_>>` does.
+    #[doc(alias("copy-on-write", "COW"))]
     fn cheap_copy(&self) -> Option<Self> {
         None
     }

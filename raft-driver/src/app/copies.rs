@@ -1,4 +1,11 @@
-//! Copies of the state.
+//! Second copies of the state, for rollback and for snapshots that do not block commands.
+//!
+//! | module | job |
+//! |---|---|
+//! | `savepoint` | rolls back a command that has panicked |
+//! | `standby` | keeps a second copy, which is captured in place of the serving one, and must equal it |
+//! | `steps` | records commands, so that a copy can replay them |
+//! | `pauses` | measures how long captures block commands |
 
 pub(super) mod pauses;
 pub(super) mod savepoint;
@@ -14,7 +21,8 @@ use crate::values::digest::{Rules, Survey};
 /// and the newest one.
 pub(super) const DIGESTS_MAX: usize = 8;
 
-/// Surveys a state. One that cannot be serialized is not compared.
+/// Computes the digest of a state. A state that cannot be serialized gets an empty digest, and is
+/// not compared.
 pub(super) fn survey(state: &dyn AnyApp, rules: Rules) -> Survey {
     /// A state that fails does so at each check, so the warnings become rarer.
     static FAILURES: AtomicU64 = AtomicU64::new(1);

@@ -1,4 +1,4 @@
-//! The entries of an [`App`](crate::App), from format 2 on.
+//! The log entry formats of an [`App`](crate::App), from format 2 on.
 //!
 //! ```text
 //!   f5 4b │ 1 │ encoding u8 │ version u32 │ shape u32 │ a frame of the sessions     a command
@@ -63,7 +63,7 @@ pub(super) struct Command<'a> {
     pub(super) bytes: &'a [u8],
 }
 
-/// The description of a command.
+/// The header of a command, which precedes the frame of its session.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Label {
     pub(super) encoding: Encoding,
@@ -76,14 +76,16 @@ pub(super) struct Label {
 /// An entry that the engine proposes. Variants may be added only at the end.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[allow(missing_docs)]
+#[doc(alias("control entry", "internal command"))]
 pub enum Control {
-    /// Founds a group in format 2.
+    /// Founds (bootstraps) a group in format 2.
     Found(FirstPart),
     /// Ends format 1.
     Convert,
     /// Raises the active version.
     Activate { version: u32 },
-    /// Asks every member for a report. `is_start` is set if the proposer has just started.
+    /// Starts a consistency check: every member computes its digests, and proposes a report.
+    /// `is_start` is set if the proposer has just started.
     Check { roster: Roster, unix_ms: u64, is_start: bool },
     /// The digests of a node at a check, and the version that it runs.
     Report { node: u64, version: u32, check: u64, digests: Digests },
@@ -101,7 +103,7 @@ pub enum Control {
     BeginFormat3,
 }
 
-/// A part of the first state of a group, as a snapshot.
+/// A chunk of the snapshot with the initial state of a group.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FirstPart {
     pub(super) attempt: u64,
@@ -160,7 +162,8 @@ pub fn is_in_format_4(entry: &[u8]) -> bool {
     format_begun_by(entry).is_some()
 }
 
-/// Returns the format of an entry, if it is one of those that any of their entries begins.
+/// Returns the format to which this entry upgrades its group. Only entries from format 4 on do
+/// that.
 pub(super) fn format_begun_by(entry: &[u8]) -> Option<FormatNumber> {
     match entry.strip_prefix(&MAGIC)? {
         [CONTROL_IN_FORMAT_4, ..] => Some(FormatNumber::FOUR),
@@ -186,7 +189,8 @@ pub fn has_key(entry: &[u8]) -> bool {
     entry.starts_with(&[MAGIC[0], MAGIC[1], KEYED])
 }
 
-/// Writes into the entry of a command whether its key has room, if it has one.
+/// Writes into the entry of a command whether the table of keys has space for its key, if it has
+/// one.
 #[doc(hidden)]
 pub fn admit_key(entry: &mut [u8], has_room: bool) {
     if has_key(entry) {

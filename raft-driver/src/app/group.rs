@@ -1,4 +1,5 @@
-//! The replicated state besides the app and the sessions: the format, the versions, the rejections, the keys.
+//! The replicated metadata of a group: its bootstrap phase, format, versions, rejections and
+//! idempotency keys.
 //!
 //! ```text
 //!              Found
@@ -6,7 +7,15 @@
 //!     └──▶ Unconverted ────────────────────────────────────▲
 //!       an entry of format 1      Convert, once all members have reported
 //! ```
-//! A founded group has [format](super::entry::format) 2 or a later one.
+//! A founded (bootstrapped) group has [format](super::entry::format) 2 or a later one.
+//!
+//! | module | job |
+//! |---|---|
+//! | `comparison` | compares the digests of the replicas through the log |
+//! | `skips` | lets an operator skip a poison command, if no member has executed it |
+//! | `rejections` | rejects a command that panics by an entry, so that no later release executes it |
+//! | `registry` | registers the id of each group once, in the root of the hosts |
+//! | `keys` | executes a command once while the group remembers its idempotency key |
 
 pub(super) mod comparison;
 pub(super) mod keys;
@@ -29,13 +38,14 @@ use rejections::Rejections;
 /// The gap in terms that counts as a restore if a check names no origin, as before format 5. A founder that
 /// restores late causes such a gap too, but those entries must keep the effect that they have had.
 const UNNAMED_RESTORE_TERMS: u64 = 1 << 20;
-/// More than the replicated clock lags in an idle group.
+/// An upper bound on the lag of the replicated clock in an idle group.
 const CLOCK_LAG_MS: u64 = 30_000;
 /// The most shapes of commands that are told apart.
 const SHAPES_MAX: usize = 256;
 
 /// The stage of a group.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[doc(alias = "bootstrap")]
 pub enum Phase {
     /// The group has no state yet.
     #[default]
@@ -46,11 +56,12 @@ pub enum Phase {
     Founded,
 }
 
-/// Snapshots of format 1 contain none of this, so it counts only from `Founded` on.
+/// The metadata of a group. Snapshots of format 1 contain none of it, so it counts only from
+/// `Founded` on.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct Group {
     pub(super) phase: Phase,
-    /// A snapshot has it in its first bytes.
+    /// The format. A snapshot stores it in its first bytes.
     #[serde(skip)]
     pub(super) format: FormatNumber,
     pub(super) active_version: u32,
@@ -151,7 +162,8 @@ impl Group {
     }
 }
 
-/// Splits a first state into the entries that found a group.
+/// Splits an initial state into the entries that bootstrap a group.
+#[doc(alias = "bootstrap")]
 pub struct Founding {
     pub(super) image: Box<dyn Read + Send>,
     pub(super) format: Format,

@@ -1,4 +1,5 @@
-//! Takes the entries and snapshots of an [`App`](super::App) apart without its types, for the command line.
+//! Decodes the entries and snapshots of an [`App`](super::App) without its types, for dumps on the
+//! command line.
 
 use std::collections::BTreeMap;
 use std::io::{self, Read};

@@ -1,9 +1,10 @@
-//! Rewrites the entries of callers that are no members.
+//! Input validation for external clients: re-encodes the entries of callers that are not members.
 //!
-//! Such an entry is never proposed as it came. The replica takes the numbers of the session and the
-//! decoded command from it, and encodes them with its own label, clock and limits of keys. So a
-//! caller can neither move the clock, nor propose a control entry, nor stop replicas with bytes that they cannot read.
-//! Its sessions are [secret](SecretOpening), so it cannot use those of others either.
+//! Such an entry is never proposed as it was received. The replica takes the numbers of the session
+//! and the decoded command from it, and encodes them with its own label, clock and limits for
+//! idempotency keys. So a caller can neither move the clock, nor propose a control entry, nor stop
+//! replicas with bytes that they cannot read. Its sessions are [secret](SecretOpening), so it
+//! cannot use those of others either.
 
 use bytes::Bytes;
 

@@ -1,4 +1,15 @@
-//! One replica of an [`App`](super::App): applies entries, and tells the engine what to propose next.
+//! The apply loop of one replica of an [`App`](super::App). It also tells the engine which entries
+//! to propose next.
+//!
+//! | module | job |
+//! |---|---|
+//! | `runner` | implements `StateMachine`, and shares the replica with readers |
+//! | `execute`, `control` | apply commands and timers, and control entries |
+//! | `bootstrap`, `duties` | replicate the initial state, and decide what the engine proposes |
+//! | `digests`, `replay`, `repair` | detect and repair a divergence |
+//! | `veto`, `poison` | handle commands that panic, or that abort the process |
+//! | `snapshots`, `saving`, `prefetching` | take snapshots, and save and read tables |
+//! | `offline` | replays a log outside of a node |
 
 mod aborts;
 mod control;
@@ -49,7 +60,7 @@ const FIRED_MAX: Threshold = Threshold { usual: 256, shrunk: 64 };
 /// The size of a report without its fields, and of each field, at most.
 const REPORT_BYTES: usize = 40;
 const FIELD_BYTES: usize = 18;
-/// The size of responses at which a run ends. They are freed together.
+/// The size of responses at which a run of consecutive commands ends. They are freed together.
 const RUN_BYTES_MAX: Threshold = Threshold { usual: 64 << 10, shrunk: 256 };
 /// The largest batch that is applied on the engine's thread.
 const QUICK_BYTES_MAX: Threshold = Threshold { usual: 1 << 20, shrunk: 512 };
@@ -63,20 +74,20 @@ pub struct Replica<A: ?Sized> {
     applied: Index,
     /// The state with which this node was started.
     first: First,
-    /// The parts of the group's first state so far.
+    /// The chunks of the group's initial state that have arrived, during the bootstrap.
     founding: Option<FirstState>,
     comparison: Comparison,
     /// The copies of the state whose digests are still to be computed, by check.
     copies: VecDeque<(Index, Rules, Box<dyn AnyApp>)>,
-    /// The last check of each node that is known to have its report, unless it was applied. The state
-    /// is not compared at other checks before them, so that a replay takes few digests.
+    /// For each node, the last check for which the unapplied log has its report. The state is not
+    /// compared at other checks before them, so that a replay computes few digests.
     last_reported: BTreeMap<u64, Index>,
     replay: Replay,
     /// The index up to which a fetched state already has the effects of the entries.
     fetched: Index,
-    /// The entry that has founded the group, if this run has applied it.
+    /// The entry that has founded the group, if this process has applied it.
     founded_at: Index,
-    /// The same for the entry that has converted the group from format 1.
+    /// The entry that has converted the group from format 1, if this process has applied it.
     converted_at: Index,
     /// The lock around this replica, which a standby needs.
     view: Option<WeakView>,
@@ -88,6 +99,7 @@ pub struct Replica<A: ?Sized> {
     next_timers_ms: Vec<u64>,
     starts: u64,
     repairs: u64,
+    /// True if the [`Overview`] may have changed since the engine was last notified.
     is_news: bool,
     has_warned_of_timers: bool,
     /// True while the engine's own thread is about to apply entries, and must not wait for a reader.
@@ -107,7 +119,7 @@ pub struct Overview {
     pub active_version: u32,
     /// The index up to which a snapshot should replace the log soon.
     pub changed_at: Index,
-    /// The entry that has founded the group. Zero if this run began from a later snapshot.
+    /// The entry that has founded the group. Zero if this process began from a later snapshot.
     pub founded_at: Index,
     /// The version that each member has last reported.
     pub versions: BTreeMap<u64, u32>,
@@ -549,7 +561,8 @@ impl<A: AnyApp + ?Sized> Replica<A> {
         }
     }
 
-    /// A group of format 1 has no entry that founds it, and begins with the request of a session.
+    /// Bootstraps a group of format 1, which has no entry for that, and begins with the request of
+    /// a session.
     fn found_in_format_1(&mut self) {
         if self.group.phase == Phase::New {
             self.group = Group::new(Format::One, 1, 0);

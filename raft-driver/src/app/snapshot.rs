@@ -1,4 +1,5 @@
-//! The snapshots of an [`App`].
+//! The snapshot format of an [`App`], and the checks that a release can restore a snapshot without
+//! losing data.
 //!
 //! ```text
 //!   from format 2:     ff 4b │ tag u8 │ length of the header u64, little-endian │ header │ state
@@ -7,8 +8,8 @@
 //! The header is in MessagePack, and names the encoding of the state. No value in bincode begins
 //! with `ff`, so a release that knows only format 1 stops at a snapshot of a later format.
 //!
-//! A snapshot replaces the log, so its last byte is given out only after [`Image::read`] has read all
-//! of it, and has found the state that was written. That takes the memory of a second state.
+//! A snapshot replaces the log, so its last byte is returned only after [`Image::read`] has read
+//! all of it, and has found the state that was written. That takes the memory of a second state.
 
 mod capture;
 mod stream;
@@ -38,7 +39,8 @@ fn tag_of(format: FormatNumber) -> u8 {
     format.0 + u8::from(format >= FormatNumber::FOUR)
 }
 
-/// The contents of a snapshot.
+/// A decoded snapshot.
+#[doc(alias = "snapshot")]
 pub struct Image<A: ?Sized = dyn AnyApp> {
     pub(super) sessions: Sessions,
     pub(super) group: Group,
@@ -56,7 +58,7 @@ struct Header {
     encoding: Encoding,
     sessions: Sessions,
     group: Group,
-    /// The id and the path of each field whose data differs from the writer's first state.
+    /// The id and the path of each field whose data differs from the writer's initial state.
     fields: Vec<(u64, String)>,
     /// The digest of the state, which names all fields that the writer has.
     #[serde(default)]

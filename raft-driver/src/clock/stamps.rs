@@ -1,4 +1,4 @@
-//! Writes the leader's time into a proposal.
+//! Timestamps a proposal with the leader's clock.
 //!
 //! In every release, a state machine takes the largest time in its entries so far. So the leader needs to
 //! rewrite only the first entry of a proposal, and those whose caller has overestimated the time.
@@ -13,10 +13,11 @@ use crate::app::protocol::Control;
 use crate::app::{fired_at, head_in};
 use crate::sessions::{Frame, Head, Request, SecretOpening};
 
-/// No entry with a time is larger, unless it has a command.
+/// The largest entry that has a time, but no command.
 const REQUEST_BYTES_MAX: usize = 32;
 
-/// An estimate is ahead by at most the time that the group has stood still while its caller ran.
+/// The most by which a caller's estimate can be ahead. It is ahead by at most the time for which
+/// the group's clock was stopped while the caller ran.
 const LEAD_MS_MAX: u64 = 365 * 24 * 3_600_000;
 
 /// An entry that has a time.

@@ -1,4 +1,4 @@
-//! Writes a value as MessagePack.
+//! A serde `Serializer` for MessagePack.
 //!
 //! | value | written as |
 //! |---|---|
@@ -21,7 +21,7 @@ use super::packer::{Collection, EXTENSION_NAME, Length, Packer, somes};
 use super::stack::{Stack, too_deep};
 use super::{CodecError, read_ahead};
 
-/// The size from which the buffer is passed on.
+/// The size from which the buffer is flushed to the sink.
 const CHUNK_BYTES: usize = 64 << 10;
 
 /// Repetitions may make a value this many times as large, plus a chunk. Nested ones multiply.

@@ -15,7 +15,8 @@ pub(super) const SOME_NIL: i8 = -b'K'.cast_signed();
 pub(crate) const EXTENSION_NAME: &str = "_ExtStruct";
 /// The longest text whose length is part of its first byte.
 const SHORT_BYTES_MAX: usize = 31;
-/// The size from which data reserves room for the items after it, so that they do not double the buffer.
+/// The size from which data reserves capacity for the items after it, so that they do not double
+/// the buffer.
 const LONG_BYTES: usize = 1024;
 
 type Done = Result<(), CodecError>;

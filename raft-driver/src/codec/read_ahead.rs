@@ -1,4 +1,5 @@
-//! Speeds up a pass over a large map, whose texts lie scattered in memory.
+//! Software prefetching for the serialization of a large map, whose strings are scattered in
+//! memory.
 //!
 //! Such a pass waits for one cache miss after the other. So a few entries are first visited by a
 //! serializer that only touches their texts, and the processor overlaps those misses.

@@ -1,4 +1,5 @@
-//! Ends a pass over a deeply nested value before it overflows the stack, which no node could catch.
+//! A stack depth guard: ends a pass over a deeply nested value before it overflows the stack, which
+//! no node could catch.
 //!
 //! The limit is one of bytes and not of levels. A level takes several times as much in a debug build, so any number
 //! of levels would either refuse values that work, or protect only optimised builds.

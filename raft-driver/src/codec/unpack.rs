@@ -1,4 +1,4 @@
-//! Reads the MessagePack that [`pack`](super::pack) writes.
+//! A serde `Deserializer` for the MessagePack that [`pack`](super::pack) writes.
 //!
 //! Stored data was also written and read by `rmp-serde`, so this reader calls the same methods of a
 //! visitor as that crate does.

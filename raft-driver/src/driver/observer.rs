@@ -1,4 +1,4 @@
-//! Observes the core, for checks in simulations and for traces.
+//! Hooks that observe every step of the core, for invariant checks in simulations and for traces.
 
 use std::fmt;
 

@@ -1,4 +1,4 @@
-//! Requests that wait for a leader.
+//! The retry queue, with exponential backoff, for requests that wait for a leader.
 //!
 //! A request waits here while no leader is known, while the leader transfers its leadership, and
 //! after a refusal that the next leader may not repeat. It is retried as soon as a leader can take
@@ -10,7 +10,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use kontiki_core::{AdminRequest, Entries, Instant, Payload, Refusal, RequestId, Requests};
 
-/// The pause after a first refusal. Each refusal soon after a pause doubles the next one.
+/// The backoff after a first refusal. Each refusal soon after a backoff doubles the next one.
 pub(super) const PAUSE_MIN: Duration = Duration::from_millis(5);
 const PAUSE_MAX: Duration = Duration::from_millis(80);
 
@@ -55,8 +55,10 @@ pub(super) enum AllowedLeader {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ReadKind {
     /// A quorum must confirm the leadership.
+    #[doc(alias("ReadIndex", "linearizable read"))]
     Confirmed,
     /// A lease suffices.
+    #[doc(alias("lease read", "LeaseRead"))]
     Leased,
 }
 

@@ -1,4 +1,5 @@
-//! Linearizable reads. A read waits for the leader's confirmation, and then until its index is applied.
+//! Linearizable reads by ReadIndex or by lease (thesis §6.4). A read waits for the leader's
+//! confirmation, and then until its index is applied.
 
 use kontiki_core::{Event, Index, Instant, Refusal, Requests};
 
@@ -11,13 +12,14 @@ pub(super) struct Confirmed<W> {
     index: Index,
     /// The end of the lease under which it was confirmed.
     until: Option<Instant>,
-    /// The end of its retries.
+    /// The deadline of its retries.
     retry_until: Instant,
     pub(super) reader: W,
 }
 
 impl<W> Driver<W> {
     /// Requests linearizable reads. Leaves `readers` empty.
+    #[doc(alias("ReadIndex", "linearizable read"))]
     pub fn read(&mut self, now: Instant, kind: ReadKind, readers: &mut Vec<W>, work: &mut Work<W>) {
         if readers.is_empty() {
             return;
@@ -82,8 +84,8 @@ impl<W> Driver<W> {
         });
     }
 
-    /// Keeps the confirmed reads whose index has not reached this node, after the loss of its leader.
-    /// Such reads would otherwise never end on a node that is removed or cut off.
+    /// Queues the confirmed reads for a retry whose index has not reached this node, after the loss
+    /// of its leader. They would otherwise never end on a node that is removed or partitioned.
     pub(super) fn keep_unreached_reads(&mut self) {
         let reached = self.confirmed.partition_point(|it| it.index <= self.raft.commit_index());
         for Confirmed { retry_until: until, reader: waiter, .. } in self.confirmed.drain(reached..)

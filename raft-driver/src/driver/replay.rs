@@ -1,4 +1,4 @@
-//! Sizes the batches that are read back from the log, so that each takes a fraction of a second.
+//! Adaptive batch sizes for log replay, so that each batch takes a fraction of a second.
 //!
 //! A node shows progress and stops only between two batches, and the cost of a command is unknown.
 

@@ -1,5 +1,6 @@
-//! Decides when a node exchanges reports with its peers, and when it writes its commit index. The
-//! rules that use them are in `raft-core/src/raft/reports.rs`.
+//! Detects lost or rolled-back disks: schedules the RPCs in which peers exchange summaries of their
+//! logs (*reports*), and the writes of the commit index. The rules that use them are in
+//! `raft-core/src/raft/reports.rs`.
 
 use std::collections::BTreeSet;
 use std::mem;
@@ -14,10 +15,11 @@ use super::{Driver, Work};
 /// The age, in intervals, up to which a round also serves a campaign.
 const SHARED_ROUND_INTERVALS: u32 = 3;
 
-/// A report to be sent. Pass each answer to [`Driver::on_answer`]. Failures need no handling,
-/// because the driver asks again.
+/// A request with this node's report, to be sent to peers. Pass each reply to
+/// [`Driver::on_answer`]. Failures need no handling, because the driver retries.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
+#[doc(alias("RPC", "peer report"))]
 pub struct Questions {
     /// The receivers. Each passes the report to [`Driver::answer`].
     pub to: Vec<NodeId>,
@@ -27,12 +29,12 @@ pub struct Questions {
     pub round: u64,
 }
 
-/// The state of the exchanges. A round lasts until every peer has answered.
+/// The state of the exchanges. A round lasts until every peer has replied.
 #[derive(Debug)]
 pub(super) struct Exchanges {
     interval: Duration,
     round: u64,
-    /// The time of the round's first questions.
+    /// The time of the round's first requests.
     began_at: Option<Instant>,
     answered: Vec<NodeId>,
     has_leader: bool,
@@ -49,12 +51,12 @@ impl Exchanges {
         self.ask_at.into_iter().chain(self.unwritten.map(|(_, at)| at)).min()
     }
 
-    /// Returns whether the commit index is written, and every live peer has answered.
+    /// Returns whether the commit index is written, and every live peer has replied.
     pub(super) fn is_quiet(&self, raft: &Raft, is_live: impl Fn(NodeId) -> bool) -> bool {
         self.unwritten.is_none() && (self.ask_at.is_none() || !self.unanswered(raft).any(is_live))
     }
 
-    /// Returns the peers to ask. A restored node keeps asking those that have answered, because they
+    /// Returns the peers to ask. A restored node keeps asking those that have replied, because they
     /// may remove a member for which it waits.
     fn unanswered(&self, raft: &Raft) -> impl Iterator<Item = NodeId> {
         let members = raft.membership().members().iter().map(|member| member.id);
@@ -66,9 +68,9 @@ impl Exchanges {
     }
 }
 
-/// Protection against a disk that went back in time.
+/// Protection against a disk that was rolled back to an earlier state.
 impl<W> Driver<W> {
-    /// Lets the node exchange reports with its peers. It repeats a question after `interval`, and
+    /// Lets the node exchange reports with its peers. It retries a request after `interval`, and
     /// writes a commit index after at most twice that time. After each call of the driver, use
     /// [`take_questions`](Self::take_questions) and [`take_knowledge`](Self::take_knowledge).
     #[must_use]
@@ -98,7 +100,7 @@ impl<W> Driver<W> {
         self.raft.take_knowledge()
     }
 
-    /// Handles the report of a peer that asks, and returns the answer.
+    /// Handles the report in a peer's request, and returns the reply.
     pub fn answer(&mut self, now: Instant, report: &PeerReport, work: &mut Work<W>) -> PeerReport {
         self.change_core(now, work, |raft, effects| {
             raft.handle_question(now, report, effects);
@@ -107,7 +109,7 @@ impl<W> Driver<W> {
         self.raft.report()
     }
 
-    /// Handles the answer to [`Questions`] of this driver.
+    /// Handles the reply to [`Questions`] of this driver.
     pub fn on_answer(&mut self, now: Instant, round: u64, report: &PeerReport, work: &mut Work<W>) {
         if let Some(exchanges) = self.exchanges.as_mut().filter(|it| it.round == round)
             && !exchanges.answered.contains(&report.from())
@@ -120,7 +122,9 @@ impl<W> Driver<W> {
         self.follow_up(now, work);
     }
 
-    /// Passes on [`Raft::name_witnesses`], and asks those members for their reports.
+    /// Calls [`Raft::name_witnesses`], and asks those members for their reports. A witness is a
+    /// member on another host for which a restored sole voter waits. It is not a voter without
+    /// data.
     pub fn name_witnesses(&mut self, now: Instant, members: Vec<NodeId>, work: &mut Work<W>) {
         self.change_core(now, work, |raft, effects| raft.name_witnesses(now, members, effects));
         self.begin_exchanges(now);

@@ -1,4 +1,5 @@
-//! The driver's part of the sleep of idle groups, and of the budgets of their host.
+//! Quiescence of idle groups (*sleep*), and the memory and log limits of their host: the driver's
+//! part.
 
 use kontiki_core::{Instant, NodeId, Raft};
 
@@ -38,6 +39,7 @@ impl<W> Driver<W> {
     }
 
     /// Removes all applied entries from the log, after a snapshot if one is needed.
+    #[doc(alias = "compaction")]
     pub fn shed_log(&mut self, now: Instant, work: &mut Work<W>) {
         let applied = self.raft.applied_index();
         self.raft.release_log(applied);

@@ -1,4 +1,5 @@
-//! The callers that wait for a snapshot, and the snapshots that are due after a step.
+//! Snapshots on request: tracks the callers that wait for one, and starts the snapshots that are
+//! due after a step.
 
 use std::mem;
 use std::time::Duration;
@@ -55,6 +56,7 @@ impl<W> SnapshotCalls<W> {
 
 impl<W> Driver<W> {
     /// Takes a snapshot. If one is in progress, the caller waits for that one.
+    #[doc(alias("compaction", "checkpoint"))]
     pub fn take_snapshot(&mut self, now: Instant, waiter: W, work: &mut Work<W>) {
         if self.is_full() {
             return refuse_all([waiter], Refusal::Overloaded, work);
@@ -72,6 +74,7 @@ impl<W> Driver<W> {
 
     /// Builds a snapshot file of a state that is captured after this call, even if the state machine
     /// is durable by itself, or nothing was applied since the last file.
+    #[doc(alias = "backup")]
     pub fn take_snapshot_file(&mut self, now: Instant, waiter: W, work: &mut Work<W>) {
         if self.is_full() {
             return refuse_all([waiter], Refusal::Overloaded, work);
@@ -99,7 +102,8 @@ impl<W> Driver<W> {
         self.raft.withhold_log(index);
     }
 
-    /// Returns whether the job that retains the files from `last` on follows an extra snapshot.
+    /// Returns whether the snapshot at `last` is an extra one with a file. The job that deletes the
+    /// files before it must then keep the history.
     #[doc(hidden)]
     pub fn keeps_past_before(&self, last: Index) -> bool {
         self.snapshots.is_extra(last) && self.snapshots.file().is_some()

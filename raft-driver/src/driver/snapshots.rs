@@ -1,4 +1,5 @@
-//! Decides when to build a snapshot, and which files to send or remove. Does no I/O after the start.
+//! The log compaction policy (Raft §7): decides when to build a snapshot, and which files to send
+//! or remove. Does no I/O after the start.
 //!
 //! ```text
 //!                 due, or a peer needs one
@@ -11,10 +12,11 @@
 //! a stream. A file is built only for a backup or for a peer that takes no stream, and is removed when no
 //! peer has needed it for a while.
 //!
-//! An *extra* snapshot serves a backup or a change of an `App`, and must not shorten the history. It removes
-//! no entry for its age, and none after the last regular snapshot. The policy does not count it, so the log is
-//! compacted when it would have been. A start takes its newest snapshot for a regular one, so the limit in bytes
-//! bounds the log of a node that restarts before the policy is due.
+//! An *extra* snapshot serves a backup or a change of an `App`, and must not shorten the history.
+//! It removes no entry for its age, and none after the last regular snapshot. The policy does not
+//! count it, so the log is compacted when it would have been. After a restart, the newest snapshot
+//! counts as a regular one, so the limit in bytes bounds the log of a node that restarts before the
+//! policy is due.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::error::Error;
@@ -39,8 +41,9 @@ const BYTES_PER_SECOND: f64 = 10e6;
 /// The size of the chunks in which a file is verified.
 const VERIFY_BYTES: usize = 64 << 10;
 
-/// When to take a snapshot.
+/// The thresholds at which a snapshot is taken.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[doc(alias("log compaction", "snapshot threshold"))]
 pub struct SnapshotPolicy {
     /// The number of applied entries since the last snapshot.
     pub entries: u64,
@@ -118,7 +121,7 @@ pub(crate) struct Snapshots {
     durable_state: DurableState,
     /// The last entry of the newest snapshot that the log has recorded.
     taken: Index,
-    /// The same without extra snapshots.
+    /// The last entry of the newest regular snapshot.
     compacted: Index,
     /// The last entry of the newest extra snapshot.
     extra: Option<Index>,
@@ -126,7 +129,8 @@ pub(crate) struct Snapshots {
     is_capture_extra: bool,
     /// The size of the entries that were applied since `compacted`.
     bytes: u64,
-    /// The time that they have taken, and the size of the last file. Zero unless files follow that size.
+    /// The time that applying those entries has taken, and the size of the last file. Both are zero
+    /// unless the engine calls `Driver::follow_snapshot_size`.
     apply_time: Duration,
     file_bytes: u64,
     /// Whether a snapshot was due but could not be taken.
@@ -208,7 +212,7 @@ impl Snapshots {
         self.apply_time += apply_time;
     }
 
-    /// Handles a durable index of the state machine. The reports of two threads may cross.
+    /// Handles a durable index of the state machine. Two threads report it, possibly out of order.
     pub(crate) fn on_durable(&mut self, index: Option<Index>) {
         self.durable_state.durable = index.max(self.durable_state.durable);
     }

@@ -1,4 +1,5 @@
-//! Gives proposals the time of the [leader's clock](crate::clock), and holds them until there is one.
+//! Timestamps proposals with the [leader's clock](crate::clock), and holds them while a new leader
+//! has no time yet.
 
 use std::time::Duration;
 
@@ -11,7 +12,8 @@ use crate::threshold::Threshold;
 /// The most forwarded requests that are held, and their size. Further ones are lost, as on a network.
 const HELD_MAX: Threshold = Threshold { usual: 4096, shrunk: 2 };
 const HELD_BYTES_MAX: Threshold = Threshold { usual: 8 << 20, shrunk: 256 };
-/// The shortest pause between two looks at the clock. It grows with the time that has passed.
+/// The shortest interval at which the clock is polled. The interval grows with the time that has
+/// passed.
 const PAUSE_MIN: Duration = Duration::from_millis(1);
 
 /// The state of a new leader that has no time yet. Its own callers wait as pending requests.
@@ -32,14 +34,16 @@ impl<W> Driver<W> {
         self
     }
 
-    /// `previous` is the last term in the log before the role changed.
+    /// Tells the clock of a new role. `previous` is the last term in the log before the role
+    /// changed.
     pub(super) fn tell_clock_of_role(&mut self, now: Instant, previous: Term) {
         let Some(clock) = &self.clock else { return };
         clock.on_role_changed(now, &self.raft, previous);
         self.begin_clock_wait(now);
     }
 
-    /// The clock may be started after the election, so each proposal needs this check.
+    /// Begins to hold proposals if the clock is waiting. The clock may be started after the
+    /// election, so each proposal needs this check.
     pub(super) fn begin_clock_wait(&mut self, now: Instant) {
         if self.clock_wait.is_none() && self.is_clock_waiting(now) {
             let wait = ClockWait { since: now, look_at: now, held: Vec::new(), held_bytes: 0 };
@@ -51,13 +55,13 @@ impl<W> Driver<W> {
         self.clock.as_ref().is_some_and(|clock| clock.is_waiting(now))
     }
 
-    /// Returns whether a retry needs the entries without this leader's time. The next leader would take
-    /// the time in a tick for a request to advance its clock.
+    /// Returns whether a retry needs the entries without this leader's time. The next leader would
+    /// treat the time in a tick as a request to advance its clock.
     pub(super) fn retries_unstamped(&self, entries: &Entries) -> bool {
         self.clock.is_some() && entries.iter().any(is_tick)
     }
 
-    /// Does nothing unless this replica leads.
+    /// Writes the leader's time into the entries. Does nothing unless this replica leads.
     pub(super) fn stamp(&self, now: Instant, entries: &mut Entries) {
         if let Some(now_ms) = self.clock.as_ref().and_then(|clock| clock.leader_ms(now)) {
             stamp(entries, now_ms);
@@ -72,7 +76,8 @@ impl<W> Driver<W> {
                 self.stamp(now, entries);
                 Some(entries.size_bytes())
             }
-            // If it overtook a proposal, the core would take that for a duplicate.
+            // If this request overtook a held proposal, the core would treat that proposal as a
+            // duplicate.
             Message::Admin { .. } if self.holds_requests() => Some(0),
             _ => None,
         };

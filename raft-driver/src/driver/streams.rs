@@ -1,4 +1,5 @@
-//! Lets an engine send a durable state without a snapshot file, and replace a state under load.
+//! Streaming InstallSnapshot: lets an engine send a durable state without a snapshot file, and
+//! replace a state under load.
 
 use kontiki_core::{Index, Instant, NodeId, Term};
 
@@ -19,7 +20,7 @@ impl<W> Driver<W> {
         self.snapshots.is_stream(peer)
     }
 
-    /// Replaces the stream for a peer that takes none by a file.
+    /// Sends a file instead of a stream, to a peer that does not accept streams.
     pub fn send_file(&mut self, now: Instant, peer: NodeId, term: Term, work: &mut Work<W>) {
         let base = self.raft.base();
         let wanted = SnapshotRequest { peer, term, at_least: base };
@@ -35,6 +36,7 @@ impl<W> Driver<W> {
     }
 
     /// Ends all transfers, and drops the entries that the log has kept for their peers.
+    #[doc(alias = "load shedding")]
     pub fn give_way(&mut self, now: Instant, work: &mut Work<W>) {
         let peers: Vec<_> = self.raft.peers().map(|peer| peer.id).collect();
         for peer in peers {

@@ -82,6 +82,7 @@ pub struct BuildFailed;
 
 /// The work for the engine. Writes must keep their order, and so must tasks.
 #[derive(Debug)]
+#[doc(alias = "Ready")]
 pub struct Work<W> {
     /// Writes to the log; report them with [`Input::Persisted`].
     pub writes: Vec<Write>,
@@ -125,6 +126,7 @@ pub enum Task<W> {
     /// Apply these entries; report [`Input::Applied`].
     Apply(Batch<W>),
     /// Restore the newest snapshot, which ends here or later; report [`Input::Installed`].
+    #[doc(alias = "InstallSnapshot")]
     Install(LogPosition),
     /// Capture the state for a snapshot; call [`Driver::captured`](super::Driver::captured) with
     /// the result.
@@ -175,6 +177,7 @@ pub enum SnapshotJob {
 
 /// A change of the configuration in force.
 #[derive(Clone, Debug)]
+#[doc(alias("ConfChange", "configuration change"))]
 pub enum MembershipUpdate {
     /// This configuration is in force from now on. It may still be reverted, until it is committed.
     InForce(Index, Arc<Membership>),

@@ -1,12 +1,12 @@
-//! Finds sleeping replicas that disagree about their leader.
+//! Anti-entropy for quiesced groups: finds sleeping replicas that disagree about their leader.
 //!
 //! A live host is not a live leader: a leader can step down, stop or restart while its host keeps
 //! sending pulses. So each host keeps two sets of (group, term) for each peer: the groups in which
 //! it leads the peer, and those in which it follows the peer. Pulses carry a digest of the first.
 //! If that keeps differing from the receiver's digest of the second, the receiver sends its set:
 //!
-//! - A leader that is not followed wakes, and sends heartbeats.
-//! - A follower that is not led is told so, and starts an election.
+//! - A leader that is missing from the follower's set wakes, and sends heartbeats.
+//! - A follower whose leader no longer leads it is told so, and starts an election.
 //!
 //! This one rule covers restarts, lost messages and stopped replicas. No message announces sleep.
 

@@ -1,8 +1,8 @@
-//! Creates and removes replicas.
+//! The lifecycle of replicas on a host: creation by invitation, and removal with tombstones.
 //!
-//! **Creation.** Votes and appends create nothing. A host answers them with `Absent`, and the sender
-//! replies with an *invitation* if its committed configuration names the member. A member that this
-//! disk neither has nor has removed never existed on it, so it has no vote to forget.
+//! **Creation.** Votes and appends create nothing. A host replies to them with `Absent`, and the
+//! sender replies with an *invitation* if its committed configuration names the member. A member
+//! that this disk neither has nor has removed never existed on it, so it has no vote to forget.
 //!
 //! **Removal.** A replica is removed when a committed configuration says so, its own or a peer's,
 //! or when the application does. A *tombstone* in the log keeps the generation, so that a stale
@@ -114,6 +114,7 @@ impl Host {
     ///
     /// # Errors
     /// See [`CreateRefused`].
+    #[doc(alias = "bootstrap")]
     pub fn create(&mut self, group: GroupId, founding: &Founding) -> Result<(), CreateRefused> {
         let member = self.config.id;
         if !self.is_new(group, founding)? {
@@ -185,6 +186,7 @@ impl Host {
     }
 
     /// [Removes](Self::remove) this host's replica of a group, and refuses all later ones too.
+    #[doc(alias = "tombstone")]
     pub fn ban(&mut self, group: GroupId) {
         self.remove(group);
         let last = ReplicaId { group, member: self.config.id.with_generation(u16::MAX) };
@@ -234,7 +236,7 @@ impl Host {
         self.notify_at(replica, Instant(0));
     }
 
-    /// Answers a message for a replica that this host does not have.
+    /// Replies to a message for a replica that this host does not have.
     pub(super) fn answer_absent(&mut self, to: NodeId, replica: ReplicaId, fingerprint: u64) {
         let ReplicaId { group, member } = replica;
         let other = self.slots.get(&group);
@@ -274,8 +276,8 @@ impl Host {
     }
 
     /// Lets a replica without a leader ask now and then whether it was removed; a learner or a
-    /// stopped replica would never hear of it otherwise. It asks every host, because all members that
-    /// it knows may have left too. Returns the time of the next question.
+    /// stopped replica would never learn of it otherwise. It asks every host, because all members
+    /// that it knows may have left too. Returns the time of the next request.
     pub(super) fn ask_if_removed(&mut self, now: Instant, replica: ReplicaId) -> Option<Instant> {
         let pause = self.config.election_timeout * ASK_AFTER;
         let slot = self.slot(replica)?;

@@ -1,4 +1,4 @@
-//! The messages that hosts exchange besides those of Raft.
+//! The wire format of the control messages (*notes*) that hosts exchange besides those of Raft.
 //!
 //! Notes are part of the peer protocol, in bincode's standard encoding. Append variants, and never
 //! change one: a host ignores a note that it cannot decode.
@@ -50,6 +50,7 @@ pub(super) enum GroupNote {
     Report(Report),
 }
 
+/// The heartbeat between two hosts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Pulse {
     pub(super) stamp: Stamp,
@@ -59,7 +60,7 @@ pub(super) struct Pulse {
     pub(super) leading: u64,
 }
 
-/// A time on the clock of one run of a host.
+/// A time on the clock of one run of a host. A run lasts from a start to the end of the process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Stamp {
     pub(super) run: u64,
@@ -74,18 +75,19 @@ pub(super) struct Following {
     pub(super) claims: Vec<(GroupId, Term)>,
 }
 
-/// An encoded [`PeerReport`](kontiki_core::PeerReport), as a question or as its answer.
+/// An encoded [`PeerReport`](kontiki_core::PeerReport), as a request or as its reply.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Report {
     pub(super) from: NodeId,
     pub(super) to: NodeId,
     pub(super) is_answer: bool,
-    /// The run of the host that asks, and the round of its replica.
+    /// The id of the request: the run of the requesting host, and the round of its replica.
     pub(super) question: (u64, u64),
     pub(super) report: Bytes,
 }
 
 /// Returns whether a message is a pulse, which hosts exchange however many groups they have.
+#[doc(alias = "heartbeat")]
 pub fn is_pulse(message: &HostMessage) -> bool {
     matches!(message, HostMessage::Note { bytes, .. } if bytes.first() == Some(&0))
 }

@@ -1,5 +1,5 @@
-//! Plans the membership changes of a group in terms of hosts. The state of a move is in the group's
-//! members, so a move can be planned again at any of its steps.
+//! Replica moves: plans the membership changes that move a replica from one host to another. The
+//! state of a move is in the group's members, so a move can be planned again at any of its steps.
 
 use kontiki_core::{Change, Member, MemberState, Membership, NewMember, NodeId};
 
@@ -29,6 +29,7 @@ pub fn member_for(membership: &Membership, host: NodeId) -> NodeId {
 }
 
 /// Returns the changes that make `preferred` the only member with a higher priority.
+#[doc(alias("preferred leader", "leader affinity"))]
 pub fn plan_preference(membership: &Membership, preferred: NodeId) -> Vec<Change> {
     plan_priority(membership, preferred, 1)
 }
@@ -67,6 +68,7 @@ pub fn overlaps(membership: &Membership, from: u64, new: NodeId) -> bool {
 ///
 /// # Errors
 /// See [`MoveRefused`].
+#[doc(alias("rebalance", "relocate"))]
 pub fn plan_move(
     membership: &Membership,
     from: u64,

@@ -1,4 +1,5 @@
-//! Placement: a pure function from a [`View`] of the cluster to the next membership changes.
+//! The placement scheduler, which repairs and rebalances groups: a pure function from a [`View`] of
+//! the cluster to the next membership changes.
 //!
 //! The rules, by precedence:
 //!
@@ -14,9 +15,9 @@
 //! replica moves only while all others of its group work, and never to a host on which another replica
 //! is down. Rules 4 to 6 need a [calm](View::is_calm) view.
 //!
-//! **Rest.** Rules 2 to 6 each lower a number that no later rule raises: the misplaced replicas, the
-//! missing voters, the pairs in one zone, and the sums of the squared replicas and leaders of the
-//! hosts. A move in flight counts as finished.
+//! **Termination.** Rules 2 to 6 each lower a number that no later rule raises: the misplaced
+//! replicas, the missing voters, the pairs in one zone, and the sums of the squared replicas and
+//! leaders of the hosts. A move in flight counts as finished.
 
 mod balance;
 mod first_hosts;
@@ -57,6 +58,7 @@ pub struct Step {
 }
 
 /// Returns the next steps, at most one for each group.
+#[doc(alias("rebalance", "placement driver", "allocator"))]
 pub fn plan(view: &View, rules: Rules) -> Vec<Step> {
     let mut planner = Planner::new(view, rules.moves_max);
     planner.cancel_stuck_moves();

@@ -1,8 +1,9 @@
-//! Decides which other hosts are live, once for all groups.
+//! Coalesced heartbeats: a failure detector that decides which other hosts are live, once for all
+//! groups.
 //!
-//! Each host sends every other one a *pulse* per heartbeat interval. A peer is live while its
-//! pulses arrive and echo recent ones of this host, which proves that both directions work. The
-//! allowed pause is that which a follower allows its leader.
+//! Each host sends every other one one heartbeat, a *pulse*, per heartbeat interval. A peer is live
+//! while its pulses arrive and echo recent ones of this host, which proves that both directions
+//! work. The timeout is the same that a follower uses for its leader.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -117,7 +118,7 @@ impl Host {
         }
     }
 
-    /// Sends the pulses if they are due, and judges the peers.
+    /// Sends the pulses if they are due, and marks the peers that have timed out as lost.
     pub(super) fn keep_pulse(&mut self, now: Instant) {
         if now < self.pulses.next_at {
             return;

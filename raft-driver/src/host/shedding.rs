@@ -1,6 +1,7 @@
-//! Keeps the log of a host within [its limit](super::HostLimits::log_bytes).
+//! Forced log compaction: keeps the shared log of a host within [its
+//! limit](super::HostLimits::log_bytes).
 //!
-//! The largest replicas give up their entries, until half of the limit is left. The root counts like
+//! The largest replicas compact their logs, until half of the limit is left. The root counts like
 //! any other, so that small groups do not take snapshots for entries that are not theirs.
 
 use kontiki_core::{GroupId, Instant, ReplicaId};
@@ -8,7 +9,7 @@ use kontiki_core::{GroupId, Instant, ReplicaId};
 use super::{Host, Slot};
 use crate::threshold::Threshold;
 
-/// The maximum number of replicas that shed their entries in one heartbeat interval.
+/// The maximum number of replicas that compact their logs in one heartbeat interval.
 const SHEDDING_MAX: Threshold = Threshold { usual: 8, shrunk: 1 };
 
 #[derive(Debug)]
@@ -30,6 +31,7 @@ impl Host {
     ///
     /// `live_bytes` returns the size of all entries. `largest` returns a number of replicas with the
     /// sizes of their entries, including the root, and the largest first.
+    #[doc(alias = "compaction")]
     pub fn replicas_to_shed(
         &mut self,
         now: Instant,
@@ -48,7 +50,7 @@ impl Host {
             return Vec::new();
         }
         self.shedding.requested = Some((now, bytes));
-        // A stopped group cannot take a snapshot, and must not take the place of one that can.
+        // A stopped group cannot take a snapshot, and must not be chosen instead of one that can.
         let stopped = self.slots.values().filter(|slot| !slot.is_running()).count();
         let mut chosen = Vec::new();
         for (id, own_bytes) in largest(SHEDDING_MAX.get() + stopped) {

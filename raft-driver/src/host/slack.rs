@@ -1,4 +1,4 @@
-//! Lets the timers of replicas be late while their host is busy.
+//! Timer slack: lets the timers of replicas fire late while their host is busy.
 //!
 //! A leader delays its commit index, so that the next append carries it. On a busy host, its callers
 //! take longer than that delay to call again, because they wait for the turns of other replicas. A

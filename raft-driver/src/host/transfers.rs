@@ -1,7 +1,8 @@
-//! The places of a host for snapshot transfers: two for sending, and two for receiving.
+//! Admission control for the snapshot transfers of a host: two permits for sending, and two for
+//! receiving.
 //!
-//! No peer can keep the others from both places, so a slow host delays only its own snapshots. A
-//! transfer that finds no place waits without a timeout: a long queue delays every group and fails
+//! No peer can keep the others from both permits, so a slow host delays only its own snapshots. A
+//! transfer that finds no permit waits without a timeout: a long queue delays every group and fails
 //! none.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -16,10 +17,11 @@ const TRANSFERS_MAX: usize = 2;
 /// The pause before an offer to a busy host is repeated.
 pub const BUSY_PAUSE: Duration = Duration::from_millis(10);
 
-/// The places for sending. Each other host gets one at a time, and the hosts take turns.
+/// The permits for sending. Each other host gets one at a time, and the hosts take turns.
 #[derive(Debug)]
+#[doc(alias("throttle", "semaphore"))]
 pub struct Sending<T> {
-    /// The hosts that have a place.
+    /// The hosts that have a permit.
     placed: BTreeSet<NodeId>,
     /// The hosts that wait for one, in order.
     turns: VecDeque<NodeId>,
@@ -42,14 +44,15 @@ impl<T> Sending<T> {
         self.waiting.entry(host).or_default().push_back(transfer);
     }
 
-    /// Returns a transfer that may begin. It has a place until its host is [released](Self::release).
+    /// Returns a transfer that may begin. It has a permit until its host is
+    /// [released](Self::release).
     pub fn grant(&mut self) -> Option<(NodeId, T)> {
         let host = self.turns.pop_front_if(|_| self.placed.len() < TRANSFERS_MAX)?;
         self.placed.insert(host);
         Some((host, self.waiting.get_mut(&host)?.pop_front()?))
     }
 
-    /// Frees the place of a host.
+    /// Frees the permit of a host.
     pub fn release(&mut self, host: NodeId) {
         assert!(self.placed.remove(&host), "a place is released once");
         if self.waiting[&host].is_empty() {
@@ -60,11 +63,12 @@ impl<T> Sending<T> {
     }
 }
 
-/// The places for receiving.
+/// The permits for receiving.
 ///
 /// A host may use both while no other host asks for one. A sender does not report a cancellation, so
 /// its next transfer would otherwise wait until the previous one has stalled.
 #[derive(Debug)]
+#[doc(alias = "admission control")]
 pub struct Receiving<T>(Vec<Place<T>>);
 
 #[derive(Debug)]
@@ -84,10 +88,10 @@ impl<T> Default for Receiving<T> {
 }
 
 impl<T> Receiving<T> {
-    /// Takes a place for an offer, or returns `None` if the host is busy.
+    /// Takes a permit for an offer, or returns `None` if the host is busy.
     ///
-    /// Returns the transfers that end for it: stalled ones, one of the same group from no later term,
-    /// or else the less active one of another host that has both places.
+    /// Returns the transfers that end for it: stalled ones, one of the same group from no later
+    /// term, or else the less active one of another host that has both permits.
     pub fn admit(
         &mut self,
         now: Instant,
@@ -116,14 +120,14 @@ impl<T> Receiving<T> {
         Some(ended.into_iter().map(|it| it.value).collect())
     }
 
-    /// Records the progress of a transfer. Returns `None` if it has no place.
+    /// Records the progress of a transfer. Returns `None` if it has no permit.
     pub fn on_chunk(&mut self, now: Instant, host: NodeId, transfer: u64) -> Option<&T> {
         let place = self.0.iter_mut().find(|it| it.host == host && it.transfer == transfer)?;
         place.active_at = now;
         Some(&place.value)
     }
 
-    /// Frees the place of a transfer, if it has one.
+    /// Frees the permit of a transfer, if it has one.
     pub fn release(&mut self, host: NodeId, transfer: u64) {
         self.0.retain(|it| it.host != host || it.transfer != transfer);
     }

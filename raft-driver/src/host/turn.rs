@@ -1,4 +1,5 @@
-//! The beginning and the end of a replica's turn.
+//! One scheduling turn of a replica: delivers its mailbox, collects its writes and messages, and
+//! quiesces it if it is idle.
 
 use std::cmp::Reverse;
 use std::mem;
@@ -107,8 +108,8 @@ impl Host {
         }
     }
 
-    /// Takes the writes, messages, questions and knowledge of a replica. Then it falls asleep, or
-    /// gets a timer. If its group has removed it, the host removes it too.
+    /// Takes the writes, messages, report requests and knowledge of a replica. Then it falls
+    /// asleep, or gets a timer. If its group has removed it, the host removes it too.
     pub fn end_turn<W>(
         &mut self,
         now: Instant,

@@ -1,8 +1,9 @@
-//! Wakes the replicas that the loss or the return of a host concerns, at a limited rate.
+//! Rate-limited wake-ups, against a thundering herd: wakes the replicas that the loss or the return
+//! of a host concerns.
 //!
 //! If thousands of groups began their elections at once, their messages would queue for longer than
 //! the random delays that keep candidates apart. A replica that gets a message or a caller does not
-//! wait for its place in the queue.
+//! wait in the queue.
 //!
 //! The queue also waits until the replicas that it has woken sleep again. Otherwise a slow host would
 //! repeat its unanswered votes and heartbeats, and become slower still.
@@ -28,7 +29,8 @@ const PATIENCE: u32 = 4;
 pub(super) struct Waking {
     queue: VecDeque<ReplicaId>,
     next_at: Instant,
-    /// The woken replicas that may not sleep yet, and the end of the queue's patience with each.
+    /// The woken replicas that may not sleep yet, and the deadline until which the queue waits for
+    /// each.
     electing: Vec<(GroupId, Instant)>,
     /// Restarted replicas do not vote before this time, because they may have granted a lease.
     voting_from: Instant,

@@ -1,9 +1,10 @@
-//! Decides on the request of a node for a place in the group.
+//! Admission of members: turns a node's request to join or rejoin into a membership change.
 //!
 //! Invariants:
 //! - An empty disk never gets the id of a recorded one.
-//! - Only a silent member loses its place or its address. The leader decides that, and calls the node
-//!   back first. A node at another address may be a duplicate, so the member gets time to return.
+//! - Only a silent member loses its membership or its address. The leader decides that, and calls
+//!   the node back first. A node at another address may be a duplicate, so the member gets time to
+//!   return.
 //! - A voter leaves only for a successor, so no request lowers the number of voters.
 //! - A repeated request changes nothing.
 
@@ -26,7 +27,7 @@ pub struct Policy {
     pub rejoins: bool,
     /// The certificate with which the request has come.
     pub certificate: Certificate,
-    /// The silence after which a new voter takes the place of another.
+    /// The silence after which a new voter replaces another.
     pub replaces_after: Option<Duration>,
     /// The silence after which a member is replaced by a node with its id at another address.
     pub moves_after: Duration,
@@ -58,13 +59,13 @@ pub struct Liveness {
 /// A granted request.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Admission {
-    /// The changes, as one set. Empty if the node has its place already.
+    /// The changes, as one set. Empty if the node is a member already.
     pub changes: Vec<Change>,
     /// The address at which the node must answer before the changes are made.
     pub call_back: Option<String>,
 }
 
-/// Returns the changes that give a node its place in `group`.
+/// Returns the changes that make a node a member of `group`.
 ///
 /// # Errors
 /// See [`Refusal`].
@@ -126,8 +127,8 @@ impl Case<'_> {
         }
     }
 
-    /// Returns the member whose place a new voter takes. If the node joined beside a voter that may still
-    /// return, the majority would grow, and the next loss could stop the group. So it waits.
+    /// Returns the member that a new voter replaces. If the node joined beside a voter that may
+    /// still return, the majority would grow, and the next loss could stop the group. So it waits.
     fn silent_voter(&self) -> Result<Option<NodeId>, Refusal> {
         let Some(limit) = self.policy.replaces_after else { return Ok(None) };
         let has_place = |member: &&Member| member.state == MemberState::VOTER || is_awaited(member);
@@ -158,7 +159,7 @@ impl Case<'_> {
     fn renew(&self, old: &Member) -> Result<Admission, Refusal> {
         self.check_silent(old)?;
         self.check_rejoins()?;
-        // The member is on its way out, and a lost disk must not undo that.
+        // The member is being removed, and a lost disk must not undo that.
         let is_coming = |member: &Member| is_awaited(member) && self.check_silent(member).is_err();
         if is_retiring(old) && self.group.members().iter().any(is_coming) {
             return Err(Refusal::Changing);
@@ -195,8 +196,8 @@ impl Case<'_> {
         )
     }
 
-    /// Grants changes at the expense of another process. A silent member with the same address gives it
-    /// up, because the call back proves that it is no longer there.
+    /// Grants changes that displace another process. A silent member with the same address loses
+    /// that address, because the call back proves that it is no longer there.
     fn take_over(&self, address: &str, mut changes: Vec<Change>) -> Result<Admission, Refusal> {
         self.check_leader()?;
         if let Some(holder) = self.holder(address) {
@@ -211,8 +212,9 @@ impl Case<'_> {
         Ok(Admission { changes, call_back: Some(address.to_owned()) })
     }
 
-    /// Returns the address that the node gets in the place of `member`. Unless anyone may join anyway, a
-    /// node without the member's certificate proves its identity only by answering at the stored address.
+    /// Returns the address that the node gets when it replaces `member`. Unless anyone may join
+    /// anyway, a node without the member's certificate proves its identity only by answering at the
+    /// stored address.
     fn address_for<'a>(&'a self, member: &'a Member) -> &'a str {
         let Policy { joins, rejoins, certificate, .. } = self.policy;
         let is_authenticated = certificate == Certificate::OfMember;

@@ -1,13 +1,13 @@
-//! Decides the next step of a start.
+//! Decides the next step of a start: bootstrap a group, join one, resume, wait or fail.
 //!
 //! Invariants:
-//! - An empty disk takes only an id for which the answer names no disk. The answer may be stale, so the
-//!   disk counts only once it is [recorded](kontiki_core::Raft::counting_recorded_disks).
-//! - A node founds a group without evidence only if no group answers its first question, because one
+//! - An empty disk takes only an id for which the reply names no disk. The reply may be stale, so
+//!   the disk counts only once it is [recorded](kontiki_core::Raft::counting_recorded_disks).
+//! - A node founds a group without evidence only if no group replies to its first RPC, because one
 //!   node has to be the first. Its log is then [provisional](Provisional).
 //! - An empty disk takes part in a first election only if its node, or the node that answers, may found a
 //!   group. Otherwise it could replace a lost disk beside a founder that no leader has reached.
-//! - Only a provisional log is deleted, and only when the node has another place in the group.
+//! - Only a provisional log is deleted, and only when the node can join the group with a new log.
 
 use kontiki_core::{Index, LogPosition, NodeId};
 
@@ -15,7 +15,7 @@ use super::facts::{Answer, Disk, Heard, Intent, Knows, Log, Provisional, Recover
 use super::ids::is_known;
 use super::step::{Need, Obstacle, OldLog, Standing, Step};
 
-/// Returns the next step of a node's start, if anyone may have sent the answers.
+/// Returns the next step of a node's start, if anyone may have sent the replies.
 pub fn decide(intent: &Intent, disk: &Disk, heard: Heard<'_>) -> Step {
     decide_with(intent, disk, heard, Senders::Anyone)
 }
@@ -29,7 +29,7 @@ pub fn decide_with(intent: &Intent, disk: &Disk, heard: Heard<'_>, senders: Send
     }
 }
 
-/// Returns a group for which a log must make way, if all groups that answer agree on that.
+/// Returns a group that supersedes a log, if all groups that reply agree on that.
 pub fn superseding<'a>(intent: &Intent, log: &Log, answers: &'a [Answer]) -> Option<&'a Answer> {
     superseding_with(intent, log, answers, Senders::Anyone)
 }
@@ -126,9 +126,11 @@ fn resume(intent: &Intent, log: &Log, heard: Heard<'_>, senders: Senders) -> Ste
     }
 }
 
-/// Looks for a place. A foreign node may answer too, so the most hopeful answer decides.
+/// Chooses the group to join. A node of a foreign cluster may reply too, so the most promising
+/// reply decides.
 fn join(intent: &Intent, id: NodeId, old: Option<OldLog>, answers: &[Answer]) -> Step {
-    // A group that has never had a leader may have been begun in vain. No log makes way for it.
+    // A group that has never had a leader may have been bootstrapped by mistake, so it supersedes
+    // no log.
     let makes_way = old.is_some_and(|old| old != OldLog::Keep);
     let groups =
         answers.iter().enumerate().filter(|(_, group)| !makes_way || !group.joined.is_empty());
@@ -220,7 +222,7 @@ fn supersedes(intent: &Intent, group: &Answer, log: &Log, senders: Senders) -> b
         return false;
     }
     let has_missed_restore = !is_same_cluster && intent.is_own_cluster(group.cluster, log);
-    // A stale answer knows only the generations before this one.
+    // A stale reply knows only the generations before this one.
     let is_replaced = is_known(&group.membership, id) && intent.id_in(&group.membership, id) != id;
     let has_lost_disk =
         is_same_cluster && group.marks.get(&id).is_some_and(|mark| *mark != log.mark);

@@ -1,4 +1,5 @@
-//! The facts from which a node decides how to start: its settings, its disk, and the answers of others.
+//! The inputs of the bootstrap decision: a node's settings, its disk, and the replies of other
+//! nodes.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -6,7 +7,7 @@ use kontiki_core::{Index, LogPosition, Membership, NodeId, is_successor};
 
 use super::ids::{ID_STEP, current_id, is_known};
 
-/// The validated settings that decide a node's place in its group.
+/// The validated settings that decide how a node enters its group.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Intent {
     /// The id in the settings, without later generations.
@@ -27,9 +28,9 @@ pub struct Intent {
     pub recovery: Option<Recovery>,
     /// True if the node asks to be replaced after the loss of its disk.
     pub rejoins: bool,
-    /// True if the node asks for a place in a group that has none for it.
+    /// True if the node asks to join a group that does not expect it.
     pub auto_joins: bool,
-    /// True if the node gives up the log of a removed member, to ask for a place again.
+    /// True if the node gives up the log of a removed member, to join again.
     pub returns: bool,
     /// True if the directory was put back from a copy.
     pub is_rolled_back: bool,
@@ -71,7 +72,7 @@ pub struct Log {
     pub cluster: u64,
     /// The member that owns the log.
     pub id: NodeId,
-    /// The mark of this disk: the part of its incarnation that answers show.
+    /// The mark of this disk: the part of its incarnation that replies show.
     pub mark: u32,
     /// The marks of the disks in the newest membership.
     pub marks: BTreeMap<NodeId, u32>,
@@ -106,7 +107,7 @@ pub enum Provisional {
 /// The description of a group by one of its nodes, which may be stale.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Answer {
-    /// The node that has answered.
+    /// The node that has replied.
     pub node: NodeId,
     /// Its cluster id.
     pub cluster: u64,
@@ -120,18 +121,18 @@ pub struct Answer {
     pub expects_history: bool,
 }
 
-/// The newest answers of each group at the addresses in the settings.
+/// The newest replies of each group at the addresses in the settings.
 #[derive(Clone, Copy, Debug)]
 pub enum Heard<'a> {
     /// This start has not asked yet.
     NotAsked,
-    /// The answers to the first question of this start.
+    /// The replies to the first RPC of this start.
     First(&'a [Answer]),
-    /// The answers to a later question. The node is waiting for a place, so it founds no group.
+    /// The replies to a later RPC. The node is waiting to join, so it founds no group.
     Again(&'a [Answer]),
 }
 
-/// The nodes from which answers can come.
+/// The nodes from which replies can come.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Senders {
     /// Any process at an address in the settings.

@@ -1,4 +1,4 @@
-//! The generations of an id.
+//! The generations of a node id, which fence a member that has lost its disk.
 //!
 //! A node that has lost its disk must not count as the old member, whose votes and acknowledgements are
 //! lost. It therefore becomes a member with another id: the old one plus 2^32.

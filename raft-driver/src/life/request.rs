@@ -1,4 +1,4 @@
-//! The request of a node for a place in its group, and the reasons to refuse it.
+//! The join request of a node, and the reasons to refuse it.
 
 use std::time::Duration;
 
@@ -17,7 +17,7 @@ pub struct Request {
     pub metadata: String,
 }
 
-/// The disk with which a node comes, and the place that it asks for.
+/// The disk with which a node comes, and the role that it asks for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Claim {
     /// The disk is empty, and the node wants to vote.
@@ -30,7 +30,7 @@ pub enum Claim {
     KeptDisk(Incarnation),
 }
 
-/// The reason why a member has not granted a request. Each may pass, so the node asks again.
+/// The reason why a member has not granted a request. Each may be temporary, so the node retries.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Refusal {
     /// The member knows no leader.

@@ -1,4 +1,5 @@
-//! The steps of a start. A field `answer` is a position among the answers that the node has heard.
+//! The outputs of the bootstrap decision: the steps of a start. A field `answer` is a position
+//! among the replies that the node has received.
 
 use kontiki_core::{LogPosition, NodeId};
 
@@ -40,7 +41,7 @@ pub enum Step {
         /// The reason for the request.
         need: Need,
     },
-    /// Ask again after a pause, and fail if the obstacle stays.
+    /// Retry after a pause, and fail if the cause persists.
     Wait(Obstacle),
     /// Fail.
     Refuse(Obstacle),
@@ -69,7 +70,7 @@ pub enum OldLog {
     SetAside,
 }
 
-/// The reason why a group has no place for a node.
+/// The reason why a group does not expect a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Need {
     /// The group does not know the id.
@@ -107,7 +108,7 @@ pub enum Obstacle {
     },
     /// The settings rule out this cluster id.
     WrongCluster(u64),
-    /// The group has no place for this node, whose settings do not let it ask for one.
+    /// The group does not expect this node, whose settings do not let it ask to join.
     NoPlace {
         /// The group.
         answer: usize,

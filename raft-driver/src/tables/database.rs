@@ -1,8 +1,12 @@
-//! Saves the states of all replicas of a process in one [`Store`].
+//! Checkpoints the states of all replicas of a process into one [`Store`], with a group commit.
 //!
 //! One transaction writes the changed rows of each replica, and its *head*: the applied index, the
 //! sessions and the rest of its state. So the store always has a complete earlier state, from which
-//! the log continues. A state from a snapshot gets a new space, and counts once its head is written.
+//! the log continues. The rows of a state are in a numbered key range, its *space*. A state from a
+//! snapshot gets a new space, and counts once its head is written.
+//!
+//! An *image* is the encoded in-memory part of a state. The *weight* of a write is its size plus a
+//! fixed overhead.
 //!
 //! The engine calls [`save`](Database::save) and [`collect`](Database::collect) on other threads.
 
@@ -31,10 +35,12 @@ use received::Records;
 pub(crate) use store::{ALL_KEYS, Space, SpaceView};
 pub use store::{Change, Direction, Store, StoreView, StoredRows};
 
-/// The weight of writes at which they are saved at once. At twice as much, commands wait for the
-/// saving in progress, and at four times, they save by themselves.
+/// The weight of writes at which a checkpoint begins at once. Beyond it there is backpressure: at
+/// twice as much, commands wait for the checkpoint in progress, and at four times, they write one
+/// themselves.
 pub(crate) const URGENT_WEIGHT: Threshold = Threshold { usual: 16 << 20, shrunk: 128 << 10 };
-/// The size of an image that is worth one round. A larger one waits for more rounds or more writes.
+/// The size of an image that may be written in every round of checkpoints. A larger one waits for
+/// more rounds or more writes.
 const IMAGE_BYTES_PER_ROUND: Threshold = Threshold { usual: 1 << 20, shrunk: 1 << 10 };
 /// The size of the unused rows that are deleted in one transaction.
 const COLLECT_BYTES: Threshold = Threshold { usual: 8 << 20, shrunk: 64 << 10 };
@@ -48,9 +54,10 @@ pub struct Database {
     next_space: AtomicU64,
 }
 
+/// The parts of a database that its spaces need too.
 struct Shared {
     store: Arc<dyn Store>,
-    /// The spaces that nothing holds any more.
+    /// The spaces without references, whose rows can be deleted.
     garbage: Mutex<Vec<u64>>,
     /// The pins of each space.
     pins: Mutex<BTreeMap<u64, Vec<Weak<Pin>>>>,
@@ -63,7 +70,7 @@ struct State {
     heads: BTreeMap<(GroupId, NodeId), Option<Saved>>,
     received: Records,
     unsaved: BTreeMap<ReplicaId, Unsaved>,
-    /// The weight of the writes since the last saving began.
+    /// The weight of the writes since the last checkpoint began.
     weight: usize,
     is_closed: bool,
 }
@@ -208,6 +215,7 @@ impl Database {
     }
 
     /// Deletes some rows of the states that were replaced or removed.
+    #[doc(alias("garbage collection", "GC"))]
     pub fn collect(&self) {
         let Some(space) = lock(&self.shared.garbage).pop() else { return };
         // After an error, the next start finds the space again.
@@ -216,7 +224,7 @@ impl Database {
         }
     }
 
-    /// Lets go of all replicas, and saves nothing more.
+    /// Releases all replicas, and saves nothing more.
     pub fn close(&self) {
         self.abandon_flush();
         let mut state = lock(&self.state);
@@ -241,7 +249,7 @@ impl Database {
     }
 
     pub(crate) fn load(&self, id: ReplicaId, purpose: Use) -> Result<Option<Loaded>, String> {
-        // A new replica would get its vote before its first saving fails.
+        // A new replica would get its vote before its first checkpoint fails.
         if purpose == Use::Replica {
             self.shared.store.check()?;
         }

@@ -1,4 +1,4 @@
-//! Encodes keys so that their bytes have their order. The encoding is part of the stored format.
+//! Order-preserving (memcomparable) encoding of keys. The encoding is part of the stored format.
 //!
 //! Integers are big-endian, with the sign inverted. Text and bytes end with `00 00`, and a zero
 //! within them becomes `00 ff`. A tuple is the sequence of its parts.
@@ -13,6 +13,7 @@ pub(crate) use untyped::KeyType;
 
 /// The type of a table's keys: an integer of a fixed width, `String`, `Vec<u8>`, `[u8; N]`, or a
 /// tuple of up to four of them. Rows are in the order of `Ord`. Do not implement it yourself.
+#[doc(alias("memcomparable", "primary key"))]
 pub trait Key: Sized {
     /// A number that tells the types apart.
     const TYPE: u64;

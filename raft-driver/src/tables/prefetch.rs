@@ -1,4 +1,4 @@
-//! Reads the rows that the next commands will need, side by side.
+//! Read-ahead: reads the rows that the next commands will need, in parallel.
 //!
 //! Invariant: a prefetch only fills caches. It discards each row and each error, so it changes no result.
 //! All of its reads end before it returns, so no helper keeps the store open.
@@ -14,12 +14,13 @@ use crate::threshold::Threshold;
 /// The number of rows at which no further command is asked. Their pages fit into the default cache.
 const ENOUGH_ROWS: Threshold = Threshold { usual: 512, shrunk: 3 };
 const ROWS_MAX: Threshold = Threshold { usual: 2048, shrunk: 20 };
-/// The time of a read from which helpers are worth their wake-ups.
+/// The latency of a read from which helper threads are worth their wake-ups.
 const SLOW_READ: Threshold<Duration> =
     Threshold { usual: Duration::from_micros(150), shrunk: Duration::ZERO };
 
 /// The rows that commands will need; see [`App::PREFETCH`](crate::App::PREFETCH).
 #[derive(Debug)]
+#[doc(alias = "read-ahead")]
 pub struct Prefetch {
     keys: Vec<Vec<u8>>,
 }

@@ -1,10 +1,12 @@
-//! The rows of one replica, as bytes. A row is the hash of its key and value, and then the value.
+//! The write buffer (memtable) and the undo log over the stored rows of one replica. A row is the
+//! hash of its key and value, and then the value.
 //!
 //! ```text
 //!   recent writes ──freeze──▶ writes that are being saved ──on_saved──▶ the store
 //! ```
-//! A read takes the first of the three that knows its key. A write leaves the second only after the
-//! store has it, so saving changes no result. The lock of the replica orders reads and writes.
+//! A read takes the first of the three layers that has its key. A write leaves the second layer
+//! only after the store has it, so a checkpoint changes no result. The lock of the replica orders
+//! reads and writes.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -26,7 +28,7 @@ const WRITE_WEIGHT: usize = 512;
 
 /// A key or a row.
 pub type Blob = Arc<[u8]>;
-/// Writes in memory. `None` hides a stored row.
+/// Writes in memory. `None` is a tombstone, which hides a stored row.
 pub(super) type Layer = BTreeMap<Blob, Option<Blob>>;
 /// The writes or the rows of one origin, in one direction.
 pub(super) type Source = Box<dyn Iterator<Item = Result<(Blob, Option<Blob>), String>> + Send>;
@@ -41,12 +43,12 @@ pub(crate) struct Rows {
 #[derive(Default)]
 struct State {
     contents: Contents,
-    /// The hashes of the keys that were written since the last saving, if that is known. Most reads are for
-    /// other keys, and need not search the writes.
+    /// The hashes of the keys that were written since the last checkpoint, if that is known. Most
+    /// reads are for other keys, and need not search the writes.
     unsaved: Option<FxHashSet<u64>>,
     /// `None` unless a replica executes commands on these rows.
     undo: Option<Undo>,
-    /// The weight of the work that the database has not heard of.
+    /// The weight of the work that was not reported to the database yet.
     unreported: usize,
     /// The limit at which the present command has panicked.
     exceeded: Option<Rejected>,
@@ -138,7 +140,8 @@ impl Rows {
         Scan::new(Arc::clone(self), [recent, frozen], base, keys)
     }
 
-    /// Counts a removed row that a scan had to pass. Many of them bring the next saving forward.
+    /// Counts a tombstone that a scan had to skip. Many tombstones make the next checkpoint begin
+    /// earlier.
     pub(super) fn on_skipped(&self) {
         self.state().unreported += WRITE_WEIGHT / 8;
     }
@@ -245,7 +248,8 @@ impl Rows {
         self.state().exceeded.take()
     }
 
-    /// Leaves the application's code. The failure stays, even if that code catches this.
+    /// Unwinds out of the application's code. The failure stays recorded, even if that code catches
+    /// the unwinding.
     pub(super) fn unwind(&self, reason: String) -> ! {
         tracing::error!(reason, "the tables have failed");
         self.fail(reason.clone());

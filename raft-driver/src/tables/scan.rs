@@ -1,7 +1,9 @@
-//! Reads a range of rows from either end, and lets the writes in memory override the stored rows.
+//! A merging iterator over a range of rows, from either end. The writes in memory override the
+//! stored rows.
 //!
-//! A scan takes a new view of the store from time to time. That changes no result, because a saving only stores
-//! writes that the scan has in memory, or keeps the old versions for its pin.
+//! A scan takes a new view of the store from time to time. That changes no result, because a
+//! checkpoint only stores writes that the scan has in memory, or keeps the old versions for its
+//! pin.
 
 use std::iter::{self, Peekable};
 use std::ops::{Bound, Range};

@@ -1,5 +1,5 @@
-//! The snapshot store of a replica with tables. A stream goes straight into the database, so its rows are
-//! written once. Only backups and peers of earlier releases need files.
+//! The receiving side of InstallSnapshot for a replica with tables. A stream goes straight into the
+//! database, so its rows are written once. Only backups and peers of earlier releases need files.
 
 use std::sync::Arc;
 

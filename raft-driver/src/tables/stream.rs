@@ -1,4 +1,4 @@
-//! The snapshot of a state with rows. A state without rows has only its image.
+//! The streaming format of a snapshot with rows. A state without rows has only its in-memory part.
 //!
 //! ```text
 //!   ff 4b 04 │ records:   length of the key u16 │ length of the row u32 │ key │ row     little-endian

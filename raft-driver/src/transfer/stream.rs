@@ -1,4 +1,5 @@
-//! Reads a captured state once, and keeps the bytes that the receiver may still lack.
+//! A retransmission buffer: reads a captured state once, and keeps the bytes that the receiver may
+//! still lack.
 
 use std::collections::VecDeque;
 use std::io::Read;

@@ -1,13 +1,13 @@
-//! Keeps a link busy, and its queue short.
+//! Delay-based congestion control for snapshot transfers: keeps a link busy, and its queue short.
 //!
 //! Heartbeats share the link, and wait behind all bytes that are queued on it. The window therefore
-//! holds the bytes that the link delivers in its shortest round trip plus a short time in the queue.
-//! The time of each answer measures both, as in TCP Vegas.
+//! holds the bytes that the link delivers in its shortest round trip plus a short time in the
+//! queue. The time of each reply measures both, as in TCP Vegas.
 
 use std::collections::VecDeque;
 use std::time::Duration;
 
-/// The time that the other side has for an answer, besides the time for the bytes.
+/// The time that the other side has for a reply, besides the time for the bytes.
 pub const STALL_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Half of 1 Mbit/s, the slowest link that is supported.
@@ -17,8 +17,9 @@ const QUEUE_TIME: (Duration, Duration) = (Duration::from_millis(100), Duration::
 const FIRST_BYTES: usize = 32 << 10;
 const BYTES_MIN: usize = 8 << 10;
 
-/// The chunks of one transfer that are in flight. Their answers are handled in order.
+/// The chunks of one transfer that are in flight. Their replies are handled in order.
 #[derive(Debug)]
+#[doc(alias("flow control", "congestion control", "backpressure"))]
 pub struct Window {
     chunks_max: usize,
     limit_bytes: usize,
@@ -41,8 +42,8 @@ pub fn time_on_slow_link(bytes: usize) -> Duration {
 impl Window {
     /// The size of the largest chunk.
     pub const CHUNK_BYTES_MAX: usize = 512 << 10;
-    /// The most chunks in flight. A peer of an earlier release takes 32 questions at a time, and needs room
-    /// for others.
+    /// The most chunks in flight. A peer of an earlier release takes 32 RPCs at a time, and needs
+    /// capacity for other RPCs.
     pub const CHUNKS_MAX: usize = 6;
 
     /// Creates a window for a peer that takes this many chunks at a time.
@@ -55,7 +56,7 @@ impl Window {
         }
     }
 
-    /// Returns the size of the next chunk, or `None` if it must wait for an answer.
+    /// Returns the size of the next chunk, or `None` if it must wait for a reply.
     pub fn room(&self) -> Option<usize> {
         let free_bytes = self.limit_bytes.saturating_sub(self.bytes());
         let share = free_bytes.checked_div(self.chunks_max - self.in_flight.len())?;
@@ -69,7 +70,7 @@ impl Window {
         self.in_flight.push_back(Chunk { bytes, queued_bytes: self.bytes() + bytes });
     }
 
-    /// Handles the answer to the oldest chunk, which has taken this long.
+    /// Handles the reply to the oldest chunk, which has taken this long.
     pub fn on_answered(&mut self, took: Duration) {
         let Chunk { queued_bytes, .. } = self.in_flight.pop_front().expect("a chunk was sent");
         // A delay that the smallest window does not end has another cause, such as a new route.
@@ -84,12 +85,14 @@ impl Window {
         self.limit_bytes = limit.clamp(BYTES_MIN, self.chunks_max * Self::CHUNK_BYTES_MAX);
     }
 
-    /// Returns the longest wait for the next answer. It suffices even if the link has just become slow.
+    /// Returns the timeout for the next reply. It suffices even if the link has just become slow.
+    #[doc(alias = "timeout")]
     pub fn patience(&self) -> Duration {
         STALL_TIMEOUT + time_on_slow_link(self.bytes())
     }
 
-    /// Returns the longest time that the other side waits, after a chunk of this size.
+    /// Returns the receiver's timeout after a chunk of this size.
+    #[doc(alias = "timeout")]
     pub fn patience_after(chunk_bytes: usize) -> Duration {
         STALL_TIMEOUT + time_on_slow_link(Self::CHUNKS_MAX * chunk_bytes.min(Self::CHUNK_BYTES_MAX))
     }

@@ -1,4 +1,4 @@
-//! Finds the fields that serde has ignored while it decoded a value.
+//! Detects unknown fields, which serde silently drops while it decodes a value.
 
 use std::collections::BTreeMap;
 

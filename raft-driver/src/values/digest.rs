@@ -1,17 +1,19 @@
-//! Digests of values, by which replicas are compared.
+//! Order-independent structural hashes (*digests*) of values, by which replicas are compared.
 //!
 //! A digest has one sum for each *field*: a path such as `accounts.*.balance`, in which keys and
 //! indexes are left out. Two digests are compared in the fields that both have, so a release may
-//! add fields. Each value adds a hash of itself and of its place, keys and indexes included, to the
-//! sum of its field. Addition ignores the order of hash maps and sets. Empty values (zero, `false`,
-//! `""`, `None`, no elements) add nothing, so a sum of zero means that the field holds no data.
+//! add fields. Each value adds a hash of itself and of its location, keys and indexes included, to
+//! the sum of its field. Addition ignores the order of hash maps and sets. Empty values (zero,
+//! `false`, `""`, `None`, no elements) add nothing, so a sum of zero means that the field holds no
+//! data.
 //!
 //! The sums do not show which parts of a set belong to one element. So a digest also has a hash
 //! of the *whole* value, which takes each element as a unit. A new field changes that hash, so its
 //! id is derived from the structure of the value: it is compared only with one of the same structure.
 //!
-//! The id of a sum also includes the rules by which it was made, so sums of different rules never
-//! meet. Digests are stored in logs and snapshots. Any change of the hashes is a new format.
+//! The id of a sum also includes the rules by which it was made, so sums of different rules are
+//! never compared. Digests are stored in logs and snapshots. Any change of the hashes is a new
+//! format.
 
 mod hints;
 mod order;
@@ -112,7 +114,7 @@ impl Digest {
         if self.fields.len() > USUAL_FIELDS {
             return self.fields.binary_search_by_key(&id, |(id, _)| *id);
         }
-        // The steps of a linear search do not wait for each other.
+        // A linear search is faster for few fields, because its loads do not depend on each other.
         match self.fields.iter().position(|(other, _)| *other >= id) {
             Some(at) if self.fields[at].0 == id => Ok(at),
             later => Err(later.unwrap_or(self.fields.len())),
@@ -120,7 +122,8 @@ impl Digest {
     }
 }
 
-/// A digest, and other facts about its values.
+/// Accumulates the [`Digest`] of values, with their total hashes, their size, and the paths of
+/// their fields.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Survey {
     pub(crate) digest: Digest,
@@ -145,7 +148,7 @@ pub(crate) struct Survey {
 }
 
 impl Survey {
-    /// Returns an empty survey that names its fields.
+    /// Returns an empty digester that names its fields.
     pub(crate) fn new(rules: Rules) -> Self {
         Self { paths: Some(Vec::new()), ..Self::without_paths(rules) }
     }
@@ -155,13 +158,13 @@ impl Survey {
         Self { rules, ..Self::default() }
     }
 
-    /// Returns an empty survey without a digest.
+    /// Returns an empty digester without a digest.
     #[inline]
     pub(crate) fn for_total(rules: Rules) -> Self {
         Self { omits_fields: true, ..Self::without_paths(rules) }
     }
 
-    /// Returns an empty survey for responses. It ignores the order of lists, because a response
+    /// Returns an empty digester for responses. It ignores the order of lists, because a response
     /// that lists the keys of a hash map does no harm.
     pub(crate) fn for_responses(rules: Rules) -> Self {
         Self { is_unordered: true, ..Self::new(rules) }
@@ -179,7 +182,7 @@ impl Survey {
         self.bytes = 0;
     }
 
-    /// Surveys a state.
+    /// Computes the digest of a state.
     pub(crate) fn of<T>(state: &T, rules: Rules) -> Result<Self, CodecError>
     where
         T: Serialize + DeserializeOwned,
@@ -309,7 +312,7 @@ impl Survey {
         }
         let fields = &mut self.digest.fields;
         if let Some(paths) = &mut self.paths {
-            // Every replica of a host keeps several surveys with paths.
+            // Every replica of a host keeps several digesters with paths.
             fields.reserve_exact(1);
             paths.reserve_exact(1);
             paths.insert(at, place.path());
@@ -325,6 +328,7 @@ impl Survey {
 
 /// A digest with the names of its fields, by which the simulator compares values as replicas do.
 #[derive(Clone, Debug, Default)]
+#[doc(alias("digest", "state hash", "checksum"))]
 pub struct Fingerprint(Survey);
 
 impl Fingerprint {

@@ -1,4 +1,4 @@
-//! Checks that decoding gives back the value that was encoded.
+//! Round-trip check: decoding must return the value that was encoded.
 //!
 //! Serde does not promise that: `untagged` takes the first variant that fits, a skipped field gets
 //! its default, and bincode takes the next field for one that was skipped. So every command,
@@ -10,13 +10,13 @@ use serde::de::DeserializeOwned;
 use super::digest::{Rules, Summary, Survey};
 use crate::codec::{CodecError, Encoding};
 
-/// The room with which the encoding of a row begins. The tables keep only a copy.
+/// The initial capacity of the buffer for a row. The tables keep only a copy.
 const USUAL_ROW_BYTES: usize = 512;
 
 /// A value that is being encoded.
 pub(crate) struct Original<'a, T> {
     pub(crate) value: &'a T,
-    /// The survey to which the value was added, and the result.
+    /// The digester to which the value was added, and the summary that it returned.
     pub(crate) survey: &'a Survey,
     pub(crate) summary: Summary,
     pub(crate) encoding: Encoding,
@@ -32,7 +32,7 @@ impl<T: Serialize> Original<'_, T> {
         Err(self.refusal(changed(&fields_of(self.value)?, &fields_of(decoded)?), own))
     }
 
-    /// Adds advice to the reason why the value does not come back.
+    /// Adds advice to the reason why the round trip fails.
     pub(crate) fn refusal(&self, reason: impl std::fmt::Display, own: Encoding) -> CodecError {
         refusal(self.encoding, own, &reason)
     }
@@ -62,7 +62,7 @@ fn fields_of(value: &impl Serialize) -> Result<Survey, CodecError> {
     Ok(survey)
 }
 
-/// Says where a decoded value differs from the original.
+/// Describes where a decoded value differs from the original.
 pub(crate) fn changed(original: &Survey, decoded: &Survey) -> String {
     let only_in = |one: &Survey, other: &Survey| {
         let id = one.digest.used().find(|id| other.digest.lacks(*id))?;
@@ -78,7 +78,8 @@ pub(crate) fn changed(original: &Survey, decoded: &Survey) -> String {
     }
 }
 
-/// Adds advice to the reason why a value does not come back from an encoding. The app has chosen `own`.
+/// Adds advice to the reason why the round trip through an encoding fails. The app has chosen
+/// `own`.
 pub(crate) fn refusal(
     encoding: Encoding,
     own: Encoding,

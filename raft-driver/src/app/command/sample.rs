@@ -1,5 +1,7 @@
-//! Makes a short command with the fields and variants of a long one, so that asking the members whether
-//! they can read it does not send all of it twice.
+//! Truncates a large command to a sample with the same fields and variants.
+//!
+//! The engine asks the members whether they can decode a command. Sending a sample avoids sending
+//! the whole command twice.
 
 use std::collections::BTreeSet;
 

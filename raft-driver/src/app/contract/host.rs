@@ -1,11 +1,12 @@
-//! The services that a replica needs from its engine.
+//! The callbacks, threads and clock that an engine provides to a replica.
 
 use std::io;
 use std::time::Duration;
 
 use kontiki_core::Index;
 
-/// The threads and the clock of an engine.
+/// The threads and the clock of an engine. This is unrelated to the [host](crate::host) of many
+/// groups.
 pub trait Host: Send + Sync {
     /// Called after the replica was unlocked or saved. `is_news` is set if its overview may have changed.
     fn on_unlock(&self, is_news: bool);

@@ -1,4 +1,4 @@
-//! Queries: reads that have a name, so that another process can ask for them.
+//! Read-only queries. Each has a name, so that another process can call it by RPC.
 
 use std::fmt;
 
@@ -36,6 +36,7 @@ const ANSWER_BYTES_MAX: usize = 16 << 20;
 /// #   fn apply(&mut self, _: &Context, (): ()) {}
 /// }
 /// ```
+#[doc(alias("read-only query", "RPC"))]
 pub struct Query<A, Q, R> {
     name: &'static str,
     read: Read<A, Q, R>,
@@ -57,6 +58,7 @@ impl<A, Q, R> Query<A, Q, R> {
 
     /// Creates a query that waits until `read` returns a value. The function runs again after each
     /// batch of commands, so it may miss a state that lasts only briefly.
+    #[doc(alias("long poll", "watch"))]
     pub const fn waiting(name: &'static str, read: fn(&A, Q) -> Option<R>) -> Self {
         Self { name, read: Read::Waiting(read) }
     }

@@ -1,4 +1,4 @@
-//! Measures the time for which captures of the state hold commands back.
+//! Measures the stalls in which a snapshot or a digest blocks commands.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use crate::app::contract::host::Host;
 
-/// The pause above which the user hears of the remedies.
+/// The pause above which a warning names the remedies.
 const LONG: Duration = Duration::from_millis(100);
 const ADVICE: &str = "set App::STANDBY, or keep the data in tables";
 const ADVICE_WITH_TABLES: &str =
@@ -47,7 +47,7 @@ impl Pauses {
         self.total_ns.fetch_add(pause.as_nanos() as u64, Relaxed);
     }
 
-    /// Does work on the state that serves. Also returns its duration.
+    /// Runs `work` on the serving state, and counts it as a pause. Also returns its duration.
     pub(crate) fn measure<T>(&self, work: impl FnOnce() -> T) -> (T, Duration) {
         let start = self.now();
         let result = work();

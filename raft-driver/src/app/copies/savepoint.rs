@@ -1,5 +1,5 @@
-//! Undoes a command that has panicked. A panic may leave the state half changed, and differently on
-//! each node, so the state is rebuilt:
+//! Rollback by checkpoint and redo: undoes a command that has panicked. A panic may leave the state
+//! half changed, and differently on each node, so the state is rebuilt:
 //!
 //! ```text
 //!   savepoint (the encoded state, a copy, or the standby) ──▶ steps since then ──▶ state before the panic
@@ -7,8 +7,8 @@
 //! Invariants:
 //! - An encoded state becomes the savepoint only after it was decoded and found equal. For a large state,
 //!   another thread does that, and the capture is mostly that of a snapshot.
-//! - A rebuilt state has given the first response to each step, and has had the last digest at its check.
-//!   Otherwise the replica stops, and its log keeps the acknowledged commands.
+//! - A rebuilt state must give the recorded response to each step, and the recorded digest at the
+//!   last check. Otherwise the replica stops, and its log keeps the acknowledged commands.
 
 mod copy;
 
@@ -62,7 +62,7 @@ enum Saved {
     Standby(Arc<Standby>),
 }
 
-/// A later state that is not checked yet.
+/// A candidate for the next savepoint, whose round trip is not verified yet.
 struct Successor {
     state: Arc<Encoded>,
     /// The number of steps that it contains.
@@ -78,7 +78,7 @@ impl Successor {
 }
 
 impl Savepoint {
-    /// Saves a state whose encoding has about this size, and is known to give it back.
+    /// Saves a state whose encoding has about this size, and is known to survive a round trip.
     pub(crate) fn new(
         state: &dyn AnyApp,
         state_bytes: u64,
@@ -161,7 +161,8 @@ impl Savepoint {
         }
     }
 
-    /// Takes a capture of the current state as the next savepoint, if that spares a pause.
+    /// Proposes an encoded snapshot of the current state as the next savepoint, if that avoids a
+    /// pause.
     pub(crate) fn offer(&self, state: &Arc<Encoded>) {
         if self.steps.len() > 0 && self.is_checked_later(state.len_bytes()) {
             self.successor().get_or_insert_with(|| Successor::new(Arc::clone(state), &self.steps));
@@ -173,7 +174,8 @@ impl Savepoint {
         self.successor().as_ref().map(|successor| Arc::clone(&successor.state))
     }
 
-    /// Makes that capture the savepoint if it passes its check. Waits for the check, or makes it.
+    /// Makes the offered snapshot the savepoint if it passes its round-trip check. Waits for the
+    /// check, or runs it.
     pub(crate) fn take_offered(&mut self) {
         let Some(successor) = self.successor().take() else { return };
         if let Err(error) = successor.state.check() {
@@ -203,7 +205,7 @@ impl Savepoint {
         }
     }
 
-    /// Repeats the steps on a copy of the saved state.
+    /// Replays the steps on a copy of the saved state.
     fn catch_up(&self, mut state: Box<dyn AnyApp>) -> Result<Box<dyn AnyApp>, CodecError> {
         if let Some(rows) = &self.rows {
             rows.undo();
@@ -263,8 +265,8 @@ impl Savepoint {
         Ok(())
     }
 
-    /// Captures the state unless a snapshot has, and gives the check the time of further steps. Waits for it
-    /// when that time is up.
+    /// Encodes the state, unless a snapshot was offered, and raises the limit of the steps while
+    /// another thread verifies it. When that limit is reached too, waits for the verification.
     fn renew_later(&mut self, state: &dyn AnyApp, capture: Capture) -> Result<(), CodecError> {
         let offered = self.successor().take();
         let mut successor = match offered {
@@ -281,7 +283,8 @@ impl Savepoint {
         Ok(())
     }
 
-    /// Tables remember only one savepoint, so theirs is made at once.
+    /// Returns whether another thread verifies the next savepoint. Tables keep only one savepoint,
+    /// so theirs is made at once.
     fn is_checked_later(&self, state_bytes: usize) -> bool {
         let Saved::Encoded(.., saved) = &self.state else { return false };
         self.rows.is_none() && state_bytes.max(saved.len()) > SMALL_STATE_BYTES.get()
@@ -292,7 +295,8 @@ impl Savepoint {
     }
 }
 
-/// A large state gets a snapshot after a log of its own size, which comes before this limit.
+/// Returns the size of steps after which the savepoint is renewed. A large state gets a snapshot
+/// after a log of its own size, which comes before this limit.
 fn steps_bytes_max(state_bytes: usize) -> usize {
     (state_bytes + state_bytes / 2).max((8 * state_bytes).min(SMALL_STEPS_BYTES_MAX))
 }

@@ -1,12 +1,13 @@
-//! A second copy of the state, which repeats the commands later, and stands still for each capture.
+//! Double buffering of the state: a standby copy replays the commands with a lag, and pauses for
+//! each snapshot or digest, so that the serving copy need not.
 //!
 //! ```text
 //!   the copy that serves ──▶ batch │ digest │ batch │ snapshot │ batch ──▶ the standby
 //!            ▲                                                                  │
 //!            └──────────── after a capture, the two exchange their roles ───────┘
 //! ```
-//! The queue has no thread. The engine works it off in the background, and so does any thread that needs a
-//! result earlier. The copies must not differ unnoticed:
+//! The queue has no thread. The engine drains it in the background, and so does any thread that
+//! needs a result earlier. The copies must not differ unnoticed:
 //!
 //! | compared | when |
 //! |---|---|
@@ -39,7 +40,7 @@ use copies::Copies;
 use queue::Queue;
 
 pub(crate) struct Standby {
-    /// Held while a thread works off the queue, up to the end of the exchange.
+    /// Held while a thread drains the queue, up to the end of the exchange.
     turn: Mutex<()>,
     copies: Mutex<Copies>,
     queue: Mutex<Queue>,
@@ -66,7 +67,7 @@ pub(crate) trait OwnerLock: Send + 'static {
     fn with_owner<T>(&self, change: impl FnOnce(&mut Self::Owner) -> T) -> T;
 }
 
-/// Steps that the serving copy has made.
+/// Steps that the serving copy has executed.
 pub(crate) struct Batch {
     pub(crate) steps: Steps,
     /// The time that they have taken.
@@ -90,7 +91,8 @@ pub(crate) enum Finding {
     Difference(String),
 }
 
-/// The thread that has the turn. Commands stop waiting for it when it is dropped.
+/// A guard for the thread that drains the queue. Commands stop waiting for that thread when it is
+/// dropped.
 struct Worker<'a>(&'a Standby);
 
 impl Standby {
@@ -108,7 +110,8 @@ impl Standby {
         self.queue().push(Job::Follow(batch));
     }
 
-    /// Asks for the digest after the last batch. Returns an earlier check that gets none instead.
+    /// Queues a digest after the last batch. Returns the check whose digest was dropped to keep the
+    /// queue bounded, if any.
     pub(crate) fn digest_later(&self, check: Index, rules: Rules) -> Option<Index> {
         let mut queue = self.queue();
         let dropped = queue.make_room_for_digest();
@@ -154,7 +157,8 @@ impl Standby {
         queue.has_room(bytes, state_bytes) && !queue.lags()
     }
 
-    /// Delays the next commands as far as the lag requires. Returns whether it has.
+    /// Applies backpressure: blocks the next commands as long as the lag requires. Returns whether
+    /// it has blocked.
     pub(crate) fn hold_back(self: &Arc<Self>, view: &impl OwnerLock, state_bytes: u64) -> bool {
         let mut queue = self.queue();
         let time_max = queue.time_for_next_batch();
@@ -168,7 +172,8 @@ impl Standby {
         has_waited || is_neglected
     }
 
-    /// Does the jobs that wait now. If one was a capture, catches up, exchanges the copies, and compares them.
+    /// Runs the jobs that are queued now. If one was a capture, catches up, exchanges the copies,
+    /// and compares them.
     pub(crate) fn work(self: &Arc<Self>, view: &impl OwnerLock) {
         let _turn = lock(&self.turn);
         self.queue().has_worker = true;
@@ -186,7 +191,7 @@ impl Standby {
         }
     }
 
-    /// Returns false if there is no job.
+    /// Runs the next job. Returns false if there is none.
     fn do_next_job(&self, host: Option<&dyn Host>) -> bool {
         let mut copies = lock(&self.copies);
         let mut queue = self.queue();
@@ -226,7 +231,8 @@ impl Standby {
         true
     }
 
-    /// Makes the last steps, and exchanges the copies. Returns `None` if the replica has another standby.
+    /// Replays the last steps, and exchanges the copies. Returns `None` if the replica has another
+    /// standby.
     fn exchange(
         self: &Arc<Self>,
         replica: &mut (impl Owner + ?Sized),

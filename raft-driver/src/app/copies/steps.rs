@@ -1,7 +1,8 @@
-//! The changes of a state, in a form in which another copy of it can repeat them.
+//! An in-memory redo log: the changes of a state, which a copy of that state can replay.
 //!
-//! Serde keeps data, not behaviour: a decoded arena hands out other slots, and a skipped index is empty. So
-//! each step has the hash of its first response, and a copy that responds differently is never used.
+//! Serde keeps data, not behaviour: a decoded arena hands out other slots, and a skipped index is
+//! empty. So each step has the hash of its original response, and a copy that responds differently
+//! is never used.
 
 use std::panic::{self, AssertUnwindSafe};
 use std::sync::Arc;
@@ -42,7 +43,7 @@ impl Steps {
         self.commands.len() + self.steps.len() * size_of::<(Step, Context, usize)>()
     }
 
-    /// Removes the first steps. Keeps room for commands of `room_bytes`.
+    /// Removes the first steps. Keeps capacity for commands of `room_bytes`.
     pub(crate) fn remove_first(&mut self, count: usize, room_bytes: usize) {
         let bytes: usize = self.steps.drain(..count).map(|(.., len)| len).sum();
         self.commands.drain(..bytes);
@@ -50,7 +51,8 @@ impl Steps {
     }
 }
 
-/// Makes steps on a copy of the state. Fails with the place of the first difference from the original.
+/// Replays steps on a copy of the state. Fails with a description of the first difference from the
+/// original.
 pub(crate) fn repeat<'a>(
     steps: impl Iterator<Item = (Step, &'a Context, &'a [u8])>,
     copy: &mut dyn AnyApp,

@@ -1,4 +1,5 @@
-//! The formats in which a group writes. This release reads all of them.
+//! The format versions of entries and snapshots, for rolling upgrades. This release reads all of
+//! them.
 //!
 //! | format | adds |
 //! |---|---|
@@ -24,6 +25,7 @@ pub const NEWEST_FORMAT_NUMBER: u8 = FormatNumber::NEWEST.0;
 /// The format of the values in new entries and snapshots. Later formats have the values of format 3.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 #[allow(missing_docs)]
+#[doc(alias = "wire version")]
 pub enum Format {
     One = 1,
     #[default]

@@ -21,14 +21,15 @@ pub(crate) struct CommandKey<'a> {
     pub(crate) name: &'a [u8],
     pub(crate) fingerprint: Fingerprint,
     pub(crate) retention_ms: u64,
-    /// The size of the table at which a new key is refused. A verdict makes it zero or unlimited. Entries
-    /// that 0.1.4 has proposed have the limit itself.
+    /// The size of the table at which a new key is refused. [`set_verdict`] makes it zero or
+    /// unlimited. Entries that 0.1.4 has proposed have the limit itself.
     pub(crate) memory_bytes: u64,
 }
 
 /// The reason why a command with a key was not executed. Its number is the whole response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
+#[doc(alias = "idempotency")]
 pub enum KeyRefusal {
     /// The key belongs to another command.
     Reused = 0xfd,
@@ -56,7 +57,8 @@ impl Fingerprint {
     }
 }
 
-/// Writes into an encoded key whether the table has room for it. A key that the table has needs no room.
+/// Writes the proposer's admission decision into an encoded key: whether the table has space for
+/// it. A key that is already in the table needs no space.
 pub(crate) fn set_verdict(key: &mut [u8], has_room: bool) {
     let Some((_, rest)) = CommandKey::decode(key) else { return };
     let end = key.len() - rest.len();

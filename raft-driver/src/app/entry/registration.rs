@@ -19,7 +19,7 @@ pub enum Directive {
 /// The record of one id.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Registered {
-    /// The group was created with this encoded founding.
+    /// The group was created with these encoded bootstrap arguments.
     Created(Bytes),
     /// The application has removed the group on this host.
     Removed(u64),

@@ -1,4 +1,5 @@
-//! Compares a replica with the others, and with its own past, through the log.
+//! Divergence detection: compares the digests of a replica with those of the others, and with its
+//! own from before a restart, through the log.
 //!
 //! ```text
 //!   … commands … │ Check │ … │ Report of 1 │ … │ Report of 3 │ … │ Report of 2 │ …
@@ -28,8 +29,9 @@ use crate::values::digest::Survey;
 /// The number of checks whose reports are still compared.
 const CHECKS_MAX: Threshold = Threshold { usual: 16, shrunk: 3 };
 
-/// The result of the comparisons so far.
+/// The result of the consistency checks so far.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[doc(alias("consistency check", "corruption check"))]
 pub enum Standing {
     /// No difference is known.
     #[default]
@@ -42,23 +44,26 @@ pub enum Standing {
 
 /// A difference between replicas.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[doc(alias("corruption", "hash mismatch"))]
 pub struct Divergence {
     pub(crate) finding: String,
     advice: &'static str,
-    /// The way to end the difference.
+    /// The action that resolves the difference.
     pub remedy: Remedy,
 }
 
-/// The way to end a divergence.
+/// The action that resolves a divergence.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Remedy {
-    /// Another release. This one has changed the past, and would diverge again with any state.
+    /// Run another release. This one executes old entries differently, and would diverge again with
+    /// any state.
     Release,
-    /// The state of a sound replica.
+    /// Fetch the state of a sound replica.
     Repair,
-    /// The same, without a fault of this replica: the group has decided for another outcome.
+    /// Fetch that state, although this replica is not at fault: the group has decided for another
+    /// outcome.
     Adopt,
-    /// The same, because this replica has lost its state. It executes nothing meanwhile.
+    /// Fetch that state, because this replica has lost its own. It executes nothing meanwhile.
     Rebuild,
 }
 
@@ -101,6 +106,7 @@ impl fmt::Display for Divergence {
     }
 }
 
+/// The recent checks of one replica, and their result.
 #[derive(Debug, Default)]
 pub(crate) struct Comparison {
     /// The id of this node, once it is known.
@@ -121,7 +127,7 @@ pub(crate) struct Comparison {
     pub(crate) is_onlooker: bool,
 }
 
-/// The way in which findings name other members.
+/// The word for other members in messages: nodes or hosts.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) enum Naming {
     #[default]
@@ -142,6 +148,7 @@ impl Naming {
 /// A standing, and the last check at which a majority agreed with this replica.
 type Outcome = (Standing, Index);
 
+/// A check entry, with this replica's digests and the reports that have followed it.
 #[derive(Debug)]
 struct Check {
     index: Index,

@@ -1,9 +1,11 @@
-//! The keys of recent commands, by which a repetition from any process gets the first response.
+//! Idempotency keys: the table of recent keys, from which a retry by any process gets the first
+//! response.
 //!
 //! Invariants:
 //! - A key is forgotten only when its time has passed. A full table refuses new keys instead.
-//! - The member that proposes a command decides whether its key has room, and the entry carries that
-//!   [verdict](crate::app::entry::key::set_verdict) and the retention. Replicas measure different sizes during a rollout.
+//! - The member that proposes a command decides whether the table has space for its key, and the
+//!   entry carries that [verdict](crate::app::entry::key::set_verdict) and the retention. Replicas
+//!   measure different sizes during a rollout.
 //! - A rejected command has had no effect, and leaves no key.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -53,7 +55,7 @@ impl Keys {
         true
     }
 
-    /// Returns the response to a command that must not be executed.
+    /// Returns the stored response or a refusal, or `None` if the command must be executed.
     pub(crate) fn response(
         &mut self,
         key: CommandKey<'_>,
@@ -71,7 +73,7 @@ impl Keys {
         }
     }
 
-    /// Remembers the response to a command that had none.
+    /// Stores the response to a command whose key is new.
     pub(crate) fn insert(
         &mut self,
         key: CommandKey<'_>,
@@ -100,7 +102,8 @@ impl Keys {
 }
 
 impl Record {
-    /// Returns whether a command repeats the first one. Neither is executed, whatever a replica answers.
+    /// Returns whether a command is a retry of the recorded one. The command is not executed in
+    /// either case, so replicas that disagree keep the same state.
     fn matches(
         &self,
         Fingerprint(total, structure, whole): Fingerprint,

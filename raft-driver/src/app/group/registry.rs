@@ -1,5 +1,5 @@
-//! The registry in the root of the hosts: the id of every group, the version of every kind, and the
-//! directives for placement.
+//! The catalog of a multi-Raft cluster, which its root group replicates: the id of every group, the
+//! version of every kind, and the directives for placement.
 //!
 //! An id is registered once, before any host stores its group, so two groups never have one id.
 
@@ -15,11 +15,12 @@ use crate::app::entry::registration::{Directive, Registered, Registration};
 
 /// The groups of all hosts. Empty unless the replica belongs to their root.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[doc(alias("catalog", "metadata group"))]
 pub struct Registry {
     /// The cluster id under which the groups were registered. A root that is restored from a backup
     /// has another one, and none of these groups.
     cluster: u64,
-    /// The encoded founding of each group.
+    /// The encoded bootstrap arguments of each group.
     created: BTreeMap<u64, Bytes>,
     /// The host on which the application has first removed each group.
     removed: BTreeMap<u64, u64>,
@@ -35,8 +36,9 @@ pub struct Registry {
     directives: Directives,
 }
 
-/// The wishes of the application and its operators for placement.
+/// The placement constraints that the application and its operators have set.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[doc(alias("placement rules", "cordon"))]
 pub struct Directives {
     /// The zone of each host that takes part.
     pub zones: BTreeMap<u64, String>,
@@ -164,7 +166,7 @@ impl Registry {
         }
     }
 
-    /// Forgets the groups and hosts of another cluster.
+    /// Switches to this cluster id, and forgets the groups and hosts of any other.
     fn enter(&mut self, cluster: u64) {
         if cluster != self.cluster {
             *self = Self { cluster, versions: mem::take(&mut self.versions), ..Self::default() };

@@ -1,10 +1,10 @@
-//! Decides the outcome of a command that panics.
+//! Agrees through the log on the outcome of a poison command, which panics in `apply`.
 //!
 //! A panic alone decides nothing: another node, or a later release at replay, may execute the
 //! command. The first of two entries decides:
 //!
 //! - A `Reject` of the command. The command is not executed, and a node that finds this entry ahead
-//!   in its log skips the command. The caller hears of the rejection only now.
+//!   in its log skips the command. The caller is told of the rejection only now.
 //! - A `Report` of a later check. Nodes do not report while they have an undecided panic, so the
 //!   reporter has executed the command, and may have acknowledged it.
 //!
@@ -26,7 +26,8 @@ pub(crate) struct Rejections {
     reported: u64,
     /// The indexes of the commands, and whether their rejection is final.
     skipped: BTreeMap<u64, bool>,
-    /// The newest rejections that this run has seen, for a caller whose own `Reject` comes late.
+    /// The newest rejections since the start of this process, for a caller whose own `Reject` comes
+    /// late.
     #[serde(skip)]
     recent: BTreeSet<u64>,
 }

@@ -1,4 +1,4 @@
-//! Agrees on a poison command that an operator has a replica skip.
+//! Agrees by a unanimous vote to skip a poison command, at the request of an operator.
 //!
 //! A member that survives the command may have acknowledged it. So a skip decides nothing by itself:
 //!

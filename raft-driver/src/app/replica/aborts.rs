@@ -1,8 +1,9 @@
-//! Names a command that ends the process, and [skips](crate::app::group::skips) it at the request of an operator.
+//! Crash-loop diagnosis: identifies a poison command that aborts the process, and
+//! [skips](crate::app::group::skips) it at the request of an operator.
 //!
-//! Such a command, for example a huge allocation, runs again at each start. It follows the last check on
-//! which this node has reported, so only the replay of those commands is *watched*: each is noted before it
-//! runs, and the note outlives the process.
+//! Such a command, for example a huge allocation, runs again at each start. It follows the last
+//! check on which this node has reported, so only the replay of those commands is *watched*: the
+//! index of each is recorded before it runs, and that record survives a crash.
 
 use std::ops::RangeInclusive;
 
@@ -11,7 +12,8 @@ use kontiki_core::{GroupId, Index};
 use super::Replica;
 use crate::app::group::skips::{Skip, Skips};
 
-/// A note that outlives the process.
+/// A record of the running command, which survives a crash of the process.
+#[doc(alias("poison command", "poison pill", "crash loop"))]
 pub trait AbortNote: Send + Sync {
     /// Notes the entry whose command is executed next, or that none is.
     fn set(&mut self, index: Option<Index>);
@@ -19,10 +21,11 @@ pub trait AbortNote: Send + Sync {
     /// Frees the resources of the note until it is set again.
     fn pause(&mut self);
 
-    /// Forgets the notes of earlier runs, because the replica has passed their entries.
+    /// Forgets the notes of earlier processes, because the replica has passed their entries.
     fn end(&mut self);
 }
 
+/// The range of the replay in which each command is recorded before it runs.
 pub(super) struct Aborts {
     member: u64,
     note: Box<dyn AbortNote>,

@@ -1,4 +1,5 @@
-//! Applies the entries that the engine proposes.
+//! Applies control entries: those that the engine proposes for bootstrap, upgrades, checks,
+//! rejections and timers.
 
 use kontiki_core::{Entry, Index};
 
@@ -14,12 +15,13 @@ use crate::codec::CodecError;
 use crate::sessions::Outcome;
 use crate::values::digest::Survey;
 
-/// The outcomes of a control entry.
+/// The outcomes of a control entry, which reuse those of the sessions.
 pub(super) const EFFECTIVE: Outcome = Outcome::Ticked;
 pub(super) const IGNORED: Outcome = Outcome::Forgotten;
 
 impl<A: AnyApp + ?Sized> Replica<A> {
-    /// Returns the entry that has converted the group from format 1, if this run has applied it.
+    /// Returns the entry that has converted the group from format 1, if this process has applied
+    /// it.
     pub fn converted_at(&self) -> Index {
         self.converted_at
     }

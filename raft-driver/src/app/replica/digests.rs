@@ -1,4 +1,5 @@
-//! Takes the digest of the state at a check, and does the work on whole states that commands need not wait for.
+//! Computes the digest of the state for a consistency check, in the background if a copy of the
+//! state exists.
 
 use std::mem;
 use std::sync::Arc;
@@ -25,7 +26,7 @@ impl<A: AnyApp + ?Sized> Replica<A> {
             || savepoint.standby().is_some_and(|standby| standby.has_work())
     }
 
-    /// Returns the time for which captures of the state have held commands back.
+    /// Returns the time for which captures of the state have blocked commands.
     pub fn capture_wait(&self) -> Duration {
         self.app.pauses.total()
     }
@@ -84,8 +85,9 @@ impl<A: AnyApp + ?Sized> Replica<A> {
 }
 
 impl Replica<dyn AnyApp> {
-    /// Returns the function that keeps the lag of the standby within its limits, if there is one. Call it
-    /// after each batch, without the lock. Without an engine, the standby follows at once.
+    /// Returns the function that keeps the lag of the standby within its limits, if there is one.
+    /// Call it after each batch, without the lock. Without an engine, the standby replays the batch
+    /// at once.
     pub(in crate::app) fn pacing(&self) -> Option<impl FnOnce(&View<dyn AnyApp>) + use<>> {
         let standby = Arc::clone(self.app.savepoint.standby()?);
         let host = self.host();

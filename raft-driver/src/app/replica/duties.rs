@@ -1,4 +1,5 @@
-//! Decides which entries a node proposes, for the engine and the simulators.
+//! Decides which control entries a node proposes: for the bootstrap, for the activation of a
+//! version, and for timers. The engine and the simulators share these rules.
 
 use std::{io, iter};
 
@@ -9,12 +10,13 @@ use crate::app::group::{Founding, Phase};
 use crate::app::replica::Overview;
 use crate::threshold::Threshold;
 
-/// The largest part of a first state in one entry, and the room that the entry needs besides it.
+/// The largest chunk of an initial state in one entry, and the overhead of that entry.
 const PART_BYTES_MAX: Threshold = Threshold { usual: 1 << 20, shrunk: 200 };
 const PART_OVERHEAD_BYTES: usize = 48;
 
 /// The next step of the activation of a version.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[doc(alias = "rolling upgrade")]
 pub enum Activation {
     /// The version is active already.
     Done,

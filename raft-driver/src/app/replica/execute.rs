@@ -1,4 +1,5 @@
-//! Executes a command or a timer, or rejects it and leaves the state unchanged.
+//! Executes a command or a timer atomically: if it panics, the state is rolled back, and the
+//! command is rejected.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::panic::{self, AssertUnwindSafe};
@@ -239,6 +240,7 @@ impl<A: AnyApp + ?Sized> Executor<A> {
     }
 }
 
+/// The result of executing one command.
 enum Run {
     Executed(ResponseHash),
     Panicked,

@@ -1,4 +1,4 @@
-//! Replicates the first state of a group, in parts.
+//! Bootstraps (*founds*) a group: replicates its initial state through the log, in chunks.
 //!
 //! A replica that was started with the same state keeps its own, with the fields that serde skips.
 
@@ -17,17 +17,18 @@ use crate::codec::CodecError;
 use crate::sessions::Outcome;
 use crate::values::digest::{Digest, Rules, Survey};
 
-/// The facts about the state with which this node was started.
+/// The digests and the size of the state with which this node was started.
 pub(super) struct First {
     pub(super) fields: Digest,
     pub(super) bytes: u64,
-    /// The hashes by which formats 2 and 3 name a first state.
+    /// The hashes by which formats 2 and 3 identify an initial state.
     total: u64,
     whole: u64,
 }
 
 impl First {
-    /// Surveys a first state. Fails unless a snapshot would give it back.
+    /// Computes the digests of an initial state. Fails unless it survives a round trip through a
+    /// snapshot.
     pub(super) fn of(state: &dyn AnyApp) -> Result<Self, CodecError> {
         Capture::bare(None).encode(state)?.check()?;
         let Survey { digest: fields, bytes, .. } = state.survey(Rules::Fields)?;
@@ -35,7 +36,7 @@ impl First {
         Ok(Self { fields, bytes, total, whole: whole(state)? })
     }
 
-    /// Returns whether `state`, of which `survey` was made, equals the first state.
+    /// Returns whether `state`, whose digest is in `survey`, equals the initial state.
     pub(super) fn equals(&self, state: &dyn AnyApp, survey: &Survey) -> Result<bool, CodecError> {
         // The sizes spare a pass over a large state.
         Ok(survey.bytes == self.bytes && whole(state)? == self.whole)
@@ -50,7 +51,7 @@ fn whole(state: &dyn AnyApp) -> Result<u64, CodecError> {
     Ok(state.survey(Format::NEWEST.comparison(state.app_type().version))?.whole)
 }
 
-/// The parts of a first state that have arrived.
+/// The chunks of an initial state that have arrived.
 pub(super) struct FirstState {
     attempt: u64,
     len_bytes: u64,
@@ -64,13 +65,14 @@ impl<A: AnyApp + ?Sized> Replica<A> {
     ///
     /// # Errors
     /// The state cannot be encoded.
+    #[doc(alias = "bootstrap")]
     pub fn founding(&self, attempt: u64, format: Format) -> Result<Founding, CodecError> {
         let image = self.capture(format.into())?;
         let state = self.first.hash(format);
         Ok(Founding { image, format, attempt, version: self.version(), state, offset: 0 })
     }
 
-    /// Adds a part of the first state if it begins an attempt, or continues the last one.
+    /// Adds a chunk of the initial state if it begins an attempt, or continues the last one.
     pub(super) fn on_first_part(
         &mut self,
         at: Index,

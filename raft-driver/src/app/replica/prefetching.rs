@@ -1,4 +1,4 @@
-//! Asks the app for the rows that the next commands will need, and has them read.
+//! Read-ahead for tables: asks the app which rows the next commands will need, and prefetches them.
 
 use std::panic::{self, AssertUnwindSafe};
 
@@ -19,7 +19,8 @@ impl<A: AnyApp + ?Sized> Replica<A> {
         else {
             return entries.len();
         };
-        // A hint must neither end the process, nor hide which command of a replay does.
+        // A hint must neither abort the process, nor hide which command of a replay is the poison
+        // command.
         if cfg!(panic = "abort") || app.aborts.is_some() {
             return entries.len();
         }

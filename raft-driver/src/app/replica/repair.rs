@@ -1,4 +1,4 @@
-//! Replaces a diverged or lost state by that of another node.
+//! State transfer as a repair: replaces a diverged or lost state by a snapshot from another node.
 //!
 //! The engine holds further entries back while it fetches that state, so they wait in the log, however
 //! many there are. The fetched state is ahead of this replica, which then skips the entries up to its index.

@@ -1,4 +1,5 @@
-//! Decides when the replay at a start is *verified*: it has computed what the reports in the log say.
+//! Verifies the log replay after a restart: it must reproduce the digests that the reports in the
+//! log contain.
 //!
 //! The check of a report is committed, but the report itself need not be. Its commit may wait for a peer
 //! that needs a snapshot of this replica, so the reports count before they are applied.
@@ -45,7 +46,8 @@ impl Replay {
         comparison.is_pending(self.end)
     }
 
-    /// A report that differs decides the standing only once it is applied, so the replay waits for it.
+    /// Returns whether the replay is verified. A report that differs decides the standing only once
+    /// it is applied, so the replay waits for it.
     pub(super) fn is_verified(&self, applied: Index, comparison: &Comparison) -> bool {
         let is_settled = |report: &Report| {
             report.index <= applied || !comparison.differs_from(report.check, &report.digests)

@@ -1,4 +1,5 @@
-//! The state machine of an [`App`], and the view that it shares with readers.
+//! The [`StateMachine`] adapter of an [`App`], and the read-write lock through which readers see
+//! its state.
 
 use std::fmt;
 use std::io::Read;
@@ -26,9 +27,10 @@ pub struct Runner<A: ?Sized> {
 }
 
 /// Gives readers access to the state. Clones share it.
+#[doc(alias("read guard", "stale read"))]
 pub struct View<A: ?Sized>(Arc<Locked<A>>);
 
-/// A view that does not keep its replica.
+/// A weak reference to a view.
 pub(super) struct WeakView(Weak<Locked<dyn AnyApp>>);
 
 struct Locked<A: ?Sized> {
@@ -99,7 +101,7 @@ impl<A: ?Sized> View<A> {
     }
 }
 
-/// Calls `change`, unlocks the replica, and wakes the readers that the lock has turned away. Every
+/// Calls `change`, unlocks the replica, and wakes the readers whose `try_look` has failed. Every
 /// lock for writing must end here.
 fn with_lock<A: ?Sized, T>(
     mut replica: RwLockWriteGuard<'_, Replica<A>>,
@@ -143,7 +145,7 @@ impl<A: ?Sized> fmt::Debug for Runner<A> {
 }
 
 impl<A: App> Runner<A> {
-    /// Creates a state machine with this first state.
+    /// Creates a state machine with this initial state.
     ///
     /// # Errors
     /// The state cannot be encoded, or not be decoded again.
@@ -212,13 +214,14 @@ impl<A: AnyApp + ?Sized> StateMachine for Runner<A> {
 
 /// The work of a [`Runner`], which is compiled once.
 impl View<dyn AnyApp> {
+    /// Gives the replica a weak reference to its own lock.
     fn introduce(&self) {
         let mut replica = self.0.replica.write().unwrap_or_else(PoisonError::into_inner);
         replica.view = Some(WeakView(Arc::downgrade(&self.0)));
     }
 
     fn reserve_if_quick(&self, entries: &[Entry]) -> bool {
-        // The lock for writing shows that no reader is there, and the reservation keeps it so.
+        // The write lock proves that there is no reader, and the reservation keeps new ones out.
         let reserve = |replica: &mut Replica<dyn AnyApp>| {
             let is_quick = replica.is_quick(entries);
             replica.is_reserved = is_quick && !entries.is_empty();

@@ -1,7 +1,8 @@
-//! Keeps a replica with tables in the [`Database`] of its process.
+//! Checkpoints a replica with tables into the [`Database`] of its process.
 //!
 //! A replica takes snapshots like any other until it has its first row. So a release that only
-//! declares tables can still be rolled back. From then on, saving takes the place of snapshots.
+//! declares tables can still be rolled back. From then on, checkpoints replace snapshots. The
+//! *weight* of a write is its size plus a fixed overhead.
 //!
 //! One transaction saves all replicas, so it must not wait for the long read of one.
 
@@ -28,9 +29,9 @@ use crate::threshold::Threshold;
 
 /// The weight of unsaved writes at which they are saved, however large the rest of the state is.
 const DEFERRED_WEIGHT_MAX: Threshold = Threshold { usual: 64 << 20, shrunk: 4 << 10 };
-/// The weight of unsaved writes at which a replay is saved before its end has been verified. A sound replica
-/// leaves less unsaved, even with a saving in flight and a command of the largest size. So a longer replay
-/// usually catches up with other members, which have the state.
+/// The weight of unsaved writes at which a replay is saved before its end has been verified. A
+/// sound replica leaves less unsaved, even with a checkpoint in flight and a command of the largest
+/// size. So a longer replay usually catches up with other members, which have the state.
 const REPLAY_WEIGHT_MAX: Threshold = Threshold { usual: 256 << 20, shrunk: 2 << 20 };
 /// The weight of unsaved writes at which a replica stops, because its state cannot be saved.
 const UNSAVED_WEIGHT_MAX: usize = 1 << 30;
@@ -48,7 +49,8 @@ pub(super) struct Storage {
 #[derive(Clone)]
 struct Durable(Arc<Mutex<Option<Index>>>);
 
-/// A replica as its database knows it. The result of a saving reaches it without its lock.
+/// The handle through which the database checkpoints a replica. It delivers the result without the
+/// replica's lock.
 struct Saver<A: ?Sized> {
     view: View<A>,
     rows: Arc<Rows>,
@@ -62,7 +64,7 @@ impl Durable {
     }
 }
 
-/// Takes over the rows of a first state, if it has tables.
+/// Takes over the rows of an initial state, if it has tables.
 pub(super) fn adopt(state: &mut dyn AnyApp) -> Result<Option<Arc<Rows>>, CodecError> {
     let Some(mut tables) = state.tables().map(mem::take) else { return Ok(None) };
     // The new tables in its place refuse to be serialized.
@@ -116,7 +118,7 @@ impl<A: ?Sized> Replica<A> {
         self.app.exceeded.get(&index).copied().unwrap_or(Rejected::Panicked)
     }
 
-    /// Lets go of the rows of a replica that was removed, although its handles may live on.
+    /// Releases the rows of a replica that was removed, although its handles may still exist.
     pub fn release_rows(&mut self) {
         if let Some(rows) = &self.app.rows {
             rows.fail("the replica was removed".into());
@@ -277,7 +279,8 @@ impl<A: AnyApp + ?Sized> Saveable for Saver<A> {
 }
 
 impl<A: AnyApp + ?Sized> Replica<A> {
-    /// Returns the image if the state may replace the log, like a [snapshot](Self::snapshot).
+    /// Returns the in-memory part of a checkpoint, if the state may replace the log like a
+    /// [snapshot](Self::snapshot).
     fn image_to_save(&self, weight: usize, bytes_max: usize) -> Option<Box<dyn Read + Send>> {
         let bytes = self.image_bytes();
         let is_due = if self.is_verified() {

@@ -1,4 +1,4 @@
-//! Takes the snapshots of a replica, and replaces its state by that of one.
+//! Takes and restores the snapshots of a replica.
 
 use std::io::Read;
 use std::sync::Arc;
@@ -39,7 +39,7 @@ impl<A: AnyApp + ?Sized> Replica<A> {
         self.applied >= self.fetched && self.founding.is_none()
     }
 
-    /// Returns whether the replay at the start was compared with the previous run.
+    /// Returns whether the replay at the start was compared with the reports from before the start.
     pub(super) fn is_verified(&self) -> bool {
         self.replay.is_verified(self.applied, &self.comparison)
     }
@@ -109,7 +109,7 @@ impl<A: AnyApp + ?Sized> Replica<A> {
         rows: Contents,
         survey: &Survey,
     ) -> Result<(), CodecError> {
-        // An equal first state is kept, with its fields that serde skips.
+        // An equal initial state is kept, with its fields that serde skips.
         let is_kept = self.app.changed_at == Index::ZERO && self.first.equals(&*state, survey)?;
         let new = || Savepoint::new(&*state, survey.bytes, self.app.rows.clone());
         let savepoint = (!is_kept).then(new).transpose()?;

@@ -1,4 +1,4 @@
-//! Replays a log outside of a node, and returns each command that takes effect.
+//! Offline log replay: applies a log outside of a node, and returns each command that takes effect.
 
 use std::slice;
 use std::time::Duration;
@@ -16,6 +16,7 @@ use crate::machine::StateMachine;
 /// A command that has taken effect.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
+#[doc(alias("change data capture", "CDC"))]
 pub struct Executed<C> {
     /// The index of its entry.
     pub index: Index,
@@ -30,13 +31,14 @@ pub struct Executed<C> {
 }
 
 impl<A: App> Replica<A> {
-    /// Looks for the commands that later entries reject. Unlike the start of a node, this spares no digest.
+    /// Looks for the commands that later entries reject. Unlike the start of a node, this skips no
+    /// digest.
     pub fn look_for_rejections(&mut self, entries: impl Iterator<Item = Entry>) {
         self.look_ahead(entries.filter_map(|entry| control_in(&entry)));
         self.last_reported.clear();
     }
 
-    /// Marks this replica as a replay, which continues with its own state after a forced one.
+    /// Marks this replica as an offline replay, which keeps its own state after a `Force` entry.
     pub fn become_onlooker(&mut self) {
         self.comparison.is_onlooker = true;
     }

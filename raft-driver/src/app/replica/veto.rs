@@ -1,4 +1,5 @@
-//! Asks the other replicas before a command that has panicked is [rejected](crate::app::group::rejections).
+//! The veto round for a poison command: the other replicas are asked before a command that has
+//! panicked is [rejected](crate::app::group::rejections).
 //!
 //! **A replica that has executed the command vetoes its rejection**, because it may have acknowledged results
 //! that depend on it. A replica that has not reached the command consents, and then skips it.
@@ -70,8 +71,8 @@ impl<A: ?Sized> Replica<A> {
         commands.iter().all(is_settled).then_some(RejectReply::Consent)
     }
 
-    /// Makes the replica skip those of the commands that it has not reached, and replies. No earlier run of
-    /// this node may have executed them.
+    /// Makes the replica skip those of the commands that it has not reached, and replies. No
+    /// earlier process of this node may have executed them.
     pub fn promise_to_skip(&mut self, commands: &[Index]) -> Option<RejectReply> {
         let reached = self.reached();
         self.app.doomed.retain(|index| *index > reached);

@@ -1,4 +1,5 @@
-//! Encodes a state as a snapshot, and checks that a restart would get this state from it.
+//! Serializes a state as a snapshot, and verifies by a round trip that a restart would get the same
+//! state.
 
 use std::io::{Read, Write};
 use std::panic::{self, AssertUnwindSafe};
@@ -53,7 +54,8 @@ impl Capture {
         let mut bytes = Vec::new();
         let (head, written) = self.head(state, is_packed.then_some(&mut bytes))?;
         let state_start = head.len();
-        // The head depends on the walk. Moving the state behind it is much quicker than a second walk.
+        // The head depends on the digest. Moving the encoded state behind it is much quicker than a
+        // second pass.
         bytes.reserve_exact(head.len());
         bytes.splice(..0, head);
         if !is_packed {
@@ -113,7 +115,7 @@ impl Capture {
     }
 }
 
-/// The state that a snapshot must give back.
+/// The digest that the decoded snapshot must have.
 struct Written {
     app: &'static AppType,
     encoding: Encoding,

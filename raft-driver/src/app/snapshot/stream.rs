@@ -1,4 +1,4 @@
-//! Adapters between serde, which pushes bytes, and snapshots, which are pulled.
+//! A bounded pipe between serde, which writes bytes, and the reader of a snapshot.
 
 use std::io::{self, BufWriter, Cursor, Read, Write};
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! Reads the most common items straight from a slice.
+//! Fast paths of the deserializer, which read the most common items straight from a slice.
 //!
 //! A shortcut either has the effect of the general path, or consumes nothing.
 

@@ -1,4 +1,5 @@
-//! The moves that no failure forces: over the zones, and towards even numbers of replicas and leaders.
+//! Rebalancing: spreads replicas over the zones, and evens out the numbers of replicas and leaders
+//! per host.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! Chooses the hosts of a new group by a hash, so that any host can do it without a view.
+//! Rendezvous hashing: chooses the hosts of a new group, so that any host can do it without a view.
 
 use kontiki_core::{GroupId, NodeId};
 
@@ -12,6 +12,7 @@ pub struct Candidate<'a> {
 }
 
 /// Returns up to `count` hosts, in as many zones as possible.
+#[doc(alias = "rendezvous hashing")]
 pub fn first_hosts(
     group: GroupId,
     mut candidates: Vec<Candidate<'_>>,

@@ -1,4 +1,5 @@
-//! Makes a [`View`] from the surveys of the hosts, and decides when a host or a replica is given up.
+//! The failure detector of placement: builds a [`View`] from the status replies of the hosts, and
+//! decides when a host or a replica counts as lost.
 //!
 //! Silence counts only while no answering host hears the silent one, and more than half of the hosts
 //! are up. The observer remembers only times, so a new one merely waits longer.
@@ -20,8 +21,9 @@ use crate::app::protocol::Directives;
 const STUCK_TIMEOUTS: u32 = 10;
 const AVOIDED_TIMEOUTS: u32 = 60;
 
-/// The answer of one host. It is part of the peer protocol, in bincode.
+/// The status reply of one host. It is part of the peer protocol, in bincode.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[doc(alias("status report", "store heartbeat"))]
 pub struct Survey {
     /// The other hosts that it hears.
     pub live: BTreeSet<NodeId>,
@@ -49,12 +51,13 @@ pub struct ReplicaReport {
     /// The index of the configuration, and its encoding unless it is unknown.
     pub index: Index,
     pub membership: Option<Bytes>,
-    /// The hosts of the members that this replica misses.
+    /// The hosts of the members that this replica cannot reach.
     pub missing_hosts: Vec<u64>,
 }
 
-/// The memory of one leader of the root.
+/// The failure detector of one leader of the root.
 #[derive(Debug)]
+#[doc(alias = "failure detector")]
 pub struct Observer {
     gone_after: Duration,
     election_timeout: Duration,
@@ -167,7 +170,8 @@ impl Observer {
         }
     }
 
-    /// Only the word of a voter's own host counts, because its leader may merely miss it.
+    /// Finds the voters that have not worked for too long. Only the report of a voter's own host
+    /// counts, because its leader may merely be unable to reach it.
     fn find_broken(
         &mut self,
         now: Instant,

@@ -1,4 +1,5 @@
-//! Describes a view and its plan for the application and its operators.
+//! The status report of placement: describes a view and its plan for the application and its
+//! operators.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -14,6 +15,7 @@ use crate::host::placement::on_host;
 // Hosts exchange it in MessagePack, so a new field needs a default.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
+#[doc(alias = "rebalancing")]
 pub struct PlacementStatus {
     /// True if no move may begin.
     pub is_paused: bool,
@@ -84,6 +86,7 @@ pub enum MoveReason {
     /// The old host is gone, or its replica stays down.
     Repair,
     /// The old host is being drained.
+    #[doc(alias = "decommission")]
     Drain,
     /// The group has too few replicas.
     Growth,

@@ -1,5 +1,5 @@
-//! The votes in the root. Every host is a member of it, so a vote moves in one change: a learner is
-//! promoted, and a voter is demoted.
+//! Places the voters of the root group. Every host is a member of the root, so a vote moves in one
+//! membership change: a learner is promoted, and a voter is demoted.
 
 use kontiki_core::Change;
 

@@ -1,4 +1,5 @@
-//! The hosts and the groups, as the leader of the root sees them.
+//! The cluster topology for placement: the hosts and the groups, as the leader of the root sees
+//! them.
 
 use std::collections::BTreeSet;
 use std::fmt;

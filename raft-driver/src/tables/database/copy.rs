@@ -1,4 +1,4 @@
-//! Copies the saved state of a replica from an earlier store of the same process.
+//! Migrates the checkpoint of a replica from an earlier store of the same process.
 
 use kontiki_core::{Index, ReplicaId};
 
@@ -48,7 +48,7 @@ impl Database {
         image: &[u8],
     ) -> Result<(), String> {
         let all_rows = || source.range(head.space, ALL_KEYS, Direction::Ascending);
-        // A damaged state must not take the room that its replacement needs.
+        // A damaged state must not take the disk space that its replacement needs.
         all_rows()?.try_for_each(|row| row.map(drop))?;
 
         let space = self.new_space();

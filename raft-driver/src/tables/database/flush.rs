@@ -1,10 +1,12 @@
-//! The steps of one saving. Commands and reads continue during all of them.
+//! The state machine of one checkpoint (flush). Commands and reads continue during all of its
+//! steps.
 //!
 //! ```text
 //!   Idle ──freeze the writes──▶ Frozen ──write to the store──▶ Written ──tell the replicas──▶ Idle
 //! ```
-//! No lock is held between two steps, so a simulation can run other work there. Invariant: a thread that
-//! needs the writer first completes the saving in progress. To other writers, a saving is therefore atomic.
+//! No lock is held between two steps, so a simulation can run other work there. Invariant: a thread
+//! that needs the writer first completes the checkpoint in progress. To other writers, a checkpoint
+//! is therefore atomic.
 
 use std::mem;
 use std::ops::ControlFlow;
@@ -12,7 +14,7 @@ use std::sync::{Arc, MutexGuard};
 
 use super::{Database, Prepared, Saving, lock};
 
-/// The saving in progress.
+/// The checkpoint in progress.
 #[derive(Default)]
 pub(super) enum Flush {
     #[default]
@@ -23,6 +25,7 @@ pub(super) enum Flush {
 
 impl Database {
     /// Saves states in one transaction, and tells their replicas the result.
+    #[doc(alias("checkpoint", "flush"))]
     pub fn save(&self, saving: Saving) {
         let mut flush = self.writer();
         *flush = self.freeze(saving);
@@ -42,14 +45,14 @@ impl Database {
         }
     }
 
-    /// Completes the saving in progress, and excludes others.
+    /// Completes the checkpoint in progress, and excludes others.
     pub(super) fn writer(&self) -> MutexGuard<'_, Flush> {
         let mut flush = lock(&self.writer);
         while self.advance(&mut flush).is_continue() {}
         flush
     }
 
-    /// Lets go of the replicas of a saving that is between two steps. It never waits for a step.
+    /// Releases the replicas of a checkpoint that is between two steps. Never waits for a step.
     pub(super) fn abandon_flush(&self) {
         if let Ok(mut flush) = self.writer.try_lock() {
             *flush = Flush::Idle;

@@ -1,4 +1,5 @@
-//! The record that names the saved state of a replica. All numbers are u64 and big-endian.
+//! The checkpoint record (*head*) of a replica, which points to its saved state. All numbers are
+//! u64 and big-endian.
 //!
 //! ```text
 //!   key:   00 │ group │ member                       or, for a received state:   01 │ group │ member │ index

@@ -1,15 +1,17 @@
-//! Keeps the rows of a space at one moment readable for a long time: for a transfer, a repair or a backup.
+//! Snapshot isolation by copy-on-write: keeps the rows of a space at one moment readable during a
+//! long transfer, repair or backup.
 //!
-//! A view of the store would do that, but the store reuses no page while an older view exists, so its file
-//! would grow with every write. A *pin* holds no view. Instead, a saving copies the old version of each row
-//! that it changes into a second space, once, and only if the reader has not passed that row.
+//! A view of the store would do that, but the store reuses no page while an older view exists, so
+//! its file would grow with every write. A *pin* holds no view. Instead, a checkpoint copies the
+//! old version of each row that it changes into a second space, once, and only if the reader has
+//! not passed that row.
 //!
 //! ```text
 //!   old version:   1 │ row       or 0, for a row that did not exist
 //! ```
 //! No head names the second space, so it is deleted after the pin is dropped, or after a crash.
 //!
-//! The work of a pin is optional, and saving is not. So a pin *gives way* when the disk is about to be full:
+//! Checkpoints have priority over pins. So a pin is *abandoned* when the disk is about to be full:
 //! it drops its old versions, and its reader gets an error.
 
 use std::ops::Range;
@@ -51,13 +53,13 @@ pub(crate) struct RowsView {
 pub(super) struct OldVersions {
     added: Vec<(Arc<Space>, Blob, Vec<u8>)>,
     added_bytes: usize,
-    /// The rows that came and went after the pin began.
+    /// The rows that were inserted and removed again after the pin began.
     removed: Vec<(Arc<Space>, Blob)>,
 }
 
 impl Pin {
-    /// Pins the present rows. A saving in progress may miss the pin, so the caller must either exclude
-    /// savings, or have the writes of that saving in memory.
+    /// Pins the present rows. A checkpoint in progress may miss the pin, so the caller must either
+    /// exclude checkpoints, or have the writes of that checkpoint in memory.
     pub(crate) fn new(space: Arc<Space>) -> Arc<Self> {
         let reserve_bytes = reserve_bytes(space.shared.store.free_bytes().unwrap_or(0));
         let pin = Arc::new(Self { space, reserve_bytes, state: Mutex::default() });
@@ -69,7 +71,7 @@ impl Pin {
     }
 
     pub(crate) fn view(&self) -> Result<RowsView, String> {
-        // The lock keeps a saving from abandoning the pin before the view is taken.
+        // The lock keeps a checkpoint from abandoning the pin before the view is taken.
         let state = lock(&self.state);
         if state.has_given_way {
             return Err(format!(

@@ -1,4 +1,5 @@
-//! The states that peers have sent into the store, until a head replaces them.
+//! Staging for InstallSnapshot: keeps the states that peers have sent into the store, until a
+//! checkpoint replaces them.
 //!
 //! ```text
 //!   rows into a new space ──▶ its record ──▶ the log marks the snapshot ──▶ the replica installs it
@@ -28,7 +29,7 @@ pub(crate) struct Received {
 /// The records of received states.
 #[derive(Default)]
 pub(super) struct Records {
-    /// Those of an earlier run, until their replica is resumed.
+    /// The records that were found at the start, until their replica is resumed.
     pub(super) found: BTreeMap<ReplicaId, Vec<(Index, Arc<Space>)>>,
     stored: BTreeMap<(ReplicaId, Index), Arc<Received>>,
     /// A replica may still install a state whose record was just deleted.

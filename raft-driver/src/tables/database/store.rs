@@ -1,4 +1,4 @@
-//! The interface of the engine that holds the rows, and the spaces within it.
+//! The storage engine interface for rows, and the numbered key spaces within a store.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -12,6 +12,7 @@ pub(crate) const ALL_KEYS: Range<&[u8]> = (&[] as &[u8])..&[0xff];
 /// Ordered rows in numbered spaces. Each change is atomic, and durable when it returns. An error is
 /// final, and its message names the file.
 #[allow(missing_docs)]
+#[doc(alias("storage engine", "backend"))]
 pub trait Store: Send + Sync {
     /// Returns the rows after the last change. Later changes do not affect the result. Drop it soon,
     /// because the store reuses no space that is freed while it exists.

@@ -1,9 +1,9 @@
-//! Remembers the positions of the fields in a digest, so that a walk seldom searches for one.
+//! A direct-mapped cache of the positions of the fields in a digest, which avoids most searches.
 //!
 //! A hint may be outdated, or belong to another field. Its user compares the id at that position.
 
 const SLOTS: usize = 1024;
-/// The searches after which hints are worth their memory. A host has thousands of idle surveys.
+/// The searches after which hints are worth their memory. A host has thousands of idle digesters.
 const SEARCHES_MIN: u8 = 200;
 
 #[derive(Clone, Debug, Default)]

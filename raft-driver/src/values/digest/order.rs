@@ -1,4 +1,5 @@
-//! Decides whether the order of a sequence is part of its value.
+//! Tells lists from sets, so that a digest ignores the order of a sequence only if that order is
+//! arbitrary.
 //!
 //! Serde does not tell a list from a set. Even a `Vec` may be a `HashSet` that `#[serde(into)]` has
 //! converted, and a wrong guess must not raise an alarm. So the collections of well-known crates are
@@ -22,14 +23,15 @@ const CRATES: [&str; 7] = ["alloc", "std", "hashbrown", "im", "imbl", "indexmap"
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Meaning {
     List,
-    /// A list by a test. That depends on the data, so only the hash of the whole relies on it.
+    /// A type that has passed the test for lists. The result depends on the data, so only the hash
+    /// of the whole relies on it.
     TestedList,
     Set,
     /// The order is ignored, unless a test shows that it counts.
     Unknown,
 }
 
-/// The knowledge about the sequences in one value.
+/// The types in one value that are known to be lists, or still need the test.
 #[derive(Default)]
 pub(super) struct Order {
     is_ignored: bool,

@@ -1,4 +1,5 @@
-//! Visits the parts of a sequence, a map, a tuple or a struct.
+//! The compound serializers of the digest: they hash the parts of a sequence, a map, a tuple or a
+//! struct.
 
 use std::any::type_name;
 
@@ -165,7 +166,7 @@ impl<const HAS_SUMS: bool> ser::SerializeMap for Entries<'_, '_, HAS_SUMS> {
 /// The fields of a tuple or a struct, which may be a variant.
 pub(super) struct Fields<'a, 'w, const HAS_SUMS: bool> {
     walk: &'a mut Walk<'w, HAS_SUMS>,
-    /// The place of the value, or of its variant.
+    /// The location of the value, or of its variant.
     place: Place<'a>,
     /// The hash of the name of the variant, or else the kind.
     label: u64,

@@ -1,4 +1,4 @@
-//! The position of a part within a value, and the hashes of positions.
+//! The path of a part within a value, and the hashes of paths.
 
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -44,14 +44,14 @@ impl<'a> Place<'a> {
         Self { field, exact: number, parent: None, name: "" }
     }
 
-    /// Returns the place of a part whose name belongs to the type.
+    /// Returns the location of a part whose name belongs to the type.
     #[inline]
     pub(super) fn named(&'a self, name: &'static str, hash: u64) -> Self {
         let parent = Some(self);
         Self { field: mix(self.field, hash), exact: mix(self.exact, hash), parent, name }
     }
 
-    /// Returns the place of an element of a collection. Elements with different `rule`s are
+    /// Returns the location of an element of a collection. Elements with different `rule`s are
     /// different fields.
     #[inline]
     pub(super) fn element(&'a self, rule: u64, key: u64) -> Self {
@@ -59,7 +59,7 @@ impl<'a> Place<'a> {
         Self { field: mix(self.field, rule), exact: mix(self.exact, key), parent, name: "*" }
     }
 
-    /// Returns the place of a part in a walk without sums, which needs only its path.
+    /// Returns the location of a part in a walk without sums, which needs only its path.
     #[inline]
     pub(super) fn unhashed(&'a self, name: &'static str) -> Self {
         Self { field: 0, exact: 0, parent: Some(self), name }

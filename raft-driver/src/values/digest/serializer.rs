@@ -1,4 +1,5 @@
-//! Visits one part of a value with serde: encodes it, adds its aspects to their sums, and hashes it as a whole.
+//! The serde `Serializer` of the digest. It encodes one part of a value, adds its aspects to their
+//! sums, and hashes it as a whole.
 
 use std::any::type_name;
 
@@ -96,7 +97,7 @@ impl<'a, 'w, const HAS_SUMS: bool> Visitor<'a, 'w, HAS_SUMS> {
     /// Adds an option with this many values.
     #[inline]
     fn presence(&mut self, count: u64) {
-        // The inner option of `Some(Some(_))` has the same place, and adds a second time.
+        // The inner option of `Some(Some(_))` has the same location, and adds a second time.
         self.add(Aspect::Presence, count);
         self.walk.note_type(mix(Aspect::Presence as u64, count));
         if self.somes > 0 {

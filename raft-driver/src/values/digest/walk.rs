@@ -1,4 +1,4 @@
-//! One pass over a value, which hashes it and may also encode it.
+//! A single traversal of a value, which hashes it and may also encode it.
 //!
 //! The hashes do not depend on whether the walk encodes, and the bytes are those of a plain encoding.
 
@@ -22,7 +22,7 @@ pub(crate) struct Identity {
     types: u64,
 }
 
-/// The facts about one value.
+/// The hashes and the size of one value.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Summary {
     pub(crate) identity: Identity,
@@ -48,7 +48,7 @@ pub(super) enum Kind {
     Bytes = 6,
 }
 
-/// The part of the structure that a place adds. A release that replaces a text by bytes or by an
+/// The part of the structure that a location adds. A release that replaces a text by bytes or by an
 /// enum reads the same data, so it must get another structure.
 pub(super) enum Shape {
     Part,
@@ -65,14 +65,15 @@ pub(super) struct Whole {
     pub(super) kind: Kind,
 }
 
-/// A pass over a value. One without sums only makes the summary, and is compiled without all other work.
+/// A traversal of a value. Without `HAS_SUMS`, it only computes the [`Summary`], and all other work
+/// is compiled out.
 pub(super) struct Walk<'a, const HAS_SUMS: bool> {
     pub(super) rules: Rules,
     pub(super) order: &'a mut Order,
     pub(super) summary: Summary,
     /// The destination of the sums.
     survey: Option<&'a mut Survey>,
-    /// True if there is a survey, and its rules are those of a comparison.
+    /// True if there is a digester, and its rules are those of a comparison.
     is_compared: bool,
     /// The destination of the bytes. Without one, the value is only hashed.
     pub(super) packer: Option<Packer<'a>>,
@@ -82,7 +83,7 @@ pub(super) struct Walk<'a, const HAS_SUMS: bool> {
 }
 
 impl<'a> Walk<'a, true> {
-    /// Adds a value to a survey.
+    /// Adds a value to a digester.
     #[inline(always)]
     pub(super) fn add<T: Serialize>(
         value: &T,
@@ -131,7 +132,7 @@ impl<'a, const HAS_SUMS: bool> Walk<'a, HAS_SUMS> {
         Ok(self.summary)
     }
 
-    /// Fails if the stack has no room for the parts of the value at this place.
+    /// Fails if the stack has no space for the parts of the value at this location.
     #[inline]
     pub(super) fn descend(&self, place: &Place<'_>) -> Result<(), CodecError> {
         if self.stack.is_spent() { Err(too_deep_at(place)) } else { Ok(()) }
@@ -246,7 +247,7 @@ impl<'a, const HAS_SUMS: bool> Walk<'a, HAS_SUMS> {
         let (Rules::Comparison { .. }, Some(survey)) = (self.rules, &mut self.survey) else {
             return;
         };
-        // The keys of all maps share their places, and a release may add a map.
+        // The keys of all maps share their locations, and a release may add a map.
         if self.key.is_none()
             && let Some(at) = survey.find(place.field.wrapping_add(aspect as u64), place)
             && value != 0

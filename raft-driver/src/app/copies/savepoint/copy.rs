@@ -1,5 +1,7 @@
-//! A cheap copy as the savepoint. It is useless if it shares mutable data with the state, as the clone of an
-//! `Arc<Mutex<_>>` does, so its hash must stay the same.
+//! A copy-on-write clone as the savepoint.
+//!
+//! The clone is useless if it shares mutable data with the state, as the clone of an
+//! `Arc<Mutex<_>>` does. So its hash must stay the same.
 
 use std::sync::OnceLock;
 
@@ -7,8 +9,8 @@ use crate::app::any::AnyApp;
 use crate::codec::CodecError;
 use crate::values::digest::{Identity, Rules, Survey};
 
-/// The largest copy that is hashed at once. A larger one is hashed at its first use, so only the changes from
-/// then on are noticed. Those include the repetition of its steps.
+/// The largest copy that is hashed at once. A larger one is hashed at its first use, so only the
+/// changes from then on are noticed. Those include the replay of its steps.
 const SMALL_BYTES: u64 = 16 << 10;
 
 pub(super) struct CheapCopy {

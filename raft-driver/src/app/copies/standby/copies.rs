@@ -1,4 +1,5 @@
-//! Does the jobs of a standby on its copy of the state, and compares the copies.
+//! Runs the jobs of a standby on its copy of the state, and compares that copy with the serving
+//! one.
 
 use std::panic::{self, AssertUnwindSafe};
 
@@ -30,7 +31,8 @@ enum Own {
     Differing(String),
 }
 
-/// A snapshot, and the state that it gives back. That state repeats the later commands too.
+/// A snapshot that is not verified yet, and the state decoded from it. That state replays the later
+/// commands too.
 struct Unsaved {
     bytes: Bytes,
     decoded: Box<dyn AnyApp>,
@@ -135,7 +137,8 @@ impl Copies {
         Ok(())
     }
 
-    /// A state that does not come back from its encoding only gets no snapshot, as without a standby.
+    /// Encodes a snapshot. A state that fails the round trip only gets no snapshot, as without a
+    /// standby.
     fn encode(&mut self, capture: Capture, slot: &Slot) -> Result<(), String> {
         if Slot::strong_count(slot) == 1 {
             return Ok(()); // Its reader was dropped.
@@ -151,7 +154,7 @@ impl Copies {
         Ok(())
     }
 
-    /// Does work that calls the app. After an error or a panic, the copies differ for good.
+    /// Runs `work`, which calls the app. After an error or a panic, the copies differ permanently.
     fn attempt(
         &mut self,
         work: impl FnOnce(&mut Self) -> Result<(), String>,
@@ -180,7 +183,7 @@ fn guarded(work: impl FnOnce() -> Result<(), String>) -> Result<(), String> {
     panic::catch_unwind(AssertUnwindSafe(work)).unwrap_or_else(failed)
 }
 
-/// Fails with the place of a difference.
+/// Fails with the path of a difference.
 fn check_equal(served: &Survey, other: &Survey) -> Result<(), String> {
     if served.whole == other.whole {
         return Ok(());

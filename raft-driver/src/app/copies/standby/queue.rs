@@ -1,7 +1,8 @@
-//! The jobs of a standby, and the limits of its lag.
+//! The job queue of a standby, and the backpressure that bounds its lag.
 //!
-//! During a capture, the standby may lag by commands of the state's own size. Afterwards it must catch up,
-//! even with an `apply` that is never idle. So while it lags, each batch waits until it has repeated two.
+//! During a capture, the standby may lag by commands of the state's own size. Afterwards it must
+//! catch up, even with an `apply` that is never idle. So while it lags, each batch waits until the
+//! standby has replayed two.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -17,7 +18,7 @@ const LAG_BYTES_MIN: Threshold = Threshold { usual: 4 << 20, shrunk: 1 << 10 };
 /// The lag at which the work begins.
 const WORK_BYTES: Threshold = Threshold { usual: 256 << 10, shrunk: 512 };
 const WORK_TIME: Duration = Duration::from_millis(10);
-/// The lag from which commands leave time to the standby.
+/// The lag from which commands wait for the standby.
 const LAG_TIME_MAX: Duration = Duration::from_millis(20);
 
 #[derive(Default)]
@@ -99,7 +100,7 @@ impl Queue {
         self.lag_bytes + bytes <= LAG_BYTES_MIN.get().max(state_bytes as usize)
     }
 
-    /// Returns the lag at which the batch after the last one may begin.
+    /// Returns the lag to which the standby must catch up before the next batch begins.
     pub(super) fn time_for_next_batch(&self) -> Duration {
         let Some(last) = self.last_time() else { return Duration::MAX };
         self.lag_time.saturating_sub(2 * last).max(LAG_TIME_MAX)
