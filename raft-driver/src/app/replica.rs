@@ -11,19 +11,19 @@
 //! | `snapshots`, `saving`, `prefetching` | take snapshots, and save and read tables |
 //! | `offline` | replays a log outside of a node |
 
-mod aborts;
+mod bootstrap;
 mod control;
 mod digests;
 pub(super) mod duties;
 mod execute;
-mod founding;
+mod offline;
+mod poison;
 mod prefetching;
 mod repair;
 mod replay;
 pub(super) mod runner;
 mod saving;
 mod snapshots;
-mod stepping;
 mod veto;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -47,12 +47,12 @@ use crate::codec::CodecError;
 use crate::sessions::{Admission, Answer, Head, Outcome, Sessions};
 use crate::threshold::Threshold;
 use crate::values::digest::{Rules, Survey};
-pub use aborts::AbortNote;
+use bootstrap::{First, FirstState};
 use execute::Executor;
-use founding::{First, FirstState};
+pub use offline::Executed;
+pub use poison::AbortNote;
 use replay::Replay;
 use runner::WeakView;
-pub use stepping::Executed;
 pub use veto::{PROMISES_MAX, RejectReply};
 
 /// The most due timers that the engine fires at once.

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use kontiki_core::{GroupId, Index};
 
-use super::aborts::Aborts;
+use super::poison::Aborts;
 use crate::app::any::{AnyApp, Call, Execution, ResponseHash, Step};
 use crate::app::command::panic_response;
 use crate::app::copies::pauses::Pauses;
