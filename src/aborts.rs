@@ -6,7 +6,7 @@
 //!   skip-{group}-{index}           empty; written by `kontiki debug skip`
 //! ```
 //! Numbers are decimal. The first two files are never synced, because they must outlive only the process. The
-//! rules are in the driver's `app/replica/aborts.rs`.
+//! rules are in the driver's `app/replica/poison.rs`.
 //!
 //! A run may also end in an innocent command: by a signal from outside, or by a command of another group. So
 //! such a command is only a *suspect*. The next run executes the suspects one at a time, and records whether

@@ -72,7 +72,7 @@ pub enum TaskError {
 /// Runs the state machine. The apply thread and the driver's thread share it and take turns.
 #[doc(alias("apply loop", "FSM runner"))]
 pub struct Applier<S, L> {
-    replica: Mutex<Replica<S>>,
+    replica: Mutex<MachineState<S>>,
     reader: L,
     snapshots: Arc<dyn SnapshotStore>,
     snapshot_bytes: Arc<AtomicU64>,
@@ -85,19 +85,19 @@ struct Measured {
     snapshot_bytes: Arc<AtomicU64>,
 }
 
-struct Replica<S> {
+struct MachineState<S> {
     machine: S,
     /// The last index whose effects are in the state.
     index: Index,
     /// False during a change of the state, and after one has failed.
-    is_whole: bool,
+    is_consistent: bool,
     clock: Option<ReplicatedClock>,
 }
 
-impl<S> Replica<S> {
+impl<S> MachineState<S> {
     fn change<T, E>(&mut self, change: impl FnOnce(&mut Self) -> Result<T, E>) -> Result<T, E> {
-        let was_whole = std::mem::take(&mut self.is_whole);
-        change(self).inspect(|_| self.is_whole = was_whole)
+        let was_consistent = std::mem::take(&mut self.is_consistent);
+        change(self).inspect(|_| self.is_consistent = was_consistent)
     }
 }
 
@@ -106,7 +106,7 @@ impl<S: StateMachine, L: LogReader> Applier<S, L> {
     /// restores the state from `snapshots`.
     pub fn new(machine: S, reader: L, snapshots: Arc<dyn SnapshotStore>) -> Self {
         let index = machine.applied();
-        let replica = Replica { machine, index, is_whole: true, clock: None };
+        let replica = MachineState { machine, index, is_consistent: true, clock: None };
         Self { replica: Mutex::new(replica), reader, snapshots, snapshot_bytes: Arc::default() }
     }
 
@@ -140,7 +140,7 @@ impl<S: StateMachine, L: LogReader> Applier<S, L> {
             return Err(task);
         };
         // A machine that calls its entries quick relies on getting them next.
-        let is_quick = |replica: &Replica<S>| {
+        let is_quick = |replica: &MachineState<S>| {
             *first == replica.index.next() && replica.machine.is_quick(entries)
         };
         if self.replica.try_lock().is_ok_and(|replica| is_quick(&replica)) {
@@ -158,7 +158,7 @@ impl<S: StateMachine, L: LogReader> Applier<S, L> {
             match task {
                 Task::Apply(batch) => replica.change(|replica| self.apply(replica, batch)),
                 Task::Install(last) => replica.change(|replica| self.install(replica, last)),
-                Task::Capture if replica.is_whole => {
+                Task::Capture if replica.is_consistent => {
                     Ok(TaskOutput::Captured(self.capture(&replica)))
                 }
                 Task::Capture => {
@@ -169,7 +169,7 @@ impl<S: StateMachine, L: LogReader> Applier<S, L> {
         done.unwrap_or_else(|panic| Err(TaskError::Machine(describe(&*panic))))
     }
 
-    fn apply<W>(&self, replica: &mut Replica<S>, batch: Batch<W>) -> TaskResult<W, S> {
+    fn apply<W>(&self, replica: &mut MachineState<S>, batch: Batch<W>) -> TaskResult<W, S> {
         let Batch { first, last, entries, waiters } = batch;
         let mut feed = Feed { replica, waiters: waiters.into_iter().peekable(), answers: vec![] };
         feed.answers.reserve(feed.waiters.len());
@@ -203,7 +203,7 @@ impl<S: StateMachine, L: LogReader> Applier<S, L> {
 
     /// Restores the newest snapshot, which may be newer than `last`. Entries that it covers are
     /// then skipped.
-    fn install<W>(&self, replica: &mut Replica<S>, last: LogPosition) -> TaskResult<W, S> {
+    fn install<W>(&self, replica: &mut MachineState<S>, last: LogPosition) -> TaskResult<W, S> {
         if replica.index < last.index {
             let advice = "this node's log no longer has the entries that the snapshot covers; \
                           replace the node with a new member, which receives the state from the \
@@ -242,7 +242,7 @@ impl<S: StateMachine, L: LogReader> Applier<S, L> {
         Ok(TaskOutput::Installed(last.index))
     }
 
-    fn capture(&self, replica: &Replica<S>) -> Result<Captured, String> {
+    fn capture(&self, replica: &MachineState<S>) -> Result<Captured, String> {
         let state = replica.machine.snapshot().map_err(|error| error.to_string())?;
         let snapshot_bytes = Arc::clone(&self.snapshot_bytes);
         let state = Box::new(Measured { state, len_bytes: 0, snapshot_bytes });
@@ -279,7 +279,7 @@ pub fn preview(machine: &mut impl StateMachine, reader: &impl LogReader, saved: 
 
 /// A batch that is being applied.
 struct Feed<'a, W, S: StateMachine> {
-    replica: &'a mut Replica<S>,
+    replica: &'a mut MachineState<S>,
     waiters: std::iter::Peekable<std::vec::IntoIter<(Index, W)>>,
     answers: Vec<Answer<W, S>>,
 }
@@ -294,7 +294,7 @@ impl<W, S: StateMachine> Feed<'_, W, S> {
         let Some(newest) = entries.last() else { return Ok(0) };
         let held = entries.partition_point(|entry| entry.index <= self.replica.index);
         let entries = &entries[held..];
-        let Replica { machine, index, clock, .. } = &mut *self.replica;
+        let MachineState { machine, index, clock, .. } = &mut *self.replica;
         if entries.is_empty() {
             return Ok(0);
         }

@@ -219,7 +219,7 @@ impl<W> Driver<W> {
         if self.clock_wait.is_some() {
             self.follow_up(now, work); // The wait may have ended since the last input.
         }
-        if let Some(reason) = self.proposal_obstacle() {
+        if let Some(reason) = self.proposal_refusal() {
             for (command, waiter) in proposals.drain(..) {
                 let request = Request::Propose(command);
                 self.pending.add(PendingRequest { request, reason, until, waiter });
@@ -283,7 +283,7 @@ impl<W> Driver<W> {
             let leader = self.raft.leader();
             return refuse_all([waiter], Refusal::NotLeader { leader }, work);
         }
-        if let Some(reason) = self.read_obstacle() {
+        if let Some(reason) = self.read_refusal() {
             let request = Request::Admin(operation, allowed);
             return self.pending.add(PendingRequest { request, reason, until, waiter });
         }

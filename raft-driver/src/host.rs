@@ -294,7 +294,7 @@ impl Host {
     fn on_envelope(&mut self, group: GroupId, fingerprint: u64, envelope: Envelope) {
         let replica = ReplicaId { group, member: envelope.to };
         let Some(slot) = self.slot(replica) else {
-            return self.answer_absent(envelope.from.host(), replica, fingerprint);
+            return self.reply_absent(envelope.from.host(), replica, fingerprint);
         };
         if !slot.is_founded_as(fingerprint) {
             return; // The sender belongs to another group that was created with the same id.
@@ -361,7 +361,7 @@ impl Host {
 
     /// Does all that is due. Call it after the messages that have arrived by `now`.
     pub fn on_timer(&mut self, now: Instant) {
-        self.keep_pulse(now);
+        self.tick_pulses(now);
         self.wake_next(now);
         while let Some(&Reverse((at, group))) = self.timers.peek().filter(|timer| timer.0.0 <= now)
         {

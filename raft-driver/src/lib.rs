@@ -9,9 +9,11 @@
 //! and the simulator (`kontiki-testkit`) can run it.
 //!
 //! ```text
-//!   Input ──▶ Driver ──▶ Work ──┬──▶ log, transport, snapshot files ──┐
-//!               ▲               └──▶ Task ──▶ Applier ──▶ TaskOutput ─┤
-//!               └───────────── the engine, or a simulator ────────────┘
+//!            ┌────────────── engine, or simulator ──────────────┐
+//!   Input ──▶│ Driver ─▶ Work ─▶ log, transport, files          │
+//!            │    ▲       └──▶ Task ─▶ Applier ─▶ TaskOutput ─┐ │
+//!            │    └───────────────────────────────────────────┘ │
+//!            └──────────────────────────────────────────────────┘
 //! ```
 //!
 //! Most users want the crate `kontiki`, which exports [`App`], [`StateMachine`] and the sessions.

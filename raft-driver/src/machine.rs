@@ -77,7 +77,7 @@ pub trait StateMachine: Send + 'static {
     /// again if none come for 30 seconds.
     ///
     /// # Errors
-    /// The state cannot be read. No snapshot is taken; the engine tries again later.
+    /// The state cannot be read. No snapshot is taken; the engine retries later.
     fn snapshot(&self) -> Result<Box<dyn Read + Send>, Self::Error>;
 
     /// Replaces the whole state by that of a snapshot, which holds the effects of all entries up to

@@ -76,7 +76,7 @@ pub struct Table<K, V> {
 #[doc(alias("storage engine", "key-value store", "on-disk state machine"))]
 pub struct Tables {
     totals: Totals,
-    place: Place,
+    owner: RowsOwner,
 }
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -93,7 +93,7 @@ struct Total {
 }
 
 /// The owner of the rows that belong to the totals.
-enum Place {
+enum RowsOwner {
     /// No replica knows these rows.
     Own(Arc<Rows>),
     Replica(Arc<Rows>),
@@ -199,25 +199,25 @@ impl Tables {
 
     /// Hands the rows of an initial state to its replica.
     pub(crate) fn adopt(&mut self) -> Option<Arc<Rows>> {
-        let rows = match &self.place {
-            Place::Own(rows) => Arc::clone(rows),
-            Place::Replica(_) | Place::Nowhere => Arc::default(),
+        let rows = match &self.owner {
+            RowsOwner::Own(rows) => Arc::clone(rows),
+            RowsOwner::Replica(_) | RowsOwner::Nowhere => Arc::default(),
         };
         self.attach(&rows).then_some(rows)
     }
 
     /// Connects the totals with the rows of a replica. Returns whether they belong together.
     pub(crate) fn attach(&mut self, rows: &Arc<Rows>) -> bool {
-        if matches!(&self.place, Place::Replica(own) if Arc::ptr_eq(own, rows)) {
+        if matches!(&self.owner, RowsOwner::Replica(own) if Arc::ptr_eq(own, rows)) {
             return true;
         }
-        self.place = Place::Replica(Arc::clone(rows));
+        self.owner = RowsOwner::Replica(Arc::clone(rows));
         self.sum() == rows.size().sum
     }
 
     /// Leaves only the totals, also if serde has filled in a default.
     pub(crate) fn detach(&mut self) {
-        self.place = Place::Nowhere;
+        self.owner = RowsOwner::Nowhere;
     }
 
     pub(crate) fn sum(&self) -> u64 {
@@ -225,9 +225,9 @@ impl Tables {
     }
 
     fn rows(&self) -> &Arc<Rows> {
-        match &self.place {
-            Place::Own(rows) | Place::Replica(rows) => rows,
-            Place::Nowhere => panic!("a copy of a node's tables has no rows; use the original"),
+        match &self.owner {
+            RowsOwner::Own(rows) | RowsOwner::Replica(rows) => rows,
+            RowsOwner::Nowhere => panic!("a copy of a node's tables has no rows; use the original"),
         }
     }
 
@@ -276,26 +276,26 @@ impl Tables {
 
 impl Default for Tables {
     fn default() -> Self {
-        Self { totals: Totals::default(), place: Place::Own(Arc::default()) }
+        Self { totals: Totals::default(), owner: RowsOwner::Own(Arc::default()) }
     }
 }
 
 impl Clone for Tables {
     fn clone(&self) -> Self {
-        let place = match &self.place {
-            Place::Own(rows) => Place::Own(Arc::new(rows.copy())),
-            Place::Replica(_) | Place::Nowhere => Place::Nowhere,
+        let owner = match &self.owner {
+            RowsOwner::Own(rows) => RowsOwner::Own(Arc::new(rows.copy())),
+            RowsOwner::Replica(_) | RowsOwner::Nowhere => RowsOwner::Nowhere,
         };
-        Self { totals: self.totals.clone(), place }
+        Self { totals: self.totals.clone(), owner }
     }
 }
 
 /// Fails unless a node stores the rows, because they would be lost.
 impl Serialize for Tables {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        match self.place {
-            Place::Replica(_) | Place::Nowhere => self.totals.serialize(serializer),
-            Place::Own(_) => Err(serde::ser::Error::custom(
+        match self.owner {
+            RowsOwner::Replica(_) | RowsOwner::Nowhere => self.totals.serialize(serializer),
+            RowsOwner::Own(_) => Err(serde::ser::Error::custom(
                 "no node stores these tables; keep one `Tables` in the state, and return it from `App::disk_tables`",
             )),
         }
@@ -304,7 +304,7 @@ impl Serialize for Tables {
 
 impl<'de> Deserialize<'de> for Tables {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        Ok(Self { totals: Totals::deserialize(deserializer)?, place: Place::Nowhere })
+        Ok(Self { totals: Totals::deserialize(deserializer)?, owner: RowsOwner::Nowhere })
     }
 }
 

@@ -140,7 +140,7 @@ const DRIVER_LAYERS: [Layers; 4] = [
     in_driver(
         "app/copies",
         &["savepoint", "standby", "steps", "pauses"],
-        &["DIGESTS_MAX", "survey"],
+        &["DIGESTS_MAX", "digest_state"],
     ),
     in_driver("app/group", &["comparison", "skips", "rejections", "registry", "keys"], &[]),
     in_driver("app/entry", &["skip_vote", "registration", "key", "format"], &[]),

@@ -22,7 +22,7 @@ use crate::codec::{CodecError, Encoding};
 use crate::sessions::Context;
 use crate::tables::rows::Rows;
 use crate::tables::{Prefetch, Tables};
-use crate::values::digest::{Rules, Summary, Survey};
+use crate::values::digest::{Digester, Rules, Summary};
 use crate::values::fidelity::Original;
 
 /// The state of any [`App`].
@@ -61,19 +61,19 @@ pub trait AnyApp: Any + Send + Sync {
     ) -> bool;
 
     /// Computes the digest by which this state is compared with other replicas.
-    fn survey(&self, rules: Rules) -> Result<Survey, CodecError>;
+    fn survey(&self, rules: Rules) -> Result<Digester, CodecError>;
 
     /// Adds this state to a digester.
-    fn add_to(&self, survey: &mut Survey) -> Result<Summary, CodecError>;
+    fn add_to(&self, digester: &mut Digester) -> Result<Summary, CodecError>;
 
     /// Adds this state to a digester, and appends it to `bytes` as MessagePack.
     #[doc(hidden)]
     fn add_and_pack(
         &self,
-        survey: &mut Survey,
+        digester: &mut Digester,
         bytes: &mut Vec<u8>,
     ) -> Result<Summary, CodecError> {
-        let summary = self.add_to(survey)?;
+        let summary = self.add_to(digester)?;
         self.append_to(Encoding::MessagePack, bytes).map(|()| summary)
     }
 
@@ -148,7 +148,7 @@ pub(super) struct Execution<'a> {
     pub(super) call: Option<Call<'a>>,
     pub(super) rows: Option<&'a Arc<Rows>>,
     /// The digester to which the response is added.
-    pub(super) survey: &'a mut Survey,
+    pub(super) digester: &'a mut Digester,
     /// Set once the command has been applied.
     pub(super) is_responding: bool,
     pub(super) response_hash: ResponseHash,
@@ -170,13 +170,13 @@ impl<'a> Execution<'a> {
         context: &'a Context,
         call: Option<Call<'a>>,
         rows: Option<&'a Arc<Rows>>,
-        survey: &'a mut Survey,
+        digester: &'a mut Digester,
     ) -> Self {
         Self {
             context,
             call,
             rows,
-            survey,
+            digester,
             is_responding: false,
             response_hash: ResponseHash::default(),
         }
@@ -185,7 +185,7 @@ impl<'a> Execution<'a> {
 
 impl ResponseHash {
     pub(super) fn of(rules: Rules, response: &impl Serialize) -> Result<Self, CodecError> {
-        Ok(Self { rules, hash: Survey::for_responses(rules).summarize(response)?.identity.whole })
+        Ok(Self { rules, hash: Digester::for_responses(rules).summarize(response)?.identity.whole })
     }
 }
 
@@ -204,7 +204,7 @@ impl AppType {
                 exchange: |one, other| mem::swap(one.typed_mut::<A>(), other.typed_mut()),
                 hash_command: |encoding, bytes| {
                     let command: A::Command = encoding.decode(bytes)?;
-                    Ok(Survey::without_paths(Rules::Fields).summarize(&command)?.identity.whole)
+                    Ok(Digester::without_paths(Rules::Fields).summarize(&command)?.identity.whole)
                 },
                 name_rows: if A::PREFETCH.is_some() { Some(name_rows::<A>) } else { None },
                 kind_of_call: |call| {
@@ -277,20 +277,20 @@ impl<A: App> AnyApp for A {
         self.timers()?.for_replica().first_ms()
     }
 
-    fn survey(&self, rules: Rules) -> Result<Survey, CodecError> {
-        Survey::of(self, rules)
+    fn survey(&self, rules: Rules) -> Result<Digester, CodecError> {
+        Digester::of(self, rules)
     }
 
-    fn add_to(&self, survey: &mut Survey) -> Result<Summary, CodecError> {
-        survey.add(0, self)
+    fn add_to(&self, digester: &mut Digester) -> Result<Summary, CodecError> {
+        digester.add(0, self)
     }
 
     fn add_and_pack(
         &self,
-        survey: &mut Survey,
+        digester: &mut Digester,
         bytes: &mut Vec<u8>,
     ) -> Result<Summary, CodecError> {
-        survey.add_and_pack(0, self, Some(bytes))
+        digester.add_and_pack(0, self, Some(bytes))
     }
 
     fn append_to(&self, encoding: Encoding, bytes: &mut Vec<u8>) -> Result<(), CodecError> {
@@ -302,14 +302,14 @@ impl<A: App> AnyApp for A {
     }
 
     fn check_encoded(&self, bytes: &[u8]) -> Result<(), CodecError> {
-        let survey = &Survey::without_paths(Rules::Fields);
-        let summary = survey.summarize(self)?;
-        let original = Original { value: self, survey, summary, encoding: A::ENCODING };
+        let digester = &Digester::without_paths(Rules::Fields);
+        let summary = digester.summarize(self)?;
+        let original = Original { value: self, digester, summary, encoding: A::ENCODING };
         original.check(&A::ENCODING.decode(bytes)?, A::ENCODING)
     }
 
     fn execute(&mut self, execution: &mut Execution<'_>) -> Result<(), CodecError> {
-        let Execution { context, call, rows, survey, is_responding, response_hash } = execution;
+        let Execution { context, call, rows, digester, is_responding, response_hash } = execution;
         let command = match call {
             Some(Call { encoding, command: bytes, unchecked, .. }) => {
                 let command = encoding.decode(bytes)?;
@@ -327,12 +327,12 @@ impl<A: App> AnyApp for A {
         *is_responding = true;
         let recorded = match call {
             Some(Call { format, responses, .. }) => {
-                encode_response::<A>(&response, context.index, survey, *format, responses)
+                encode_response::<A>(&response, context.index, digester, *format, responses)
             }
-            None => survey.add(context.index.0, &response),
+            None => digester.add(context.index.0, &response),
         };
         let summary = recorded.unwrap_or_else(|error| panic!("its response: {error}"));
-        *response_hash = ResponseHash { rules: survey.rules, hash: summary.identity.whole };
+        *response_hash = ResponseHash { rules: digester.rules, hash: summary.identity.whole };
         Ok(())
     }
 
@@ -373,9 +373,9 @@ fn name_rows<A: App>(encoding: Encoding, command: &[u8], rows: &mut Prefetch) {
 
 /// Names a command by its type, and by its variant or else its fields. No value appears in the result.
 fn kind_of<C: Serialize>(command: &C) -> Option<String> {
-    let mut survey = Survey::new(Rules::Fields);
-    survey.add(0, command).ok()?;
-    Some(survey.kind(type_name::<C>()))
+    let mut digester = Digester::new(Rules::Fields);
+    digester.add(0, command).ok()?;
+    Some(digester.kind(type_name::<C>()))
 }
 
 /// Connects a state with the rows of its replica. Panics if its tables have other contents.

@@ -14,7 +14,7 @@ use crate::outcome::Rejected;
 use crate::sessions::Head;
 use crate::sessions::client::Commands;
 use crate::values::completeness::check_kept;
-use crate::values::digest::{Digest, Rules, Summary, Survey};
+use crate::values::digest::{Digest, Digester, Rules, Summary};
 use crate::values::fidelity::Original;
 
 /// The first byte of the response to a command that panicked. Its index follows. Other responses
@@ -32,7 +32,7 @@ const LOSSY: u32 = u32::MAX;
 #[derive(Debug)]
 pub struct Prepared {
     encoded: Commands,
-    survey: Survey,
+    digester: Digester,
     pub(super) format: Format,
     /// The bytes that precede the label. Empty unless the command has a key.
     key: Vec<u8>,
@@ -42,8 +42,8 @@ impl Default for Prepared {
     /// Returns an empty buffer for a command.
     #[inline]
     fn default() -> Self {
-        let survey = Survey::without_paths(Rules::Fields);
-        Self { encoded: Commands::default(), survey, format: Format::NEWEST, key: Vec::new() }
+        let digester = Digester::without_paths(Rules::Fields);
+        Self { encoded: Commands::default(), digester, format: Format::NEWEST, key: Vec::new() }
     }
 }
 
@@ -69,12 +69,12 @@ impl Prepared {
         format: Format,
     ) -> Result<Result<(), CodecError>, CodecError> {
         self.format = format;
-        let Self { encoded, survey, .. } = self;
-        survey.clear();
+        let Self { encoded, digester, .. } = self;
+        digester.clear();
         let label = if format == Format::One { &[][..] } else { &[0; Label::BYTES] };
         let is_packed = format.always_packs(A::ENCODING);
         let (summary, encoding) = encoded.replace(label, usual_bytes::<A::Command>(), |bytes| {
-            let summary = survey.add_and_pack(0, value, is_packed.then_some(bytes))?;
+            let summary = digester.add_and_pack(0, value, is_packed.then_some(bytes))?;
             let encoding = format.encoding(A::ENCODING, &summary);
             if !is_packed {
                 bytes.reserve(summary.bytes as usize + 64);
@@ -84,10 +84,10 @@ impl Prepared {
         })?;
         if format != Format::One {
             encoded.relabel(
-                &Label { encoding, version: A::VERSION, shape: shape(&survey.digest) }.encode(),
+                &Label { encoding, version: A::VERSION, shape: shape(&digester.digest) }.encode(),
             );
         }
-        let original = Original { value, survey, summary, encoding };
+        let original = Original { value, digester, summary, encoding };
         match encoding.decode(encoded.first().1) {
             Ok(decoded) => original.check(&decoded, A::ENCODING).map(Ok),
             // The format of the group is at fault, and not the command.
@@ -146,7 +146,7 @@ impl Prepared {
     /// Returns the ids of the fields and variants that the command uses. Format 1 names none.
     #[inline]
     pub fn fields(&self) -> impl Iterator<Item = u64> {
-        self.survey.digest.used().take_while(|_| self.format != Format::One)
+        self.digester.digest.used().take_while(|_| self.format != Format::One)
     }
 
     /// Returns the command, for its session to take.
@@ -221,18 +221,18 @@ pub(super) fn panic_response(index: Index) -> Bytes {
 pub(super) fn encode_response<A: App>(
     value: &A::Response,
     index: Index,
-    survey: &mut Survey,
+    digester: &mut Digester,
     format: Format,
     buffer: &mut Vec<u8>,
 ) -> Result<Summary, CodecError> {
     let tag_at = buffer.len();
     buffer.push(0);
     let is_packed = format.always_packs(A::ENCODING);
-    let summary = survey.add_and_pack(index.0, value, is_packed.then_some(buffer))?;
+    let summary = digester.add_and_pack(index.0, value, is_packed.then_some(buffer))?;
     let mut encoding = format.encoding(A::ENCODING, &summary);
     loop {
         buffer[tag_at] = if format == Format::One { EXECUTED_IN_FORMAT_1 } else { encoding.tag() };
-        let original = Original { value, survey, summary, encoding };
+        let original = Original { value, digester, summary, encoding };
         let appended = if is_packed { Ok(()) } else { encoding.append(value, buffer) };
         let checked = appended.map(|()| match encoding.decode(&buffer[tag_at + 1..]) {
             Ok(decoded) => original.check(&decoded, A::ENCODING),
@@ -309,9 +309,9 @@ pub(super) fn check_complete<A: App>(
         return Ok(());
     }
     // In the same shape, all fields with data are still there.
-    let mut survey = Survey::without_paths(Rules::Fields);
-    survey.add(0, command)?;
-    if shape(&survey.digest) == label.shape {
+    let mut digester = Digester::without_paths(Rules::Fields);
+    digester.add(0, command)?;
+    if shape(&digester.digest) == label.shape {
         return Ok(());
     }
     check_kept(bytes, &label.encoding.encode(command)?)

@@ -46,8 +46,8 @@ use super::group::{Group, Phase};
 use crate::codec::CodecError;
 use crate::sessions::{Admission, Answer, Head, Outcome, Sessions};
 use crate::threshold::Threshold;
-use crate::values::digest::{Rules, Survey};
-use bootstrap::{First, FirstState};
+use crate::values::digest::{Digester, Rules};
+use bootstrap::{BootstrapChunks, InitialState};
 use execute::Executor;
 pub use offline::Executed;
 pub use poison::AbortNote;
@@ -73,9 +73,9 @@ pub struct Replica<A: ?Sized> {
     group: Group,
     applied: Index,
     /// The state with which this node was started.
-    first: First,
+    first: InitialState,
     /// The chunks of the group's initial state that have arrived, during the bootstrap.
-    founding: Option<FirstState>,
+    founding: Option<BootstrapChunks>,
     comparison: Comparison,
     /// The copies of the state whose digests are still to be computed, by check.
     copies: VecDeque<(Index, Rules, Box<dyn AnyApp>)>,
@@ -259,7 +259,7 @@ impl<A: ?Sized> Replica<A> {
 impl<A: AnyApp> Replica<A> {
     pub(super) fn new(mut state: A) -> Result<Self, CodecError> {
         let rows = saving::adopt(&mut state)?;
-        let first = First::of(&state)?;
+        let first = InitialState::of(&state)?;
         rows.iter().for_each(|rows| rows.set_savepoint());
         Ok(Self {
             app: Executor {
@@ -272,12 +272,12 @@ impl<A: AnyApp> Replica<A> {
                 rows,
                 state_bytes: first.bytes,
                 changed_at: Index::ZERO,
-                responses: Some(Survey::for_responses(Rules::Format2)),
-                doomed: BTreeSet::new(),
+                responses: Some(Digester::for_responses(Rules::Format2)),
+                to_reject: BTreeSet::new(),
                 complete_shapes: BTreeSet::new(),
                 rejected: 0,
                 exceeded: BTreeMap::new(),
-                aborts: None,
+                poison_watch: None,
                 skips: Skips::default(),
             },
             sessions: Sessions::default(),
@@ -401,7 +401,7 @@ impl<A: AnyApp + ?Sized> Replica<A> {
         for (_, control) in controls {
             match control {
                 Control::Reject { index } if index > reported.max(self.applied.0) => {
-                    self.app.doomed.insert(Index(index));
+                    self.app.to_reject.insert(Index(index));
                 }
                 Control::Report { node, check, .. } => {
                     let last = self.last_reported.entry(node).or_default();

@@ -28,7 +28,7 @@ use crate::sessions::Sessions;
 use crate::tables::Tables;
 use crate::tables::rows::Contents;
 use crate::tables::stream::{Destination, Incoming};
-use crate::values::digest::{Digest, Identity, Survey};
+use crate::values::digest::{Digest, Digester, Identity};
 pub(super) use capture::{Capture, Encoded};
 pub(super) use stream::later;
 
@@ -45,7 +45,7 @@ pub struct Image<A: ?Sized = dyn AnyApp> {
     pub(super) sessions: Sessions,
     pub(super) group: Group,
     pub(super) state: Box<dyn AnyApp>,
-    pub(super) survey: Survey,
+    pub(super) digester: Digester,
     pub(super) rows: Contents,
     identity: Identity,
     app: PhantomData<A>,
@@ -145,8 +145,8 @@ impl<A: ?Sized> Image<A> {
     }
 
     pub(super) fn cast<B: ?Sized>(self) -> Image<B> {
-        let Self { sessions, group, state, survey, rows, identity, .. } = self;
-        Image { sessions, group, state, survey, rows, identity, app: PhantomData }
+        let Self { sessions, group, state, digester, rows, identity, .. } = self;
+        Image { sessions, group, state, digester, rows, identity, app: PhantomData }
     }
 }
 
@@ -212,18 +212,19 @@ impl AppType {
             refuse(error.to_string(), format!("start the release that wrote it{advice}"))
         })?;
         let image = Image::of(sessions, group, state)?;
-        let survey = &image.survey;
+        let digester = &image.digester;
         // Serde has given a default to a field that a later release has removed, with its data.
         let written = digest.filter(|_| version > self.version);
-        if let Some(id) = written.and_then(|it| survey.digest.ids().find(|id| it.lacks(*id))) {
-            let problem = format!("it has removed `{}`", survey.path(id));
+        if let Some(id) = written.and_then(|it| digester.digest.ids().find(|id| it.lacks(*id))) {
+            let problem = format!("it has removed `{}`", digester.path(id));
             return Err(refuse(problem, format!("start version {version} again")));
         }
         // A later release removes a field on purpose. An earlier one loses nothing that was
         // acknowledged if it understands all commands that have led to the state.
         let may_drop = version < self.version
             || (version > self.version && image.group.version_of_commands() <= self.version);
-        if let Some((_, path)) = fields.iter().find(|(id, _)| !may_drop && survey.digest.lacks(*id))
+        if let Some((_, path)) =
+            fields.iter().find(|(id, _)| !may_drop && digester.digest.lacks(*id))
         {
             let advice = format!(
                 "start the release that wrote it, or raise `App::VERSION` above {version} to \
@@ -255,13 +256,13 @@ impl Image {
         mut state: Box<dyn AnyApp>,
     ) -> Result<Self, CodecError> {
         state.tables().into_iter().for_each(Tables::detach);
-        let mut survey = Survey::new(group.format.values().fields());
-        let identity = state.add_to(&mut survey)?.identity;
+        let mut digester = Digester::new(group.format.values().fields());
+        let identity = state.add_to(&mut digester)?.identity;
         Ok(Self {
             sessions,
             group,
             state,
-            survey,
+            digester,
             rows: Contents::default(),
             identity,
             app: PhantomData,

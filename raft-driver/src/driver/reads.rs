@@ -28,7 +28,7 @@ impl<W> Driver<W> {
         if self.is_full() {
             return refuse_all(readers.drain(..), Refusal::Overloaded, work);
         }
-        if let Some(reason) = self.read_obstacle() {
+        if let Some(reason) = self.read_refusal() {
             for waiter in readers.drain(..) {
                 let request = Request::Read(kind);
                 self.pending.add(PendingRequest { request, reason, until, waiter });

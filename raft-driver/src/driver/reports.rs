@@ -36,12 +36,12 @@ pub(super) struct Exchanges {
     round: u64,
     /// The time of the round's first requests.
     began_at: Option<Instant>,
-    answered: Vec<NodeId>,
+    replied: Vec<NodeId>,
     has_leader: bool,
     /// The last node that sent a message to this restored node, whose own members may be outdated.
     last_sender: Option<NodeId>,
     ask_at: Option<Instant>,
-    questions: Option<Questions>,
+    requests: Option<Questions>,
     /// A commit index, and the time by which it must be written.
     unwritten: Option<(Index, Instant)>,
 }
@@ -53,18 +53,18 @@ impl Exchanges {
 
     /// Returns whether the commit index is written, and every live peer has replied.
     pub(super) fn is_quiet(&self, raft: &Raft, is_live: impl Fn(NodeId) -> bool) -> bool {
-        self.unwritten.is_none() && (self.ask_at.is_none() || !self.unanswered(raft).any(is_live))
+        self.unwritten.is_none() && (self.ask_at.is_none() || !self.peers_to_ask(raft).any(is_live))
     }
 
     /// Returns the peers to ask. A restored node keeps asking those that have replied, because they
     /// may remove a member for which it waits.
-    fn unanswered(&self, raft: &Raft) -> impl Iterator<Item = NodeId> {
+    fn peers_to_ask(&self, raft: &Raft) -> impl Iterator<Item = NodeId> {
         let members = raft.membership().members().iter().map(|member| member.id);
         let awaited: Vec<_> = raft.awaited_voters().into_iter().flatten().collect();
         let is_blocked = !awaited.is_empty();
         let sender = self.last_sender.filter(|_| raft.awaited_voters().is_some());
         let others = members.chain(sender).filter(|id| *id != raft.id());
-        others.filter(move |id| is_blocked || !self.answered.contains(id)).chain(awaited)
+        others.filter(move |id| is_blocked || !self.replied.contains(id)).chain(awaited)
     }
 }
 
@@ -79,11 +79,11 @@ impl<W> Driver<W> {
             interval,
             round: 0,
             began_at: None,
-            answered: Vec::new(),
+            replied: Vec::new(),
             has_leader: false,
             last_sender: None,
             ask_at: Some(Instant(0)),
-            questions: None,
+            requests: None,
             unwritten: None,
         });
         self
@@ -91,7 +91,7 @@ impl<W> Driver<W> {
 
     /// Returns the report that must be sent now, if any.
     pub fn take_questions(&mut self) -> Option<Questions> {
-        self.exchanges.as_mut()?.questions.take()
+        self.exchanges.as_mut()?.requests.take()
     }
 
     /// Returns the knowledge if it must be stored: after all writes that were returned so far, and
@@ -112,9 +112,9 @@ impl<W> Driver<W> {
     /// Handles the reply to [`Questions`] of this driver.
     pub fn on_answer(&mut self, now: Instant, round: u64, report: &PeerReport, work: &mut Work<W>) {
         if let Some(exchanges) = self.exchanges.as_mut().filter(|it| it.round == round)
-            && !exchanges.answered.contains(&report.from())
+            && !exchanges.replied.contains(&report.from())
         {
-            exchanges.answered.push(report.from());
+            exchanges.replied.push(report.from());
         }
         self.change_core(now, work, |raft, effects| {
             raft.handle_answer(now, report, effects);
@@ -172,7 +172,7 @@ impl<W> Driver<W> {
         if let Some(exchanges) = &mut self.exchanges {
             exchanges.round += 1;
             exchanges.began_at = None;
-            exchanges.answered.clear();
+            exchanges.replied.clear();
             exchanges.ask_at = Some(now);
         }
     }
@@ -190,12 +190,12 @@ impl<W> Driver<W> {
         let (Some(exchanges), raft) = (&mut self.exchanges, &mut self.raft) else { return };
         if exchanges.ask_at.is_some_and(|at| at <= now) {
             exchanges.began_at.get_or_insert(now);
-            let to: BTreeSet<_> = exchanges.unanswered(raft).collect();
+            let to: BTreeSet<_> = exchanges.peers_to_ask(raft).collect();
             let continues = !to.is_empty() || raft.awaited_voters().is_some();
             exchanges.ask_at = continues.then_some(now + exchanges.interval);
             if !to.is_empty() {
                 let (to, round) = (to.into_iter().collect(), exchanges.round);
-                exchanges.questions = Some(Questions { to, report: raft.report(), round });
+                exchanges.requests = Some(Questions { to, report: raft.report(), round });
             }
         }
         // Under load, the next entries carry the commit index to the disk, so no write is added.

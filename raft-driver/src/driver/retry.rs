@@ -13,18 +13,18 @@ const PROPOSAL_BYTES_MAX: Threshold = Threshold { usual: 256 << 10, shrunk: 256 
 
 impl<W> Driver<W> {
     /// Returns the reason why the leader cannot take proposals now, if there is one.
-    pub(super) fn proposal_obstacle(&self) -> Option<Refusal> {
+    pub(super) fn proposal_refusal(&self) -> Option<Refusal> {
         let raft = &self.raft;
         let is_leaving =
             || raft.role() == RoleKind::Leader && !raft.membership().is_voter(raft.id());
         if raft.transferring_to().is_some() || is_leaving() || self.clock_wait.is_some() {
             return Some(Refusal::Transferring);
         }
-        self.read_obstacle()
+        self.read_refusal()
     }
 
     /// Returns the reason why the leader cannot confirm reads now, if there is one.
-    pub(super) fn read_obstacle(&self) -> Option<Refusal> {
+    pub(super) fn read_refusal(&self) -> Option<Refusal> {
         let is_there = self.raft.leader().is_some() && self.is_leader_reachable;
         (!is_there).then_some(Refusal::NotLeader { leader: None })
     }
@@ -104,7 +104,7 @@ impl<W> Driver<W> {
         }
         // Before the requests are sent, so that a refusal does not lead to an immediate retry.
         self.pending.pause(now);
-        if self.proposal_obstacle().is_some() {
+        if self.proposal_refusal().is_some() {
             return;
         }
         let (mut commands, mut bytes, mut proposers) = (Vec::new(), 0, Vec::new());

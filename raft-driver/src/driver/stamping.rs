@@ -20,7 +20,7 @@ const PAUSE_MIN: Duration = Duration::from_millis(1);
 #[derive(Debug)]
 pub(super) struct ClockWait {
     since: Instant,
-    look_at: Instant,
+    poll_at: Instant,
     held: Vec<Envelope>,
     held_bytes: usize,
 }
@@ -46,7 +46,7 @@ impl<W> Driver<W> {
     /// election, so each proposal needs this check.
     pub(super) fn begin_clock_wait(&mut self, now: Instant) {
         if self.clock_wait.is_none() && self.is_clock_waiting(now) {
-            let wait = ClockWait { since: now, look_at: now, held: Vec::new(), held_bytes: 0 };
+            let wait = ClockWait { since: now, poll_at: now, held: Vec::new(), held_bytes: 0 };
             self.clock_wait = Some(Box::new(wait));
         }
     }
@@ -98,7 +98,7 @@ impl<W> Driver<W> {
     pub(super) fn follow_up_clock(&mut self, now: Instant, work: &mut Work<W>) {
         let Some(mut wait) = self.clock_wait.take() else { return };
         if self.is_clock_waiting(now) {
-            wait.look_at = now + PAUSE_MIN.max(now.since(wait.since) / 8);
+            wait.poll_at = now + PAUSE_MIN.max(now.since(wait.since) / 8);
             self.clock_wait = Some(wait);
             return;
         }
@@ -110,6 +110,6 @@ impl<W> Driver<W> {
 
     pub(super) fn clock_deadline(&self) -> Option<Instant> {
         let wait = self.clock_wait.as_ref()?;
-        (self.holds_requests() || self.has_pending()).then_some(wait.look_at)
+        (self.holds_requests() || self.has_pending()).then_some(wait.poll_at)
     }
 }

@@ -524,7 +524,7 @@ fn the_log_is_truncated_although_no_snapshot_can_be_built_for_a_peer() {
 #[test]
 fn reports_are_sent_when_a_leader_is_lost_before_a_campaign_and_by_a_new_leader() {
     let mut scene = Scene::new();
-    // No question is repeated within this test.
+    // No request is retried within this test.
     scene.driver = scene.driver.with_reports(Duration::from_secs(60));
     let asks = |scene: &mut Scene| scene.driver.take_questions().map(|it| it.to);
     let all = Some(vec![id(2), id(3)]);

@@ -21,7 +21,7 @@ use super::note::{CLAIMS_MAX, Following, Note};
 use super::turn::Mail;
 
 /// The number of pulses for which digests may differ, because messages are in flight.
-const PATIENCE: u32 = 3;
+const MISMATCH_PULSES: u32 = 3;
 /// The maximum number of pulses between two exchanges that change nothing.
 const PAUSE_MAX: u32 = 96;
 
@@ -127,10 +127,10 @@ impl Comparison {
         self.differed += 1;
         let unchanged = self.last.filter(|(digests, _)| *digests == (theirs, own));
         let pause = unchanged.map(|(_, pause)| pause);
-        if self.differed < pause.unwrap_or(PATIENCE) {
+        if self.differed < pause.unwrap_or(MISMATCH_PULSES) {
             return false;
         }
-        let next = pause.map_or(PATIENCE, |pause| PAUSE_MAX.min(2 * pause));
+        let next = pause.map_or(MISMATCH_PULSES, |pause| PAUSE_MAX.min(2 * pause));
         *self = Self { differed: 0, last: Some(((theirs, own), next)) };
         true
     }

@@ -180,7 +180,7 @@ impl Host {
         let first = ReplicaId { group, member: self.config.id };
         match self.replica(group) {
             Some((replica, _)) => self.remove_replica(replica),
-            None if self.may_create(first).is_ok() => self.bury(first),
+            None if self.may_create(first).is_ok() => self.write_tombstone(first),
             None => {}
         }
     }
@@ -191,7 +191,7 @@ impl Host {
         self.remove(group);
         let last = ReplicaId { group, member: self.config.id.with_generation(u16::MAX) };
         if self.may_create(last).is_ok() {
-            self.bury(last);
+            self.write_tombstone(last);
         }
     }
 
@@ -237,7 +237,7 @@ impl Host {
     }
 
     /// Replies to a message for a replica that this host does not have.
-    pub(super) fn answer_absent(&mut self, to: NodeId, replica: ReplicaId, fingerprint: u64) {
+    pub(super) fn reply_absent(&mut self, to: NodeId, replica: ReplicaId, fingerprint: u64) {
         let ReplicaId { group, member } = replica;
         let other = self.slots.get(&group);
         let has_room = other.map_or(!self.is_full(), |it| it.is_founded_as(fingerprint));
@@ -304,11 +304,11 @@ impl Host {
         }
         self.on_stopped(replica);
         self.slots.remove(&replica.group);
-        self.bury(replica);
+        self.write_tombstone(replica);
         self.changes.push(ReplicaChange::Stop(replica));
     }
 
-    fn bury(&mut self, replica: ReplicaId) {
+    fn write_tombstone(&mut self, replica: ReplicaId) {
         self.tombstones.insert(replica.group, replica.member.generation());
         self.writes.push(GroupWrite { replica, change: GroupChange::Remove });
     }

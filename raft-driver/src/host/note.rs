@@ -80,9 +80,9 @@ pub(super) struct Following {
 pub(super) struct Report {
     pub(super) from: NodeId,
     pub(super) to: NodeId,
-    pub(super) is_answer: bool,
+    pub(super) is_reply: bool,
     /// The id of the request: the run of the requesting host, and the round of its replica.
-    pub(super) question: (u64, u64),
+    pub(super) request_id: (u64, u64),
     pub(super) report: Bytes,
 }
 
@@ -117,7 +117,7 @@ mod tests {
         let claims = vec![(group, Term(5))];
         let of_group = |note| Note::Group { group, fingerprint: 9, note };
         let report = Bytes::from_static(&[8]);
-        let report = Report { from: one, to: two, is_answer: true, question: (3, 4), report };
+        let report = Report { from: one, to: two, is_reply: true, request_id: (3, 4), report };
         let following = Following { first: GroupId(0), last: group, claims: claims.clone() };
         let notes: [(Note, &[u8]); 8] = [
             (Note::Pulse(Pulse { stamp, echo: Some(stamp), leading: 6 }), &[0, 3, 4, 1, 3, 4, 6]),

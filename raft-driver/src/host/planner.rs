@@ -86,7 +86,7 @@ struct Planner<'a> {
     /// The hosts that take replicas.
     targets: Vec<usize>,
     /// The hosts that take only repairs, because a replica is down on them.
-    ailing: Vec<usize>,
+    degraded: Vec<usize>,
     /// The hosts of each group's members, without those that are leaving.
     hosts: Vec<Vec<usize>>,
     /// True for each group that may still get a step.
@@ -104,13 +104,13 @@ impl<'a> Planner<'a> {
         let moving = view.groups.iter().filter(|it| it.takes_steps() && it.is_changing()).count();
         let down = view.hosts_of(|group| &group.down);
         let open = (0..view.hosts.len()).filter(|at| view.hosts[*at].is_target());
-        let (ailing, targets) = open.partition(|at| down.contains(&view.hosts[*at].id));
+        let (degraded, targets) = open.partition(|at| down.contains(&view.hosts[*at].id));
         Self {
             view,
             zones: view.hosts.iter().map(|it| numbers[&it.zone]).collect(),
             loads,
             targets,
-            ailing,
+            degraded,
             hosts,
             is_free: view.groups.iter().map(|it| it.takes_steps() && !it.is_changing()).collect(),
             moves_left: moves_max.saturating_sub(moving),
@@ -134,7 +134,7 @@ impl<'a> Planner<'a> {
                 |host: &HostView| host.state == HostState::Gone || Some(host.id) == broken;
             let from = Some(this.host_of(group, is_lost)?);
             let to = this.best_target(group, from);
-            Some((from, to.or_else(|| this.best_of(&this.ailing, group, from))?))
+            Some((from, to.or_else(|| this.best_of(&this.degraded, group, from))?))
         });
     }
 

@@ -119,7 +119,7 @@ impl Host {
     }
 
     /// Sends the pulses if they are due, and marks the peers that have timed out as lost.
-    pub(super) fn keep_pulse(&mut self, now: Instant) {
+    pub(super) fn tick_pulses(&mut self, now: Instant) {
         if now < self.pulses.next_at {
             return;
         }

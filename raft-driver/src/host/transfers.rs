@@ -22,16 +22,16 @@ pub const BUSY_PAUSE: Duration = Duration::from_millis(10);
 #[doc(alias("throttle", "semaphore"))]
 pub struct Sending<T> {
     /// The hosts that have a permit.
-    placed: BTreeSet<NodeId>,
+    permitted: BTreeSet<NodeId>,
     /// The hosts that wait for one, in order.
     turns: VecDeque<NodeId>,
-    /// The waiting transfers of each host in `placed` or `turns`.
+    /// The waiting transfers of each host in `permitted` or `turns`.
     waiting: BTreeMap<NodeId, VecDeque<T>>,
 }
 
 impl<T> Default for Sending<T> {
     fn default() -> Self {
-        Self { placed: BTreeSet::new(), turns: VecDeque::new(), waiting: BTreeMap::new() }
+        Self { permitted: BTreeSet::new(), turns: VecDeque::new(), waiting: BTreeMap::new() }
     }
 }
 
@@ -47,14 +47,14 @@ impl<T> Sending<T> {
     /// Returns a transfer that may begin. It has a permit until its host is
     /// [released](Self::release).
     pub fn grant(&mut self) -> Option<(NodeId, T)> {
-        let host = self.turns.pop_front_if(|_| self.placed.len() < TRANSFERS_MAX)?;
-        self.placed.insert(host);
+        let host = self.turns.pop_front_if(|_| self.permitted.len() < TRANSFERS_MAX)?;
+        self.permitted.insert(host);
         Some((host, self.waiting.get_mut(&host)?.pop_front()?))
     }
 
     /// Frees the permit of a host.
     pub fn release(&mut self, host: NodeId) {
-        assert!(self.placed.remove(&host), "a place is released once");
+        assert!(self.permitted.remove(&host), "a place is released once");
         if self.waiting[&host].is_empty() {
             self.waiting.remove(&host);
         } else {
@@ -69,10 +69,10 @@ impl<T> Sending<T> {
 /// its next transfer would otherwise wait until the previous one has stalled.
 #[derive(Debug)]
 #[doc(alias = "admission control")]
-pub struct Receiving<T>(Vec<Place<T>>);
+pub struct Receiving<T>(Vec<Permit<T>>);
 
 #[derive(Debug)]
-struct Place<T> {
+struct Permit<T> {
     group: GroupId,
     host: NodeId,
     term: Term,
@@ -101,13 +101,13 @@ impl<T> Receiving<T> {
     ) -> Option<Vec<T>> {
         let SnapshotOffer { from, term, transfer, .. } = *offer;
         let host = from.host();
-        let gives_way = |it: &Place<T>| {
+        let is_preempted = |it: &Permit<T>| {
             (it.group == group && it.term <= term) || now.since(it.active_at) >= STALL_TIMEOUT
         };
-        if self.0.iter().any(|it| it.group == group && !gives_way(it)) {
+        if self.0.iter().any(|it| it.group == group && !is_preempted(it)) {
             return None;
         }
-        let mut ended: Vec<_> = self.0.extract_if(.., |it| gives_way(it)).collect();
+        let mut ended: Vec<_> = self.0.extract_if(.., |it| is_preempted(it)).collect();
         if self.0.len() == TRANSFERS_MAX {
             let holder = self.0[0].host;
             if holder == host || self.0.iter().any(|it| it.host != holder) {
@@ -116,15 +116,15 @@ impl<T> Receiving<T> {
             self.0.sort_by_key(|it| it.active_at);
             ended.push(self.0.remove(0));
         }
-        self.0.push(Place { group, host, term, transfer, active_at: now, value });
+        self.0.push(Permit { group, host, term, transfer, active_at: now, value });
         Some(ended.into_iter().map(|it| it.value).collect())
     }
 
     /// Records the progress of a transfer. Returns `None` if it has no permit.
     pub fn on_chunk(&mut self, now: Instant, host: NodeId, transfer: u64) -> Option<&T> {
-        let place = self.0.iter_mut().find(|it| it.host == host && it.transfer == transfer)?;
-        place.active_at = now;
-        Some(&place.value)
+        let permit = self.0.iter_mut().find(|it| it.host == host && it.transfer == transfer)?;
+        permit.active_at = now;
+        Some(&permit.value)
     }
 
     /// Frees the permit of a transfer, if it has one.

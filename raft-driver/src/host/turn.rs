@@ -95,16 +95,16 @@ impl Host {
         driver: &mut Driver<W>,
         work: &mut Work<W>,
     ) {
-        let Report { from, to, is_answer, question, report } = note;
+        let Report { from, to, is_reply, request_id, report } = note;
         let Some(report) = PeerReport::decode(&report).filter(|it| it.from() == from) else {
             return;
         };
-        if !is_answer {
+        if !is_reply {
             let report = driver.answer(now, &report, work).encode().into();
-            let answer = Report { from: to, to: from, is_answer: true, question, report };
-            self.send_group_note(from.host(), replica.group, GroupNote::Report(answer));
-        } else if question.0 == self.pulses.run {
-            driver.on_answer(now, question.1, &report, work);
+            let reply = Report { from: to, to: from, is_reply: true, request_id, report };
+            self.send_group_note(from.host(), replica.group, GroupNote::Report(reply));
+        } else if request_id.0 == self.pulses.run {
+            driver.on_answer(now, request_id.1, &report, work);
         }
     }
 
@@ -157,7 +157,7 @@ impl Host {
 
     fn collect<W>(&mut self, replica: ReplicaId, driver: &mut Driver<W>, work: &mut Work<W>) {
         let (writes, sends) = (work.writes.drain(..), work.sends.drain(..));
-        let (knowledge, questions) = (driver.take_knowledge(), driver.take_questions());
+        let (knowledge, requests) = (driver.take_knowledge(), driver.take_questions());
         // The work of a removed replica is dropped: its tombstone is in the log already.
         let Some(slot) = self.slot(replica) else { return };
         let (group, fingerprint) = (replica.group, slot.fingerprint);
@@ -166,12 +166,12 @@ impl Host {
         let changes = writes.map(GroupChange::Write).chain(knowledge);
         self.writes.extend(changes.map(|change| GroupWrite { replica, change }));
         self.sends.extend(sends.map(|envelope| HostMessage::Raft { group, fingerprint, envelope }));
-        let Some(Questions { to, report, round }) = questions else { return };
-        let (from, question) = (replica.member, (self.pulses.run, round));
+        let Some(Questions { to, report, round }) = requests else { return };
+        let (from, request_id) = (replica.member, (self.pulses.run, round));
         let report = bytes::Bytes::from(report.encode());
         for to in to {
             if self.pulses.is_live(to) {
-                let note = Report { from, to, is_answer: false, question, report: report.clone() };
+                let note = Report { from, to, is_reply: false, request_id, report: report.clone() };
                 self.send_group_note(to.host(), group, GroupNote::Report(note));
             }
         }

@@ -23,7 +23,7 @@ const WAKING_MAX: Threshold = Threshold { usual: 128, shrunk: 2 };
 /// The number of woken replicas at which the queue waits.
 const ELECTING_MAX: Threshold = Threshold { usual: 512, shrunk: 3 };
 /// The longest wait for one of them, in heartbeat intervals. A busy group never sleeps.
-const PATIENCE: u32 = 4;
+const WAIT_HEARTBEATS: u32 = 4;
 
 #[derive(Debug)]
 pub(super) struct Waking {
@@ -101,7 +101,7 @@ impl Host {
         electing.retain(|(group, until)| {
             now < *until && self.slots.get(group).is_some_and(is_electing)
         });
-        let until = now.max(*voting_from) + PATIENCE * self.config.heartbeat_interval;
+        let until = now.max(*voting_from) + WAIT_HEARTBEATS * self.config.heartbeat_interval;
         for _ in 0..WAKING_MAX.get().min(ELECTING_MAX.get() - electing.len()) {
             let Some(replica) = self.waking.queue.pop_front() else { break };
             if let Some(slot) = self.slot(replica) {

@@ -131,9 +131,10 @@ impl Case<'_> {
     /// still return, the majority would grow, and the next loss could stop the group. So it waits.
     fn silent_voter(&self) -> Result<Option<NodeId>, Refusal> {
         let Some(limit) = self.policy.replaces_after else { return Ok(None) };
-        let has_place = |member: &&Member| member.state == MemberState::VOTER || is_awaited(member);
-        let places = self.group.members().iter().filter(has_place);
-        let silent = places.filter_map(|member| {
+        let is_voter_or_awaited =
+            |member: &&Member| member.state == MemberState::VOTER || is_awaited(member);
+        let voters = self.group.members().iter().filter(is_voter_or_awaited);
+        let silent = voters.filter_map(|member| {
             let silence = *self.liveness.silences.get(&member.id)?;
             Some((member.address == self.request.address, silence, member.id))
         });

@@ -93,9 +93,9 @@ fn open(intent: &Intent, cluster: u64, found: NodeId) -> Step {
 fn resume(intent: &Intent, log: &Log, heard: Heard<'_>, senders: Senders) -> Step {
     let lacks_address = intent.listens_as_member && log.knows != Knows::Itself;
     let needs_group = intent.has_seeds && (lacks_address || log.knows == Knows::Nobody);
-    let may_make_way = intent.has_seeds && (log.provisional.is_some() || intent.returns);
+    let may_be_superseded = intent.has_seeds && (log.provisional.is_some() || intent.returns);
     let answers = match heard {
-        Heard::NotAsked if needs_group || may_make_way => return Step::Ask,
+        Heard::NotAsked if needs_group || may_be_superseded => return Step::Ask,
         Heard::NotAsked => &[],
         Heard::Again([]) => return Step::Wait(Obstacle::Unreachable),
         Heard::First(answers) | Heard::Again(answers) => answers,
@@ -131,9 +131,9 @@ fn resume(intent: &Intent, log: &Log, heard: Heard<'_>, senders: Senders) -> Ste
 fn join(intent: &Intent, id: NodeId, old: Option<OldLog>, answers: &[Answer]) -> Step {
     // A group that has never had a leader may have been bootstrapped by mistake, so it supersedes
     // no log.
-    let makes_way = old.is_some_and(|old| old != OldLog::Keep);
+    let is_superseded = old.is_some_and(|old| old != OldLog::Keep);
     let groups =
-        answers.iter().enumerate().filter(|(_, group)| !makes_way || !group.joined.is_empty());
+        answers.iter().enumerate().filter(|(_, group)| !is_superseded || !group.joined.is_empty());
     let rank = |step: &Step| match step {
         Step::Join { answer, .. } if !answers[*answer].joined.is_empty() => 0,
         Step::Request { need: Need::Replacement | Need::Return, .. } => 1,
@@ -141,11 +141,11 @@ fn join(intent: &Intent, id: NodeId, old: Option<OldLog>, answers: &[Answer]) ->
         Step::Request { .. } | Step::Wait(_) => 3,
         _ => 4,
     };
-    let steps = groups.map(|group| place_in(intent, group, id, old));
+    let steps = groups.map(|group| step_for_group(intent, group, id, old));
     steps.min_by_key(rank).unwrap_or(Step::Wait(Obstacle::Unreachable))
 }
 
-fn place_in(
+fn step_for_group(
     intent: &Intent,
     (answer, group): (usize, &Answer),
     id: NodeId,
@@ -153,16 +153,16 @@ fn place_in(
 ) -> Step {
     let is_new_disk = old != Some(OldLog::Keep);
     let id = if is_new_disk { intent.id_in(&group.membership, id) } else { id };
-    let no_place = |need| Obstacle::NoPlace { answer, id, need };
+    let not_expected = |need| Obstacle::NoPlace { answer, id, need };
     let request = |need| Step::Request { answer, id, need };
     let step = if group.membership.was_removed(id) {
         if !(intent.auto_joins && is_new_disk) {
-            return Step::Refuse(no_place(Need::Return));
+            return Step::Refuse(not_expected(Need::Return));
         }
         request(Need::Return)
     } else if group.membership.member(id).is_none() {
         if !intent.auto_joins {
-            return Step::Wait(no_place(Need::Place));
+            return Step::Wait(not_expected(Need::Place));
         }
         request(Need::Place)
     } else if is_new_disk && is_unwanted_founding(intent, group) {
@@ -172,7 +172,7 @@ fn place_in(
     } else if intent.rejoins {
         request(Need::Replacement)
     } else {
-        Step::Refuse(no_place(Need::Replacement))
+        Step::Refuse(not_expected(Need::Replacement))
     };
     if !intent.accepts_cluster(group.cluster) || intent.is_lost_cluster(group.cluster) {
         return Step::Refuse(Obstacle::WrongCluster(group.cluster));

@@ -47,7 +47,7 @@ const COLLECT_BYTES: Threshold = Threshold { usual: 8 << 20, shrunk: 64 << 10 };
 
 /// The saved states of the replicas of a process.
 pub struct Database {
-    shared: Arc<Shared>,
+    shared: Arc<SharedStore>,
     state: Mutex<State>,
     /// Held while heads are written. Take it with [`Self::writer`], before the lock of any replica.
     writer: Mutex<Flush>,
@@ -55,7 +55,7 @@ pub struct Database {
 }
 
 /// The parts of a database that its spaces need too.
-struct Shared {
+struct SharedStore {
     store: Arc<dyn Store>,
     /// The spaces without references, whose rows can be deleted.
     garbage: Mutex<Vec<u64>>,
@@ -143,8 +143,12 @@ impl Database {
     /// The store has failed.
     pub fn open(store: Arc<dyn Store>, wake: Box<dyn Fn() + Send + Sync>) -> Result<Self, String> {
         let view = store.view()?;
-        let shared =
-            Arc::new(Shared { store, garbage: Mutex::default(), pins: Mutex::default(), wake });
+        let shared = Arc::new(SharedStore {
+            store,
+            garbage: Mutex::default(),
+            pins: Mutex::default(),
+            wake,
+        });
         let space = |number| Arc::new(Space { number, shared: Arc::clone(&shared) });
         let mut spaces = BTreeMap::new();
         let mut next = HEADS + 1;

@@ -20,7 +20,7 @@ struct TableSnapshots {
 }
 
 /// A stream that is arriving. Dropping it deletes its rows.
-struct Arrival {
+struct IncomingSnapshot {
     database: Arc<Database>,
     id: ReplicaId,
     snapshot: Snapshot,
@@ -62,7 +62,7 @@ impl SnapshotStore for TableSnapshots {
 
     fn receive_stream(&self, snapshot: &Snapshot) -> Option<Result<Box<dyn SnapshotSink>>> {
         let space = self.database.new_space();
-        Some(Ok(Box::new(Arrival {
+        Some(Ok(Box::new(IncomingSnapshot {
             database: Arc::clone(&self.database),
             id: self.id,
             snapshot: snapshot.clone(),
@@ -88,7 +88,7 @@ impl SnapshotStore for TableSnapshots {
     }
 }
 
-impl SnapshotSink for Arrival {
+impl SnapshotSink for IncomingSnapshot {
     fn offset(&self) -> u64 {
         self.offset
     }

@@ -89,7 +89,7 @@ impl Read for Outgoing {
             if self.image.by_ref().take(CHUNK_BYTES as u64).read_to_end(&mut part)? > 0 {
                 put_record(&mut chunk, &[], &part);
             } else if let Err(reason) = self.add_rows(&mut chunk) {
-                if !self.pin.as_ref().is_some_and(|pin| pin.has_given_way()) {
+                if !self.pin.as_ref().is_some_and(|pin| pin.is_abandoned()) {
                     self.rows.fail(reason.clone());
                 }
                 return Err(io::Error::other(reason));

@@ -16,9 +16,9 @@
 //! format.
 
 mod hints;
+mod location;
 mod order;
 mod parts;
-mod place;
 mod serializer;
 mod walk;
 
@@ -29,8 +29,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::codec::CodecError;
 use hints::Hints;
+use location::{Aspect, Location, mix};
 use order::Order;
-use place::{Aspect, Place, mix};
 use walk::Walk;
 pub(crate) use walk::{Identity, Summary};
 
@@ -125,7 +125,7 @@ impl Digest {
 /// Accumulates the [`Digest`] of values, with their total hashes, their size, and the paths of
 /// their fields.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Survey {
+pub(crate) struct Digester {
     pub(crate) digest: Digest,
     /// The path of each field of the digest, for messages. `None` if paths are not wanted.
     paths: Option<Vec<String>>,
@@ -147,7 +147,7 @@ pub(crate) struct Survey {
     pub(crate) bytes: u64,
 }
 
-impl Survey {
+impl Digester {
     /// Returns an empty digester that names its fields.
     pub(crate) fn new(rules: Rules) -> Self {
         Self { paths: Some(Vec::new()), ..Self::without_paths(rules) }
@@ -187,16 +187,16 @@ impl Survey {
     where
         T: Serialize + DeserializeOwned,
     {
-        let mut survey = Self::new(rules);
+        let mut digester = Self::new(rules);
         let mut order = Order::default();
-        survey.add_in_order(0, state, &mut order, None)?;
+        digester.add_in_order(0, state, &mut order, None)?;
         if let Rules::Comparison { .. } = rules
             && order.find_lists(state)
         {
-            survey = Self::new(rules);
-            survey.add_in_order(0, state, &mut order, None)?;
+            digester = Self::new(rules);
+            digester.add_in_order(0, state, &mut order, None)?;
         }
-        Ok(survey.completed())
+        Ok(digester.completed())
     }
 
     /// Adds a value. `number` tells it from the other values.
@@ -231,7 +231,7 @@ impl Survey {
     pub(crate) fn completed(mut self) -> Self {
         if let Rules::Comparison { version } = self.rules {
             let id = mix(self.structure, version.into()) >> 16 | FORMAT_IDS;
-            if let Some(at) = self.find(id, &Place::root(self.rules, 0)) {
+            if let Some(at) = self.find(id, &Location::root(self.rules, 0)) {
                 self.digest.fields[at].1 = self.whole;
             }
         }
@@ -249,7 +249,7 @@ impl Survey {
         let outermost = self.paths.iter().flatten().filter_map(|path| path.split('.').next());
         let names: BTreeSet<&str> = outermost.filter(|name| !["", "*"].contains(name)).collect();
         let names = Vec::from_iter(names).join(", ");
-        let variant = Place::root(self.rules, 0).field.wrapping_add(Aspect::Variant as u64);
+        let variant = Location::root(self.rules, 0).field.wrapping_add(Aspect::Variant as u64);
         match self.digest.sum(variant) {
             Some(_) => format!("{type_name}::{names}"),
             None if names.is_empty() => type_name.to_owned(),
@@ -278,17 +278,17 @@ impl Survey {
 
     /// Adds `hash` to the sum of a field.
     #[inline]
-    fn add_to_field(&mut self, id: u64, hash: u64, place: &Place<'_>) {
+    fn add_to_field(&mut self, id: u64, hash: u64, location: &Location<'_>) {
         match self.digest.fields.get_mut(self.hints.position(id)) {
             Some((hinted, sum)) if *hinted == id => *sum = sum.wrapping_add(hash),
             _ if self.omits_fields => {}
-            _ => self.search_and_add(id, hash, place),
+            _ => self.search_and_add(id, hash, location),
         }
     }
 
     #[inline(never)]
-    fn search_and_add(&mut self, id: u64, hash: u64, place: &Place<'_>) {
-        let Some(at) = self.find(id, place) else { return };
+    fn search_and_add(&mut self, id: u64, hash: u64, location: &Location<'_>) {
+        let Some(at) = self.find(id, location) else { return };
         self.hints.on_found(id, at);
         let (_, sum) = &mut self.digest.fields[at];
         *sum = sum.wrapping_add(hash);
@@ -298,14 +298,14 @@ impl Survey {
     /// limit. A field that was dropped never returns, because the highest id only falls. So no sum
     /// is partial.
     #[inline]
-    fn find(&mut self, id: u64, place: &Place<'_>) -> Option<usize> {
+    fn find(&mut self, id: u64, location: &Location<'_>) -> Option<usize> {
         match self.digest.position(id) {
             Ok(at) => Some(at),
-            Err(at) => self.insert(at, id, place),
+            Err(at) => self.insert(at, id, location),
         }
     }
 
-    fn insert(&mut self, at: usize, id: u64, place: &Place<'_>) -> Option<usize> {
+    fn insert(&mut self, at: usize, id: u64, location: &Location<'_>) -> Option<usize> {
         let fields_max = self.rules.fields_max();
         if at == fields_max {
             return None;
@@ -315,7 +315,7 @@ impl Survey {
             // Every replica of a host keeps several digesters with paths.
             fields.reserve_exact(1);
             paths.reserve_exact(1);
-            paths.insert(at, place.path());
+            paths.insert(at, location.path());
             paths.truncate(fields_max);
         } else if fields.len() == fields.capacity() {
             fields.reserve(USUAL_FIELDS);
@@ -329,7 +329,7 @@ impl Survey {
 /// A digest with the names of its fields, by which the simulator compares values as replicas do.
 #[derive(Clone, Debug, Default)]
 #[doc(alias("digest", "state hash", "checksum"))]
-pub struct Fingerprint(Survey);
+pub struct Fingerprint(Digester);
 
 impl Fingerprint {
     /// Returns the fingerprint of a state, in a release with this version.
@@ -340,7 +340,7 @@ impl Fingerprint {
     where
         T: Serialize + DeserializeOwned,
     {
-        Survey::of(state, Rules::Comparison { version }).map(Self)
+        Digester::of(state, Rules::Comparison { version }).map(Self)
     }
 
     /// Returns the fingerprint of a value that cannot be decoded. It ignores the order of all
@@ -349,7 +349,7 @@ impl Fingerprint {
     /// # Errors
     /// Serde cannot serialize the value.
     pub fn of_view(view: &impl Serialize) -> Result<Self, CodecError> {
-        Self::with(Survey::new(Rules::Comparison { version: 0 }), view)
+        Self::with(Digester::new(Rules::Comparison { version: 0 }), view)
     }
 
     /// Returns the fingerprint of a response, which ignores the order of lists.
@@ -357,7 +357,7 @@ impl Fingerprint {
     /// # Errors
     /// Serde cannot serialize the value.
     pub fn of_response(response: &impl Serialize, version: u32) -> Result<Self, CodecError> {
-        Self::with(Survey::for_responses(Rules::Comparison { version }), response)
+        Self::with(Digester::for_responses(Rules::Comparison { version }), response)
     }
 
     /// Returns the path of a field that both values have, and in which they differ. The path is
@@ -371,9 +371,9 @@ impl Fingerprint {
         self.0.digest == other.0.digest
     }
 
-    fn with(mut survey: Survey, value: &impl Serialize) -> Result<Self, CodecError> {
-        survey.add(0, value)?;
-        Ok(Self(survey.completed()))
+    fn with(mut digester: Digester, value: &impl Serialize) -> Result<Self, CodecError> {
+        digester.add(0, value)?;
+        Ok(Self(digester.completed()))
     }
 }
 

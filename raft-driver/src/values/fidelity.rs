@@ -7,7 +7,7 @@
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use super::digest::{Rules, Summary, Survey};
+use super::digest::{Digester, Rules, Summary};
 use crate::codec::{CodecError, Encoding};
 
 /// The initial capacity of the buffer for a row. The tables keep only a copy.
@@ -17,7 +17,7 @@ const USUAL_ROW_BYTES: usize = 512;
 pub(crate) struct Original<'a, T> {
     pub(crate) value: &'a T,
     /// The digester to which the value was added, and the summary that it returned.
-    pub(crate) survey: &'a Survey,
+    pub(crate) digester: &'a Digester,
     pub(crate) summary: Summary,
     pub(crate) encoding: Encoding,
 }
@@ -26,7 +26,7 @@ impl<T: Serialize> Original<'_, T> {
     /// Fails unless `decoded` equals the original. `own` is the encoding that the app has chosen.
     #[inline(always)]
     pub(crate) fn check(&self, decoded: &T, own: Encoding) -> Result<(), CodecError> {
-        if self.survey.summarize(decoded)?.identity == self.summary.identity {
+        if self.digester.summarize(decoded)?.identity == self.summary.identity {
             return Ok(());
         }
         Err(self.refusal(changed(&fields_of(self.value)?, &fields_of(decoded)?), own))
@@ -44,27 +44,27 @@ pub(crate) fn encode_row<T: Serialize + DeserializeOwned>(
     value: &T,
     gap: usize,
 ) -> Result<(Vec<u8>, u64), CodecError> {
-    let mut survey = Survey::for_total(Rules::Fields);
+    let mut digester = Digester::for_total(Rules::Fields);
     let mut row = Vec::with_capacity(USUAL_ROW_BYTES);
     row.resize(gap, 0);
-    let summary = survey.add_and_pack(0, value, Some(&mut row))?;
+    let summary = digester.add_and_pack(0, value, Some(&mut row))?;
     let decoded: T = Encoding::MessagePack.decode(&row[gap..])?;
-    if survey.summarize(&decoded)?.identity != summary.identity {
+    if digester.summarize(&decoded)?.identity != summary.identity {
         return Err(CodecError::new(changed(&fields_of(value)?, &fields_of(&decoded)?)));
     }
-    Ok((row, survey.total))
+    Ok((row, digester.total))
 }
 
 /// Returns the fields of a value, with their paths.
-fn fields_of(value: &impl Serialize) -> Result<Survey, CodecError> {
-    let mut survey = Survey::new(Rules::Fields);
-    survey.add(0, value)?;
-    Ok(survey)
+fn fields_of(value: &impl Serialize) -> Result<Digester, CodecError> {
+    let mut digester = Digester::new(Rules::Fields);
+    digester.add(0, value)?;
+    Ok(digester)
 }
 
 /// Describes where a decoded value differs from the original.
-pub(crate) fn changed(original: &Survey, decoded: &Survey) -> String {
-    let only_in = |one: &Survey, other: &Survey| {
+pub(crate) fn changed(original: &Digester, decoded: &Digester) -> String {
+    let only_in = |one: &Digester, other: &Digester| {
         let id = one.digest.used().find(|id| other.digest.lacks(*id))?;
         Some(one.path(id).to_owned())
     };

@@ -28,7 +28,7 @@ use crate::codec::{CodecError, Encoding};
 use crate::sessions::Context;
 use crate::tables::rows::Rows;
 use crate::threshold::Threshold;
-use crate::values::digest::{Rules, Survey};
+use crate::values::digest::{Digester, Rules};
 use copy::CheapCopy;
 
 /// The least size of steps after which a new savepoint is made.
@@ -132,7 +132,7 @@ impl Savepoint {
         self.steps.add(step, context, command);
     }
 
-    pub(crate) fn on_digest(&mut self, check: Index, digest: &Survey) {
+    pub(crate) fn on_digest(&mut self, check: Index, digest: &Digester) {
         self.checked = (check, digest.rules, digest.whole);
     }
 
@@ -179,7 +179,7 @@ impl Savepoint {
     pub(crate) fn take_offered(&mut self) {
         let Some(successor) = self.successor().take() else { return };
         if let Err(error) = successor.state.check() {
-            return warn_of(&error);
+            return warn_unsaved(&error);
         }
         let (app, encoding, bytes) = successor.state.state();
         self.bytes_max = steps_bytes_max(bytes.len()).max(BYTES_MIN);
@@ -201,7 +201,7 @@ impl Savepoint {
         if self.standby().is_none()
             && let Err(error) = self.renew_at_once(state, state_bytes)
         {
-            warn_of(&error);
+            warn_unsaved(&error);
         }
     }
 
@@ -243,7 +243,7 @@ impl Savepoint {
             }
         });
         if let Err(error) = renewed {
-            warn_of(&error);
+            warn_unsaved(&error);
             self.bytes_max *= 2;
         }
     }
@@ -251,7 +251,7 @@ impl Savepoint {
     fn renew_at_once(&mut self, state: &dyn AnyApp, state_bytes: u64) -> Result<(), CodecError> {
         if let Saved::Encoded(AppType { encoding: Encoding::Bincode, .. }, ..) = self.state {
             // That encoder has no limit of depth.
-            state.add_to(&mut Survey::without_paths(Rules::Fields))?;
+            state.add_to(&mut Digester::without_paths(Rules::Fields))?;
         }
         let mut new = Self::new(state, state_bytes, self.rows.clone())?;
         if let Saved::Encoded(.., bytes) = &new.state {
@@ -308,6 +308,6 @@ fn difference(place: String) -> CodecError {
     ))
 }
 
-fn warn_of(error: &CodecError) {
+fn warn_unsaved(error: &CodecError) {
     tracing::warn!(%error, "the state cannot be saved, so no snapshot can be taken");
 }

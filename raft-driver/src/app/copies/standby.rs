@@ -35,7 +35,7 @@ use crate::app::any::{AnyApp, AppType};
 use crate::app::contract::host::Host;
 use crate::app::snapshot::{Capture, later};
 use crate::codec::CodecError;
-use crate::values::digest::{Rules, Survey};
+use crate::values::digest::{Digester, Rules};
 use copies::Copies;
 use queue::Queue;
 
@@ -86,7 +86,7 @@ type Slot = Arc<OnceLock<Result<Bytes, CodecError>>>;
 /// A result for the replica.
 pub(crate) enum Finding {
     /// The digest at a check, with the time that it has taken.
-    Digest(Index, Option<(Survey, Duration)>),
+    Digest(Index, Option<(Digester, Duration)>),
     /// The copies differ in this way.
     Difference(String),
 }
@@ -114,7 +114,7 @@ impl Standby {
     /// queue bounded, if any.
     pub(crate) fn digest_later(&self, check: Index, rules: Rules) -> Option<Index> {
         let mut queue = self.queue();
-        let dropped = queue.make_room_for_digest();
+        let dropped = queue.drop_excess_digest();
         queue.push(Job::Digest(check, rules));
         dropped
     }
@@ -165,11 +165,12 @@ impl Standby {
         let must_wait = |queue: &mut Queue| queue.holds_back(time_max, state_bytes);
         let has_waited = must_wait(&mut queue);
         let waited = self.has_progressed.wait_while(queue, must_wait);
-        let is_neglected = !waited.unwrap_or_else(PoisonError::into_inner).has_room(0, state_bytes);
-        if is_neglected {
+        let is_over_limit =
+            !waited.unwrap_or_else(PoisonError::into_inner).has_room(0, state_bytes);
+        if is_over_limit {
             self.work(view);
         }
-        has_waited || is_neglected
+        has_waited || is_over_limit
     }
 
     /// Runs the jobs that are queued now. If one was a capture, catches up, exchanges the copies,
@@ -196,7 +197,7 @@ impl Standby {
         let mut copies = lock(&self.copies);
         let mut queue = self.queue();
         let Some(job) = queue.pop() else { return false };
-        queue.stands_still |= copies.is_encoded();
+        queue.is_paused |= copies.is_encoded();
         drop(queue);
         self.has_progressed.notify_all();
         let findings = copies.perform(job, host);
@@ -215,7 +216,7 @@ impl Standby {
         };
         let Some(exchanged) = view.with_owner(exchange) else { return false };
         let are_equal = exchanged.is_none_or(|mut copies| {
-            self.queue().stands_still = true;
+            self.queue().is_paused = true;
             self.has_progressed.notify_all();
             copies.compare()
         });

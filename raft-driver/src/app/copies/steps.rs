@@ -43,11 +43,11 @@ impl Steps {
         self.commands.len() + self.steps.len() * size_of::<(Step, Context, usize)>()
     }
 
-    /// Removes the first steps. Keeps capacity for commands of `room_bytes`.
-    pub(crate) fn remove_first(&mut self, count: usize, room_bytes: usize) {
+    /// Removes the first steps. Keeps capacity for commands of `capacity_bytes`.
+    pub(crate) fn remove_first(&mut self, count: usize, capacity_bytes: usize) {
         let bytes: usize = self.steps.drain(..count).map(|(.., len)| len).sum();
         self.commands.drain(..bytes);
-        self.commands.shrink_to(room_bytes);
+        self.commands.shrink_to(capacity_bytes);
     }
 }
 

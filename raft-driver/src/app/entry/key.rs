@@ -6,7 +6,7 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use crate::app::App;
 use crate::codec::CodecError;
-use crate::values::digest::{Rules, Survey};
+use crate::values::digest::{Digester, Rules};
 
 /// The longest key.
 const NAME_BYTES_MAX: usize = 128;
@@ -43,8 +43,8 @@ pub(crate) struct Fingerprint(pub(crate) u64, pub(crate) u64, pub(crate) u64);
 
 impl Fingerprint {
     pub(crate) fn of_command<A: App>(command: &A::Command) -> Result<Self, CodecError> {
-        let survey = Survey::of(command, Rules::Comparison { version: 0 })?;
-        Ok(Self(survey.total, survey.structure, survey.whole))
+        let digester = Digester::of(command, Rules::Comparison { version: 0 })?;
+        Ok(Self(digester.total, digester.structure, digester.whole))
     }
 
     /// Returns the fingerprint of any command that was built from this request. Bytes have no structure.

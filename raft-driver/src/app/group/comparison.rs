@@ -24,7 +24,7 @@ use kontiki_core::{Index, NodeId};
 use crate::app::entry::format::Format;
 use crate::app::entry::{Digests, Roster};
 use crate::threshold::Threshold;
-use crate::values::digest::Survey;
+use crate::values::digest::Digester;
 
 /// The number of checks whose reports are still compared.
 const CHECKS_MAX: Threshold = Threshold { usual: 16, shrunk: 3 };
@@ -115,16 +115,16 @@ pub(crate) struct Comparison {
     base: Index,
     checks: VecDeque<Check>,
     /// The result of the checks that are no longer kept.
-    earlier: Outcome,
+    earlier: Verdict,
     /// The result of all checks.
-    result: Outcome,
+    result: Verdict,
     /// The node whose state was declared to be the group's, and the index of that entry.
     forced: Option<(u64, Index)>,
     /// The first [skip](super::skips) that waits for the other members.
     open_skip: Option<Index>,
     pub(crate) naming: Naming,
     /// True for a replay outside of a node, which can fetch no state.
-    pub(crate) is_onlooker: bool,
+    pub(crate) is_offline_replay: bool,
 }
 
 /// The word for other members in messages: nodes or hosts.
@@ -146,7 +146,7 @@ impl Naming {
 }
 
 /// A standing, and the last check at which a majority agreed with this replica.
-type Outcome = (Standing, Index);
+type Verdict = (Standing, Index);
 
 /// A check entry, with this replica's digests and the reports that have followed it.
 #[derive(Debug)]
@@ -155,8 +155,8 @@ struct Check {
     /// The index of the snapshot from which this replica has started, or zero.
     base: Index,
     roster: Roster,
-    responses: Survey,
-    state: Own,
+    responses: Digester,
+    state: OwnDigest,
     /// The first report of each node. A map would take several times the memory, in every replica
     /// of a host.
     reports: Vec<(u64, Digests)>,
@@ -164,12 +164,12 @@ struct Check {
 
 /// The digest of this replica's state at a check.
 #[derive(Debug)]
-pub(crate) enum Own {
+pub(crate) enum OwnDigest {
     /// The check is old, so only its responses are compared.
     Skipped,
     /// Another thread computes it.
     Pending,
-    Taken(Survey),
+    Taken(Digester),
 }
 
 impl Comparison {
@@ -186,14 +186,20 @@ impl Comparison {
         self.base
     }
 
-    pub(crate) fn on_check(&mut self, index: Index, roster: Roster, responses: Survey, state: Own) {
+    pub(crate) fn on_check(
+        &mut self,
+        index: Index,
+        roster: Roster,
+        responses: Digester,
+        state: OwnDigest,
+    ) {
         // A check that waits for its digest is kept: it may be the only evidence of the past.
-        let is_done = |check: &Check| !matches!(check.state, Own::Pending);
+        let is_done = |check: &Check| !matches!(check.state, OwnDigest::Pending);
         if self.checks.len() >= CHECKS_MAX.get()
             && let Some(at) = self.checks.iter().position(is_done)
             && let Some(oldest) = self.checks.remove(at)
         {
-            self.earlier = oldest.judge(self.node, self.naming, self.earlier.clone());
+            self.earlier = oldest.evaluate(self.node, self.naming, self.earlier.clone());
         }
         let reports = Vec::with_capacity(roster.members().count());
         self.checks.reserve_exact(1);
@@ -201,7 +207,7 @@ impl Comparison {
         self.update();
     }
 
-    pub(crate) fn on_digest(&mut self, index: Index, state: Own) {
+    pub(crate) fn on_digest(&mut self, index: Index, state: OwnDigest) {
         if let Some(check) = self.checks.iter_mut().find(|check| check.index == index) {
             check.state = state;
             self.update();
@@ -225,10 +231,12 @@ impl Comparison {
         while self.node.is_some() && self.checks.len() > 1 {
             let oldest = &self.checks[0];
             let has_reported = |id| self.checks.iter().any(|check| check.has_report(id));
-            if matches!(oldest.state, Own::Pending) || !oldest.roster.members().all(has_reported) {
+            if matches!(oldest.state, OwnDigest::Pending)
+                || !oldest.roster.members().all(has_reported)
+            {
                 return;
             }
-            self.earlier = oldest.judge(self.node, self.naming, self.earlier.clone());
+            self.earlier = oldest.evaluate(self.node, self.naming, self.earlier.clone());
             self.checks.pop_front();
             self.checks.shrink_to_fit();
         }
@@ -251,7 +259,7 @@ impl Comparison {
 
     /// Forgets all checks, because the state of `node` is the group's from `index` on.
     pub(crate) fn force(&mut self, index: Index, node: u64) {
-        if self.is_onlooker {
+        if self.is_offline_replay {
             // A state that differs stays wrong. For any other, the next check shows whether it is the forced one.
             if !matches!(self.result.0, Standing::Diverged(_)) {
                 self.reset(index);
@@ -265,12 +273,12 @@ impl Comparison {
 
     /// Forgets all checks, because the state was replaced.
     pub(crate) fn reset(&mut self, base: Index) {
-        let Self { node, naming, is_onlooker, .. } = *self;
-        *self = Self { node, naming, is_onlooker, base, ..Self::default() };
+        let Self { node, naming, is_offline_replay, .. } = *self;
+        *self = Self { node, naming, is_offline_replay, base, ..Self::default() };
     }
 
     /// Returns the standing, and the last check at which a majority agreed with this replica.
-    pub(crate) fn result(&self) -> &Outcome {
+    pub(crate) fn result(&self) -> &Verdict {
         &self.result
     }
 
@@ -287,20 +295,23 @@ impl Comparison {
         }
     }
 
-    fn result_before(&self, end: Index) -> Outcome {
+    fn result_before(&self, end: Index) -> Verdict {
         if let Some((node, index)) = self.forced.filter(|(node, _)| Some(*node) != self.node) {
             let node = self.naming.of(node);
             let finding = format!("entry {index} made the state of {node} that of the group");
             return (Standing::Diverged(Divergence::new(finding, Remedy::Adopt)), Index::ZERO);
         }
         let checks = self.checks.iter().filter(|check| check.index < end);
-        checks
-            .fold(self.earlier.clone(), |before, check| check.judge(self.node, self.naming, before))
+        checks.fold(self.earlier.clone(), |before, check| {
+            check.evaluate(self.node, self.naming, before)
+        })
     }
 
     /// Returns whether the digest of a check up to this index is still being computed.
     pub(crate) fn is_pending(&self, last: Index) -> bool {
-        self.checks.iter().any(|check| check.index <= last && matches!(check.state, Own::Pending))
+        self.checks
+            .iter()
+            .any(|check| check.index <= last && matches!(check.state, OwnDigest::Pending))
     }
 
     /// Returns whether this replica had other digests at a check that it still keeps.
@@ -312,8 +323,8 @@ impl Comparison {
     pub(crate) fn unreported(&self) -> Option<(Index, Digests)> {
         let node = self.node?;
         let (check, state) = self.checks.iter().rev().find_map(|check| match &check.state {
-            Own::Taken(state) => Some((check, state)),
-            Own::Skipped | Own::Pending => None,
+            OwnDigest::Taken(state) => Some((check, state)),
+            OwnDigest::Skipped | OwnDigest::Pending => None,
         })?;
         let is_due = check.roster.members().any(|id| id == node) && !check.has_report(node);
         let (responses, state) = (&check.responses.digest, &state.digest);
@@ -347,9 +358,9 @@ impl Check {
     }
 
     /// Returns the standing and the last confirmed check after this check.
-    fn judge(&self, node: Option<u64>, naming: Naming, before: Outcome) -> Outcome {
+    fn evaluate(&self, node: Option<u64>, naming: Naming, before: Verdict) -> Verdict {
         let (standing, confirmed) = before;
-        if matches!(standing, Standing::Diverged(_)) || matches!(self.state, Own::Pending) {
+        if matches!(standing, Standing::Diverged(_)) || matches!(self.state, OwnDigest::Pending) {
             return (standing, confirmed);
         }
         let voters = &self.roster.voters;
@@ -361,8 +372,8 @@ impl Check {
         let own_vote = node.is_some_and(|id| voters.contains(&id) && !self.has_report(id));
         if agreeing.len() + usize::from(own_vote) >= majority {
             return match self.state {
-                Own::Taken(_) => (Standing::Sound, confirmed.max(self.index)),
-                Own::Skipped | Own::Pending => (standing, confirmed),
+                OwnDigest::Taken(_) => (Standing::Sound, confirmed.max(self.index)),
+                OwnDigest::Skipped | OwnDigest::Pending => (standing, confirmed),
             };
         }
         let found = |what: String, from: String, remedy| {
@@ -387,15 +398,15 @@ impl Check {
 
     /// Describes how a report differs from this replica.
     fn difference(&self, report: &Digests) -> Option<String> {
-        let describe = |what: &str, own: &Survey, other| {
+        let describe = |what: &str, own: &Digester, other| {
             Some(match own.path(own.digest.difference(other)?) {
                 "" => format!("this node differs in its {what}"),
                 path => format!("this node differs in `{path}` of its {what}"),
             })
         };
         let state = match &self.state {
-            Own::Taken(state) => describe("state", state, &report.state),
-            Own::Skipped | Own::Pending => None,
+            OwnDigest::Taken(state) => describe("state", state, &report.state),
+            OwnDigest::Skipped | OwnDigest::Pending => None,
         };
         state.or_else(|| describe("responses", &self.responses, &report.responses))
     }

@@ -15,10 +15,10 @@ use crate::app::group::{Founding, Group};
 use crate::app::snapshot::{Capture, Image, check_version};
 use crate::codec::CodecError;
 use crate::sessions::Outcome;
-use crate::values::digest::{Digest, Rules, Survey};
+use crate::values::digest::{Digest, Digester, Rules};
 
 /// The digests and the size of the state with which this node was started.
-pub(super) struct First {
+pub(super) struct InitialState {
     pub(super) fields: Digest,
     pub(super) bytes: u64,
     /// The hashes by which formats 2 and 3 identify an initial state.
@@ -26,20 +26,24 @@ pub(super) struct First {
     whole: u64,
 }
 
-impl First {
+impl InitialState {
     /// Computes the digests of an initial state. Fails unless it survives a round trip through a
     /// snapshot.
     pub(super) fn of(state: &dyn AnyApp) -> Result<Self, CodecError> {
         Capture::bare(None).encode(state)?.check()?;
-        let Survey { digest: fields, bytes, .. } = state.survey(Rules::Fields)?;
+        let Digester { digest: fields, bytes, .. } = state.survey(Rules::Fields)?;
         let total = state.survey(Rules::Format2)?.total;
         Ok(Self { fields, bytes, total, whole: whole(state)? })
     }
 
-    /// Returns whether `state`, whose digest is in `survey`, equals the initial state.
-    pub(super) fn equals(&self, state: &dyn AnyApp, survey: &Survey) -> Result<bool, CodecError> {
+    /// Returns whether `state`, whose digest is in `digester`, equals the initial state.
+    pub(super) fn equals(
+        &self,
+        state: &dyn AnyApp,
+        digester: &Digester,
+    ) -> Result<bool, CodecError> {
         // The sizes spare a pass over a large state.
-        Ok(survey.bytes == self.bytes && whole(state)? == self.whole)
+        Ok(digester.bytes == self.bytes && whole(state)? == self.whole)
     }
 
     fn hash(&self, format: Format) -> u64 {
@@ -52,7 +56,7 @@ fn whole(state: &dyn AnyApp) -> Result<u64, CodecError> {
 }
 
 /// The chunks of an initial state that have arrived.
-pub(super) struct FirstState {
+pub(super) struct BootstrapChunks {
     attempt: u64,
     len_bytes: u64,
     /// Empty if this node has the same state.
@@ -80,10 +84,10 @@ impl<A: AnyApp + ?Sized> Replica<A> {
         FirstPart { attempt, offset, is_last, version, state, part }: FirstPart,
     ) -> Result<Outcome, CodecError> {
         if offset == 0 {
-            self.founding = Some(FirstState { attempt, len_bytes: 0, bytes: Vec::new() });
+            self.founding = Some(BootstrapChunks { attempt, len_bytes: 0, bytes: Vec::new() });
         }
         let continues =
-            |first: &&mut FirstState| (first.attempt, first.len_bytes) == (attempt, offset);
+            |first: &&mut BootstrapChunks| (first.attempt, first.len_bytes) == (attempt, offset);
         let Some(first) = self.founding.as_mut().filter(continues) else { return Ok(IGNORED) };
         first.len_bytes += part.len() as u64;
         let is_own = state == self.first.hash(format);
@@ -95,15 +99,15 @@ impl<A: AnyApp + ?Sized> Replica<A> {
         }
         check_version(self.version(), version)?;
         if let Some(first) = self.founding.take().filter(|_| !is_own) {
-            let Image { state, survey, rows, .. } =
+            let Image { state, digester, rows, .. } =
                 self.app_type().read_with_rows(&mut Cursor::new(first.bytes), self.incoming())?;
-            self.replace_state(at, state, rows, &survey)?;
+            self.replace_state(at, state, rows, &digester)?;
             if self.app.changed_at == at {
                 tracing::info!("the group was founded with another first state; using that one");
             }
         }
         self.group = Group::new(format, version, at.0);
-        self.app.responses = Some(Survey::for_responses(format.comparison(self.version())));
+        self.app.responses = Some(Digester::for_responses(format.comparison(self.version())));
         self.founded_at = at;
         Ok(EFFECTIVE)
     }

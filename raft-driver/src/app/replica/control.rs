@@ -13,7 +13,7 @@ use crate::app::group::{Group, Phase};
 use crate::app::snapshot::check_version;
 use crate::codec::CodecError;
 use crate::sessions::Outcome;
-use crate::values::digest::Survey;
+use crate::values::digest::Digester;
 
 /// The outcomes of a control entry, which reuse those of the sessions.
 pub(super) const EFFECTIVE: Outcome = Outcome::Ticked;
@@ -85,7 +85,7 @@ impl<A: AnyApp + ?Sized> Replica<A> {
         self.group.versions.retain(|node, _| roster.members().any(|member| member == *node));
         self.checked = entry.index;
         let rules = self.group.format.values().comparison(self.version());
-        let responses = self.app.responses.replace(Survey::for_responses(rules));
+        let responses = self.app.responses.replace(Digester::for_responses(rules));
         let responses = responses.unwrap_or_default().completed();
         let state = self.take_digest(entry.index, rules);
         self.comparison.on_check(entry.index, roster, responses, state);

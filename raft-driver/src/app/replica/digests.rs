@@ -13,9 +13,9 @@ use crate::app::any::AnyApp;
 use crate::app::contract::host::Host;
 use crate::app::copies::savepoint::Savepoint;
 use crate::app::copies::standby::{Finding, Owner, OwnerLock, Standby};
-use crate::app::copies::{DIGESTS_MAX, survey};
-use crate::app::group::comparison::{Own, Remedy};
-use crate::values::digest::{Rules, Survey};
+use crate::app::copies::{DIGESTS_MAX, digest_state};
+use crate::app::group::comparison::{OwnDigest, Remedy};
+use crate::values::digest::{Digester, Rules};
 
 impl<A: AnyApp + ?Sized> Replica<A> {
     /// Returns whether the engine should call [`View::work_in_background`].
@@ -38,10 +38,10 @@ impl<A: AnyApp + ?Sized> Replica<A> {
     }
 
     /// Computes the digest of the state, or leaves that to a thread that has a copy.
-    pub(super) fn take_digest(&mut self, check: Index, rules: Rules) -> Own {
+    pub(super) fn take_digest(&mut self, check: Index, rules: Rules) -> OwnDigest {
         let reported = || self.last_reported.values();
         if reported().any(|last| *last > check) && !reported().any(|last| *last == check) {
-            return Own::Skipped;
+            return OwnDigest::Skipped;
         }
         self.app.savepoint.hand_over(Duration::ZERO);
         let dropped = if let Some(standby) = self.app.savepoint.standby() {
@@ -52,33 +52,34 @@ impl<A: AnyApp + ?Sized> Replica<A> {
             self.copies.push_back((check, rules, copy));
             dropped.map(|(check, ..)| check)
         } else {
-            let (survey, time) = self.app.pauses.measure(|| survey(self.app.state.erased(), rules));
-            return self.note_digest(check, survey, time);
+            let (digester, time) =
+                self.app.pauses.measure(|| digest_state(self.app.state.erased(), rules));
+            return self.note_digest(check, digester, time);
         };
         if let Some(dropped) = dropped {
-            self.comparison.on_digest(dropped, Own::Skipped);
+            self.comparison.on_digest(dropped, OwnDigest::Skipped);
         }
-        Own::Pending
+        OwnDigest::Pending
     }
 
-    fn note_digest(&mut self, check: Index, survey: Survey, time: Duration) -> Own {
-        self.app.savepoint.on_digest(check, &survey);
+    fn note_digest(&mut self, check: Index, digester: Digester, time: Duration) -> OwnDigest {
+        self.app.savepoint.on_digest(check, &digester);
         self.digest_times.rotate_right(1);
         self.digest_times[0] = time;
-        self.app.state_bytes = survey.bytes;
+        self.app.state_bytes = digester.bytes;
         let returned = u8::from(self.app.state.has_timers());
-        if survey.timers > returned && !mem::replace(&mut self.has_warned_of_timers, true) {
+        if digester.timers > returned && !mem::replace(&mut self.has_warned_of_timers, true) {
             tracing::warn!(
                 "the state has Timers that App::timers does not return, so they never fire; keep \
                  one Timers, and return it from that method"
             );
         }
-        Own::Taken(survey)
+        OwnDigest::Taken(digester)
     }
 
-    fn on_digest(&mut self, check: Index, digest: Option<(Survey, Duration)>) {
-        let own =
-            digest.map_or(Own::Skipped, |(survey, time)| self.note_digest(check, survey, time));
+    fn on_digest(&mut self, check: Index, digest: Option<(Digester, Duration)>) {
+        let own = digest
+            .map_or(OwnDigest::Skipped, |(digester, time)| self.note_digest(check, digester, time));
         self.comparison.on_digest(check, own);
         self.is_news = true;
     }
@@ -149,10 +150,10 @@ impl<A: AnyApp + ?Sized> View<A> {
         let taken = self.change(|it| it.copies.pop_front().zip(it.host()));
         let Some(((check, rules, copy), host)) = taken else { return };
         let start = host.now();
-        let survey = survey(&*copy, rules);
+        let digester = digest_state(&*copy, rules);
         drop(copy);
         let time = host.now().saturating_sub(start);
-        self.change(|replica| replica.on_digest(check, Some((survey, time))));
+        self.change(|replica| replica.on_digest(check, Some((digester, time))));
     }
 }
 

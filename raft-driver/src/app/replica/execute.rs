@@ -8,7 +8,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use kontiki_core::{GroupId, Index};
 
-use super::poison::Aborts;
+use super::poison::PoisonWatch;
 use crate::app::any::{AnyApp, Call, Execution, ResponseHash, Step};
 use crate::app::command::panic_response;
 use crate::app::copies::pauses::Pauses;
@@ -24,7 +24,7 @@ use crate::panics::describe;
 use crate::panics::without_panic;
 use crate::sessions::Context;
 use crate::tables::rows::Rows;
-use crate::values::digest::{Rules, Survey};
+use crate::values::digest::{Digester, Rules};
 
 /// The most shapes of commands that are remembered as complete. Others are checked each time.
 const SHAPES_MAX: usize = 1024;
@@ -43,16 +43,16 @@ pub(super) struct Executor<A: ?Sized> {
     /// The last entry that has executed a command or replaced the state.
     pub(super) changed_at: Index,
     /// The responses since the last check. `None` if some of them are unknown.
-    pub(super) responses: Option<Survey>,
+    pub(super) responses: Option<Digester>,
     /// The commands whose `Reject` was seen ahead in the log, or that this replica has promised to skip.
-    pub(super) doomed: BTreeSet<Index>,
+    pub(super) to_reject: BTreeSet<Index>,
     /// The versions and shapes of commands that this release decodes without a loss.
     pub(super) complete_shapes: BTreeSet<(u32, u32)>,
     pub(super) rejected: u64,
     /// The newest commands that have exceeded a limit of the tables. Their replicated response only says
     /// that they have panicked, as in every release.
     pub(super) exceeded: BTreeMap<Index, Rejected>,
-    pub(super) aborts: Option<Box<Aborts>>,
+    pub(super) poison_watch: Option<Box<PoisonWatch>>,
     pub(super) skips: Skips,
     /// The last field, so that its type can be erased.
     pub(super) state: A,
@@ -87,8 +87,8 @@ impl<A: AnyApp + ?Sized> Executor<A> {
         let format = label.map_or(Format::One, |_| group.format.values().max(Format::Two));
         let start = responses.len();
         let call = Call { encoding, command: bytes, unchecked, format, responses };
-        let reason = match self.run(context, Some(call))? {
-            Run::Executed(response) => {
+        let reason = match self.execute_or_roll_back(context, Some(call))? {
+            ExecutionResult::Executed(response) => {
                 match label {
                     Some(label) => group.on_command(label),
                     // It was in flight at the conversion, and needs a snapshot like those before it.
@@ -104,12 +104,12 @@ impl<A: AnyApp + ?Sized> Executor<A> {
                 self.record(Step::Command(encoding, response), context, bytes);
                 return Ok(());
             }
-            Run::Panicked => Rejected::Panicked,
+            ExecutionResult::Panicked => Rejected::Panicked,
             // Nodes of a founded group propose only labelled commands, so these bytes are junk.
-            Run::Undecodable(_) if label.is_none() && group.phase == Phase::Founded => {
+            ExecutionResult::Undecodable(_) if label.is_none() && group.phase == Phase::Founded => {
                 Rejected::Undecodable
             }
-            Run::Undecodable(error) => {
+            ExecutionResult::Undecodable(error) => {
                 let own = self.state.app_type().version;
                 return Err(undecodable(own, context.index, label, &error));
             }
@@ -139,7 +139,7 @@ impl<A: AnyApp + ?Sized> Executor<A> {
         if first_ms.is_none_or(|at_ms| u128::from(at_ms) > context.time.as_millis()) {
             return Ok(None);
         }
-        if let Run::Executed(response) = self.run(context, None)? {
+        if let ExecutionResult::Executed(response) = self.execute_or_roll_back(context, None)? {
             self.record(Step::Timer(response), context, &[]);
             return Ok(None);
         }
@@ -152,42 +152,46 @@ impl<A: AnyApp + ?Sized> Executor<A> {
     /// Executes the command of a caller, or else the first timer. Leaves the state unchanged unless it is
     /// executed.
     #[inline]
-    fn run(&mut self, context: &Context, mut call: Option<Call<'_>>) -> Result<Run, CodecError> {
+    fn execute_or_roll_back(
+        &mut self,
+        context: &Context,
+        mut call: Option<Call<'_>>,
+    ) -> Result<ExecutionResult, CodecError> {
         let index = context.index;
-        if !self.doomed.is_empty() && self.doomed.remove(&index) {
-            return Ok(Run::Panicked);
+        if !self.to_reject.is_empty() && self.to_reject.remove(&index) {
+            return Ok(ExecutionResult::Panicked);
         }
         if self.skips.get(index).is_some() {
             tracing::warn!(%index, "skipped a command at the request of an operator");
             self.skips.last = index;
-            return Ok(Run::Panicked);
+            return Ok(ExecutionResult::Panicked);
         }
-        if let Some(aborts) = &mut self.aborts {
-            aborts.on_begun(index);
+        if let Some(poison_watch) = &mut self.poison_watch {
+            poison_watch.on_begun(index);
         }
         let start = call.as_ref().map_or(0, |call| call.responses.len());
         // A panic that does not repeat has a local cause: the other nodes execute the command.
         for _ in 0..2 {
             let mut unused;
-            let survey = match &mut self.responses {
-                Some(survey) => survey,
+            let digester = match &mut self.responses {
+                Some(digester) => digester,
                 None => {
-                    unused = Survey::for_responses(Rules::Fields);
+                    unused = Digester::for_responses(Rules::Fields);
                     &mut unused
                 }
             };
             let attempt = call.as_mut().map(|call| Call { responses: call.responses, ..*call });
-            let mut execution = Execution::new(context, attempt, self.rows.as_ref(), survey);
+            let mut execution = Execution::new(context, attempt, self.rows.as_ref(), digester);
             let run = panic::catch_unwind(AssertUnwindSafe(|| self.state.execute(&mut execution)));
             let Execution { is_responding, response_hash, .. } = execution;
-            if let Some(aborts) = &mut self.aborts {
-                aborts.on_returned();
+            if let Some(poison_watch) = &mut self.poison_watch {
+                poison_watch.on_returned();
             }
             // A failure of the tables is one of this node, and says nothing about the command.
             self.rows.as_deref().map_or(Ok(()), Rows::check)?;
             match run {
-                Ok(Ok(())) => return Ok(Run::Executed(response_hash)),
-                Ok(Err(error)) => return Ok(Run::Undecodable(error)),
+                Ok(Ok(())) => return Ok(ExecutionResult::Executed(response_hash)),
+                Ok(Err(error)) => return Ok(ExecutionResult::Undecodable(error)),
                 Err(panic) => {
                     let reason = describe(&*panic);
                     let app = self.state.app_type();
@@ -212,7 +216,7 @@ impl<A: AnyApp + ?Sized> Executor<A> {
                 }
             }
         }
-        Ok(Run::Panicked)
+        Ok(ExecutionResult::Panicked)
     }
 
     #[inline(always)]
@@ -241,7 +245,7 @@ impl<A: AnyApp + ?Sized> Executor<A> {
 }
 
 /// The result of executing one command.
-enum Run {
+enum ExecutionResult {
     Executed(ResponseHash),
     Panicked,
     Undecodable(CodecError),

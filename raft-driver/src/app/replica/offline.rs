@@ -40,7 +40,7 @@ impl<A: App> Replica<A> {
 
     /// Marks this replica as an offline replay, which keeps its own state after a `Force` entry.
     pub fn become_onlooker(&mut self) {
-        self.comparison.is_onlooker = true;
+        self.comparison.is_offline_replay = true;
     }
 
     /// Returns whether this state is not the result of these entries, which end at its index. A state has the

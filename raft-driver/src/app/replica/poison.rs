@@ -26,7 +26,7 @@ pub trait AbortNote: Send + Sync {
 }
 
 /// The range of the replay in which each command is recorded before it runs.
-pub(super) struct Aborts {
+pub(super) struct PoisonWatch {
     member: u64,
     note: Box<dyn AbortNote>,
     watched: RangeInclusive<Index>,
@@ -36,7 +36,7 @@ impl<A: ?Sized> Replica<A> {
     /// Watches the replay of this member, and skips these entries. Call this before the replica sees its log.
     pub fn watch_aborts(&mut self, member: u64, note: Box<dyn AbortNote>, skipped: Vec<Index>) {
         let watched = Index::ZERO..=Index::ZERO;
-        self.app.aborts = Some(Box::new(Aborts { member, note, watched }));
+        self.app.poison_watch = Some(Box::new(PoisonWatch { member, note, watched }));
         self.app.skips = Skips::new(skipped);
     }
 
@@ -48,9 +48,10 @@ impl<A: ?Sized> Replica<A> {
 
     /// Begins the watch, once the replica has seen its log up to `last`.
     pub(super) fn begin_watch(&mut self, last: Index) {
-        if let Some(aborts) = &mut self.app.aborts {
-            let reported = self.last_reported.get(&aborts.member).copied().unwrap_or_default();
-            aborts.watched = reported..=last;
+        if let Some(poison_watch) = &mut self.app.poison_watch {
+            let reported =
+                self.last_reported.get(&poison_watch.member).copied().unwrap_or_default();
+            poison_watch.watched = reported..=last;
         }
         self.pause_watch();
     }
@@ -74,16 +75,16 @@ impl<A: ?Sized> Replica<A> {
 
     /// Pauses the watch between batches, and ends it after its last entry.
     pub(super) fn pause_watch(&mut self) {
-        let Some(aborts) = &mut self.app.aborts else { return };
-        aborts.note.pause();
-        if *aborts.watched.end() <= self.applied {
-            aborts.note.end();
-            self.app.aborts = None;
+        let Some(poison_watch) = &mut self.app.poison_watch else { return };
+        poison_watch.note.pause();
+        if *poison_watch.watched.end() <= self.applied {
+            poison_watch.note.end();
+            self.app.poison_watch = None;
         }
     }
 }
 
-impl Aborts {
+impl PoisonWatch {
     /// Notes the command that runs next, if it is watched.
     pub(super) fn on_begun(&mut self, index: Index) {
         if self.watched.contains(&index) {

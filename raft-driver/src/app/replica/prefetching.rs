@@ -21,7 +21,7 @@ impl<A: AnyApp + ?Sized> Replica<A> {
         };
         // A hint must neither abort the process, nor hide which command of a replay is the poison
         // command.
-        if cfg!(panic = "abort") || app.aborts.is_some() {
+        if cfg!(panic = "abort") || app.poison_watch.is_some() {
             return entries.len();
         }
         let mut prefetch = Prefetch::new();
@@ -31,7 +31,7 @@ impl<A: AnyApp + ?Sized> Replica<A> {
         {
             covered += 1;
             if *index > self.fetched
-                && !app.doomed.contains(index)
+                && !app.to_reject.contains(index)
                 && app.skips.get(*index).is_none()
                 && let Payload::Command(entry) = payload
                 && let Some(Command { label: Some(label), bytes, .. }) = Command::decode(entry)

@@ -39,7 +39,7 @@ impl<A: AnyApp + ?Sized> Replica<A> {
             return Err(CodecError::new("a later snapshot has arrived during the transfer".into()));
         }
         let had_diverged = !self.is_lost();
-        self.app.changed_at = applied; // Even a first state that seems equal is replaced.
+        self.app.changed_at = applied; // Even an initial state that seems equal is replaced.
         self.restore(index, image.cast())?;
         self.fetched = index;
         self.applied = applied;

@@ -37,7 +37,7 @@ struct Locked<A: ?Sized> {
     /// The number of calls of [`View::try_look`] that hold the lock. They may take long.
     reads: AtomicUsize,
     /// The number of times that [`View::look_unless_held_up`] has given up.
-    skips: AtomicUsize,
+    deferrals: AtomicUsize,
     replica: RwLock<Replica<A>>,
 }
 
@@ -85,14 +85,14 @@ impl<A: ?Sized> View<A> {
             Ok(seen) => Some(seen),
             Err(look) if self.0.reads.load(Relaxed) == 0 => Some(self.look(look)),
             Err(_) => {
-                self.0.skips.fetch_add(1, Relaxed);
+                self.0.deferrals.fetch_add(1, Relaxed);
                 None
             }
         }
     }
 
-    pub(super) fn skips(&self) -> usize {
-        self.0.skips.load(Relaxed)
+    pub(super) fn deferrals(&self) -> usize {
+        self.0.deferrals.load(Relaxed)
     }
 
     /// Changes the replica. Blocks while it is being read or changed.
@@ -152,10 +152,10 @@ impl<A: App> Runner<A> {
     pub fn new(state: A) -> Result<Self, CodecError> {
         let replica = Replica::new(state)?;
         let has_tables = replica.has_tables();
-        let locked = Locked { reads: 0.into(), skips: 0.into(), replica: RwLock::new(replica) };
+        let locked = Locked { reads: 0.into(), deferrals: 0.into(), replica: RwLock::new(replica) };
         let locked = Arc::new(locked);
         let erased: View<dyn AnyApp> = View(Arc::<Locked<A>>::clone(&locked) as _);
-        erased.introduce();
+        erased.set_weak_view();
         Ok(Self { view: View(locked), erased, has_tables, is_quick: A::IS_QUICK })
     }
 }
@@ -215,7 +215,7 @@ impl<A: AnyApp + ?Sized> StateMachine for Runner<A> {
 /// The work of a [`Runner`], which is compiled once.
 impl View<dyn AnyApp> {
     /// Gives the replica a weak reference to its own lock.
-    fn introduce(&self) {
+    fn set_weak_view(&self) {
         let mut replica = self.0.replica.write().unwrap_or_else(PoisonError::into_inner);
         replica.view = Some(WeakView(Arc::downgrade(&self.0)));
     }

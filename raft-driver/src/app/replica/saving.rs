@@ -194,9 +194,9 @@ impl<A: AnyApp + ?Sized> View<A> {
     /// Saves the state if the database keeps it, and returns the index up to which it is saved.
     pub fn save(&self) -> Option<Index> {
         loop {
-            let skips = self.skips();
+            let deferrals = self.deferrals();
             self.look(Replica::database)?.save(Saving::All);
-            if self.skips() == skips {
+            if self.deferrals() == deferrals {
                 return self.look(Replica::durable);
             }
         }

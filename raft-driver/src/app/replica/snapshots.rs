@@ -16,7 +16,7 @@ use crate::app::snapshot::{Capture, Image, later};
 use crate::codec::CodecError;
 use crate::tables::rows::Contents;
 use crate::tables::stream;
-use crate::values::digest::Survey;
+use crate::values::digest::Digester;
 
 impl<A: AnyApp + ?Sized> Replica<A> {
     /// Returns a snapshot.
@@ -86,8 +86,8 @@ impl<A: AnyApp + ?Sized> Replica<A> {
         applied: Index,
         image: Image,
     ) -> Result<(), CodecError> {
-        let Image { sessions, group, state, survey, rows, .. } = image;
-        self.replace_state(applied, state, rows, &survey)?;
+        let Image { sessions, group, state, digester, rows, .. } = image;
+        self.replace_state(applied, state, rows, &digester)?;
         self.sessions = sessions;
         self.group = group;
         self.applied = applied;
@@ -107,11 +107,11 @@ impl<A: AnyApp + ?Sized> Replica<A> {
         at: Index,
         mut state: Box<dyn AnyApp>,
         rows: Contents,
-        survey: &Survey,
+        digester: &Digester,
     ) -> Result<(), CodecError> {
         // An equal initial state is kept, with its fields that serde skips.
-        let is_kept = self.app.changed_at == Index::ZERO && self.first.equals(&*state, survey)?;
-        let new = || Savepoint::new(&*state, survey.bytes, self.app.rows.clone());
+        let is_kept = self.app.changed_at == Index::ZERO && self.first.equals(&*state, digester)?;
+        let new = || Savepoint::new(&*state, digester.bytes, self.app.rows.clone());
         let savepoint = (!is_kept).then(new).transpose()?;
         if let Some(own) = &self.app.rows {
             own.replace(rows);
@@ -123,7 +123,7 @@ impl<A: AnyApp + ?Sized> Replica<A> {
             }
             self.app.savepoint = savepoint;
             self.app.state.replace(state);
-            self.app.state_bytes = survey.bytes;
+            self.app.state_bytes = digester.bytes;
             self.app.changed_at = at;
         }
         Ok(())

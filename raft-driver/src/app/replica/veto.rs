@@ -67,7 +67,7 @@ impl<A: ?Sized> Replica<A> {
             return Some(RejectReply::Veto { executed, undecided });
         }
         let is_settled =
-            |index: &Index| *index <= self.reached() || self.app.doomed.contains(index);
+            |index: &Index| *index <= self.reached() || self.app.to_reject.contains(index);
         commands.iter().all(is_settled).then_some(RejectReply::Consent)
     }
 
@@ -75,10 +75,10 @@ impl<A: ?Sized> Replica<A> {
     /// earlier process of this node may have executed them.
     pub fn promise_to_skip(&mut self, commands: &[Index]) -> Option<RejectReply> {
         let reached = self.reached();
-        self.app.doomed.retain(|index| *index > reached);
+        self.app.to_reject.retain(|index| *index > reached);
         if self.reject_reply(commands).is_none() {
-            let free = PROMISES_MAX.saturating_sub(self.app.doomed.len());
-            self.app.doomed.extend(commands.iter().filter(|index| **index > reached).take(free));
+            let free = PROMISES_MAX.saturating_sub(self.app.to_reject.len());
+            self.app.to_reject.extend(commands.iter().filter(|index| **index > reached).take(free));
         }
         self.reject_reply(commands)
     }

@@ -16,7 +16,7 @@ use crate::codec::{CodecError, Encoding};
 use crate::panics::describe;
 use crate::sessions::Sessions;
 use crate::threshold::Threshold;
-use crate::values::digest::{Digest, Identity, Survey};
+use crate::values::digest::{Digest, Digester, Identity};
 use crate::values::fidelity::{changed, refusal};
 
 /// The size of a snapshot from which the engine [decodes](Host::decode) it.
@@ -92,26 +92,26 @@ impl Capture {
         let Self { sessions, group, first, .. } = self;
         let format = group.format.values();
         let tag = tag_of(group.format);
-        let mut survey = Survey::new(format.fields());
+        let mut digester = Digester::new(format.fields());
         let summary = match packed {
-            Some(bytes) => state.add_and_pack(&mut survey, bytes)?,
-            None => state.add_to(&mut survey)?,
+            Some(bytes) => state.add_and_pack(&mut digester, bytes)?,
+            None => state.add_to(&mut digester)?,
         };
         let app = state.app_type();
         let encoding = format.encoding(app.encoding, &summary);
         let head = if format == Format::One {
             Encoding::Bincode.encode(&sessions)?
         } else {
-            let is_changed = |id: &u64| first.sum(*id) != survey.digest.sum(*id);
-            let changed = survey.digest.used().filter(is_changed);
-            let fields = changed.map(|id| (id, survey.path(id).to_owned())).collect();
-            let digest = Some(survey.digest.clone());
+            let is_changed = |id: &u64| first.sum(*id) != digester.digest.sum(*id);
+            let changed = digester.digest.used().filter(is_changed);
+            let fields = changed.map(|id| (id, digester.path(id).to_owned())).collect();
+            let digest = Some(digester.digest.clone());
             let header = Header { version: app.version, encoding, sessions, group, fields, digest };
             let header = Encoding::MessagePack.encode(&header)?;
             let len = (header.len() as u64).to_le_bytes();
             [&MAGIC[..], &[tag], &len, &header].concat()
         };
-        Ok((head, Written { app, encoding, survey, identity: summary.identity }))
+        Ok((head, Written { app, encoding, digester, identity: summary.identity }))
     }
 }
 
@@ -119,7 +119,7 @@ impl Capture {
 struct Written {
     app: &'static AppType,
     encoding: Encoding,
-    survey: Survey,
+    digester: Digester,
     identity: Identity,
 }
 
@@ -127,7 +127,7 @@ impl Written {
     fn decode(&self, snapshot: &mut dyn Read) -> Result<Box<dyn AnyApp>, CodecError> {
         let reason = match self.app.try_read(snapshot) {
             Ok(image) if image.identity == self.identity => return Ok(image.state),
-            Ok(image) => changed(&self.survey, &image.survey),
+            Ok(image) => changed(&self.digester, &image.digester),
             Err(Unreadable::Snapshot(error)) => error.to_string(),
             Err(Unreadable::State { problem, .. }) => problem,
         };

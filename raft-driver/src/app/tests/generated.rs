@@ -100,7 +100,7 @@ fn a_value_comes_back_equal_or_is_refused() {
 fn the_bytes_are_those_of_format_2_unless_an_option_holds_nothing() {
     for_each_type(|_, choices, _| {
         let value = Any::from_choices(choices);
-        let summary = crate::values::digest::Survey::default().summarize(&value);
+        let summary = crate::values::digest::Digester::default().summarize(&value);
         if summary.is_ok_and(|it| !it.has_some_nothing) {
             let mut bytes = Vec::new();
             let writer = rmp_serde::Serializer::new(&mut bytes).with_struct_map();

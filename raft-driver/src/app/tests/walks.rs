@@ -6,7 +6,7 @@ use serde::Serializer;
 use serde::ser::{SerializeSeq, SerializeTuple};
 
 use super::*;
-use crate::values::digest::{Rules, Survey};
+use crate::values::digest::{Digester, Rules};
 use crate::values::fidelity::encode_row;
 
 const RULES: [Rules; 3] = [Rules::Format2, Rules::Fields, Rules::Comparison { version: 2 }];
@@ -55,7 +55,7 @@ fn everything() -> impl Serialize {
 
 pub(super) fn assert_same_in_one_walk(value: &impl Serialize) {
     for rules in RULES {
-        let mut one = Survey::new(rules);
+        let mut one = Digester::new(rules);
         let mut bytes = vec![7];
         let packed = one.add_and_pack(1, value, Some(&mut bytes));
         assert_eq!(
@@ -64,8 +64,8 @@ pub(super) fn assert_same_in_one_walk(value: &impl Serialize) {
         );
         assert_eq!(bytes[0], 7);
         let Ok(summary) = packed else { continue };
-        let mut two = Survey::new(rules);
-        let mut total = Survey::for_total(rules);
+        let mut two = Digester::new(rules);
+        let mut total = Digester::for_total(rules);
         for other in [two.add(1, value), two.summarize(value), total.add(1, value)] {
             assert_eq!(other.expect("hashed").identity, summary.identity);
         }
@@ -85,11 +85,12 @@ fn all_parts_have_the_bytes_of_another_writer() {
 #[test]
 fn the_digests_are_the_recorded_ones() {
     let hashes = RULES.map(|rules| {
-        let mut survey = Survey::new(rules);
+        let mut digester = Digester::new(rules);
         for number in 0..3 {
-            survey.add_and_pack(number, &everything(), Some(&mut Vec::new())).expect("encodable");
+            digester.add_and_pack(number, &everything(), Some(&mut Vec::new())).expect("encodable");
         }
-        let facts = (survey.total, survey.whole, survey.structure, survey.bytes, &survey.digest);
+        let facts =
+            (digester.total, digester.whole, digester.structure, digester.bytes, &digester.digest);
         xxhash_rust::xxh3::xxh3_64(&encode(&facts).expect("encodable"))
     });
     assert_eq!(hashes, [14539768179493677386, 2934889382872875181, 15619621485502918399]);

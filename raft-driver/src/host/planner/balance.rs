@@ -10,7 +10,7 @@ use crate::host::placement::{on_host, plan_preference};
 
 /// A search for groups that can go from hosts with many to hosts with few. It looks at each group
 /// once for each pair of hosts.
-struct Levelling {
+struct Balancer {
     /// The groups that each host may give away.
     offers: Vec<Vec<usize>>,
     /// The number of offers that were tried for each pair.
@@ -23,13 +23,13 @@ impl Planner<'_> {
             self.targets.iter().map(|at| (self.zones[*at], *at)).collect();
         self.move_each(|this, group| {
             let hosts = &this.hosts[group];
-            let crowded = hosts.iter().copied().filter(|&from| {
+            let sharing_zone = hosts.iter().copied().filter(|&from| {
                 this.in_zone(hosts, Some(from), from) > 0
                     && by_zone.values().any(|to| this.zone_gain(group, from, *to) > 0)
                     && this.may_give(group, from)
             });
             let moves =
-                crowded.filter_map(|from| Some((from, this.best_target(group, Some(from))?)));
+                sharing_zone.filter_map(|from| Some((from, this.best_target(group, Some(from))?)));
             let useful = moves.filter(|&(from, to)| {
                 this.zone_gain(group, from, to) > 0 && !this.is_avoided(group, to)
             });
@@ -38,28 +38,28 @@ impl Planner<'_> {
     }
 
     pub(super) fn balance_replicas(&mut self) {
-        let mut levelling = Levelling::new(self.loads.len());
+        let mut balancer = Balancer::new(self.loads.len());
         for (group, hosts) in self.hosts.iter().enumerate() {
             for &host in hosts.iter().filter(|host| self.may_give(group, **host)) {
-                levelling.offers[host].push(group);
+                balancer.offers[host].push(group);
             }
         }
-        while let Some((group, from, to)) = levelling.next(self, &self.loads, Self::fits_replica) {
+        while let Some((group, from, to)) = balancer.next(self, &self.loads, Self::fits_replica) {
             self.begin_move(group, Some(from), to);
         }
     }
 
     pub(super) fn balance_leaders(&mut self) {
-        let mut levelling = Levelling::new(self.loads.len());
+        let mut balancer = Balancer::new(self.loads.len());
         let mut leaders = vec![0; self.loads.len()];
         for (group, view) in self.view.groups.iter().enumerate() {
             if let Some(host) = view.preferred_leader().and_then(|it| self.view.position(it)) {
                 leaders[host] += 1;
-                levelling.offers[host].extend(self.may_give(group, host).then_some(group));
+                balancer.offers[host].extend(self.may_give(group, host).then_some(group));
             }
         }
         let fits = |this: &Self, group, _, to| this.voter(group, to).is_some();
-        while let Some((group, from, to)) = levelling.next(self, &leaders, fits) {
+        while let Some((group, from, to)) = balancer.next(self, &leaders, fits) {
             leaders[from] -= 1;
             leaders[to] += 1;
             let preferred = self.voter(group, to).expect("it fits").id;
@@ -85,7 +85,7 @@ impl Planner<'_> {
     }
 }
 
-impl Levelling {
+impl Balancer {
     fn new(hosts: usize) -> Self {
         Self { offers: vec![Vec::new(); hosts], tried: BTreeMap::new() }
     }

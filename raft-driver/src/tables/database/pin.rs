@@ -39,7 +39,7 @@ struct State {
     old: Option<Arc<Space>>,
     /// The last key that will not be read again.
     passed: Option<Blob>,
-    has_given_way: bool,
+    is_abandoned: bool,
 }
 
 /// A short view of the stored rows of a state.
@@ -73,7 +73,7 @@ impl Pin {
     pub(crate) fn view(&self) -> Result<RowsView, String> {
         // The lock keeps a checkpoint from abandoning the pin before the view is taken.
         let state = lock(&self.state);
-        if state.has_given_way {
+        if state.is_abandoned {
             return Err(format!(
                 "reading the tables was abandoned to keep {} bytes of the disk free; make room, or \
                  write less meanwhile",
@@ -88,17 +88,17 @@ impl Pin {
     /// Notes that the rows up to this key will not be read again.
     pub(crate) fn pass(&self, key: Option<Blob>) {
         lock(&self.state).passed = key;
-        self.give_way_unless_room_for(0);
+        self.abandon_unless_space_for(0);
     }
 
-    pub(crate) fn has_given_way(&self) -> bool {
-        lock(&self.state).has_given_way
+    pub(crate) fn is_abandoned(&self) -> bool {
+        lock(&self.state).is_abandoned
     }
 
-    fn give_way_unless_room_for(&self, bytes: usize) {
+    fn abandon_unless_space_for(&self, bytes: usize) {
         let free = self.space.shared.store.free_bytes();
         if free.is_some_and(|free| free < self.reserve_bytes + bytes as u64) {
-            *lock(&self.state) = State { has_given_way: true, ..State::default() };
+            *lock(&self.state) = State { is_abandoned: true, ..State::default() };
         }
     }
 }
@@ -163,7 +163,7 @@ impl Database {
         versions: &mut OldVersions,
     ) -> Result<(), String> {
         let mut state = lock(&pin.state);
-        if state.has_given_way {
+        if state.is_abandoned {
             return Ok(());
         }
         let old = Arc::clone(state.old.get_or_insert_with(|| self.new_space()));
@@ -188,8 +188,8 @@ impl Database {
                     Some(_) | None => {}
                 }
             }
-            pin.give_way_unless_room_for(versions.added_bytes);
-            if pin.has_given_way() {
+            pin.abandon_unless_space_for(versions.added_bytes);
+            if pin.is_abandoned() {
                 versions.added.truncate(earlier.0);
                 versions.added_bytes = earlier.1;
                 break;

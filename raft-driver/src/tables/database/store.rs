@@ -3,7 +3,7 @@
 use std::ops::Range;
 use std::sync::Arc;
 
-use super::Shared;
+use super::SharedStore;
 use crate::tables::rows::Blob;
 
 /// Contains every key of a space, because each begins with the length of a short name.
@@ -70,7 +70,7 @@ pub enum Direction {
 /// The space of one state. Its rows are deleted once no head, replica or transfer holds it.
 pub(crate) struct Space {
     pub(super) number: u64,
-    pub(super) shared: Arc<Shared>,
+    pub(super) shared: Arc<SharedStore>,
 }
 
 #[derive(Clone)]

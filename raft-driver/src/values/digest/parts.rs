@@ -6,8 +6,8 @@ use std::any::type_name;
 use serde::ser::{self, Serialize};
 
 use super::Rules;
+use super::location::{Aspect, Location, hash_name, mix};
 use super::order::Meaning;
-use super::place::{Aspect, Place, hash_name, mix};
 use super::serializer::{Visited, Visitor};
 use super::walk::{Kind, Shape, Walk, Whole};
 use crate::codec::CodecError;
@@ -44,7 +44,7 @@ impl<'a, 'w, const HAS_SUMS: bool> Sequence<'a, 'w, HAS_SUMS> {
         whole: Visitor<'a, 'w, HAS_SUMS>,
         len: Option<usize>,
     ) -> Result<Self, CodecError> {
-        whole.walk.descend(whole.place)?;
+        whole.walk.descend(whole.location)?;
         let len = whole.walk.begin(Collection::Array, len)?;
         let meaning = whole.walk.order.meaning(whole.walk.rules, whole.type_name);
         Ok(Self { whole, len, meaning, count: 0, first: 0, sum: Sum::default() })
@@ -58,18 +58,18 @@ impl<const HAS_SUMS: bool> ser::SerializeSeq for Sequence<'_, '_, HAS_SUMS> {
     #[inline]
     fn serialize_element<T: Serialize + ?Sized>(&mut self, value: &T) -> Done {
         self.count += 1;
-        let Visitor { walk, place, .. } = &mut self.whole;
+        let Visitor { walk, location, .. } = &mut self.whole;
         let (rule, key, position) = match (self.meaning, walk.rules) {
             (Meaning::List, Rules::Comparison { .. }) => (IN_ORDER, self.count, self.count),
             (Meaning::List, _) => (0, self.count, self.count),
             (Meaning::TestedList, _) => {
-                walk.add_to_structure(place, Shape::Position);
+                walk.add_to_structure(location, Shape::Position);
                 (0, 0, self.count)
             }
             (Meaning::Set | Meaning::Unknown, _) => (0, 0, 0),
         };
-        let place = if HAS_SUMS { place.element(rule, key) } else { place.unhashed("*") };
-        let element = walk.visit(&place, value)?;
+        let location = if HAS_SUMS { location.element(rule, key) } else { location.unhashed("*") };
+        let element = walk.visit(&location, value)?;
         self.sum.add(position, element);
         if self.count == 1 {
             self.first = element;
@@ -116,7 +116,7 @@ impl<'a, 'w, const HAS_SUMS: bool> Entries<'a, 'w, HAS_SUMS> {
             whole.add(Aspect::Keys, 0);
         }
         let sum = Sum::default();
-        whole.walk.descend(whole.place)?;
+        whole.walk.descend(whole.location)?;
         let len = whole.walk.begin(Collection::Map, len)?;
         Ok(Self {
             whole,
@@ -146,14 +146,14 @@ impl<const HAS_SUMS: bool> ser::SerializeMap for Entries<'_, '_, HAS_SUMS> {
     fn serialize_value<T: Serialize + ?Sized>(&mut self, value: &T) -> Done {
         self.count += 1;
         let [key_sum, key] = self.key;
-        let place = if self.is_key_a_name {
-            self.whole.place.named("?", key_sum)
+        let location = if self.is_key_a_name {
+            self.whole.location.named("?", key_sum)
         } else {
             self.kind = Kind::Map;
             self.whole.add(Aspect::Keys, key_sum | 1);
-            self.whole.place.element(0, key_sum)
+            self.whole.location.element(0, key_sum)
         };
-        self.sum.add(key, self.whole.walk.visit(&place, value)?);
+        self.sum.add(key, self.whole.walk.visit(&location, value)?);
         Ok(())
     }
 
@@ -167,7 +167,7 @@ impl<const HAS_SUMS: bool> ser::SerializeMap for Entries<'_, '_, HAS_SUMS> {
 pub(super) struct Fields<'a, 'w, const HAS_SUMS: bool> {
     walk: &'a mut Walk<'w, HAS_SUMS>,
     /// The location of the value, or of its variant.
-    place: Place<'a>,
+    location: Location<'a>,
     /// The hash of the name of the variant, or else the kind.
     label: u64,
     kind: Kind,
@@ -181,21 +181,21 @@ impl<'a, 'w, const HAS_SUMS: bool> Fields<'a, 'w, HAS_SUMS> {
     /// Begins `len` fields. A variant is given as its name and the hash of that name.
     #[inline]
     pub(super) fn new(
-        Visitor { walk, place, .. }: Visitor<'a, 'w, HAS_SUMS>,
+        Visitor { walk, location, .. }: Visitor<'a, 'w, HAS_SUMS>,
         variant: Option<(&'static str, u64)>,
         collection: Collection,
         len: usize,
     ) -> Result<Self, CodecError> {
-        walk.descend(place)?;
+        walk.descend(location)?;
         walk.begin(collection, Some(len))?;
         let kind = match (variant, collection) {
             (Some(_), _) => Kind::Text,
             (None, Collection::Array) => Kind::Sequence,
             (None, Collection::Map) => Kind::Neutral,
         };
-        let place = variant.map_or(*place, |(name, hash)| place.named(name, hash));
+        let location = variant.map_or(*location, |(name, hash)| location.named(name, hash));
         let label = variant.map_or(kind as u64, |(_, hash)| hash);
-        Ok(Self { walk, place, label, kind, collection, len, count: 0, sum: Sum::default() })
+        Ok(Self { walk, location, label, kind, collection, len, count: 0, sum: Sum::default() })
     }
 
     #[inline]
@@ -207,21 +207,21 @@ impl<'a, 'w, const HAS_SUMS: bool> Fields<'a, 'w, HAS_SUMS> {
 
     #[inline]
     fn field<T: Serialize + ?Sized>(&mut self, name: &'static str, hash: u64, value: &T) -> Done {
-        let Self { walk, place, .. } = self;
-        let place = if HAS_SUMS { place.named(name, hash) } else { place.unhashed(name) };
-        self.sum.add(hash, walk.visit(&place, value)?);
+        let Self { walk, location, .. } = self;
+        let location = if HAS_SUMS { location.named(name, hash) } else { location.unhashed(name) };
+        self.sum.add(hash, walk.visit(&location, value)?);
         self.count += 1;
         Ok(())
     }
 
     /// Records a field that `skip_serializing_if` leaves out as empty.
     fn skipped(&mut self, name: &'static str) {
-        let place = &self.place.named(name, hash_name(name));
+        let location = &self.location.named(name, hash_name(name));
         for aspect in [Aspect::Presence, Aspect::Length, Aspect::Keys] {
-            self.walk.add_aspect(place, aspect, 0);
+            self.walk.add_aspect(location, aspect, 0);
         }
-        self.walk.add_kind(place, Kind::Neutral);
-        self.walk.add_detail(place, Aspect::Skipped, 1);
+        self.walk.add_kind(location, Kind::Neutral);
+        self.walk.add_detail(location, Aspect::Skipped, 1);
     }
 }
 

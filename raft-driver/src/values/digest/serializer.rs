@@ -7,8 +7,8 @@ use serde::ser::{self, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::Rules;
+use super::location::{Aspect, Location, hash_name, mix};
 use super::parts::{Entries, Fields, Sequence};
-use super::place::{Aspect, Place, hash_name, mix};
 use super::walk::{Kind, Shape, Walk, Whole};
 use crate::codec::packer::{Collection, EXTENSION_NAME, Length, somes};
 use crate::codec::{CodecError, extension_pair, read_ahead};
@@ -18,7 +18,7 @@ pub(super) type Visited = Result<Whole, CodecError>;
 
 pub(super) struct Visitor<'a, 'w, const HAS_SUMS: bool> {
     pub(super) walk: &'a mut Walk<'w, HAS_SUMS>,
-    pub(super) place: &'a Place<'a>,
+    pub(super) location: &'a Location<'a>,
     pub(super) type_name: &'static str,
     /// The number of `Some`s directly around the value.
     somes: u64,
@@ -39,15 +39,15 @@ impl<'a, 'w, const HAS_SUMS: bool> Visitor<'a, 'w, HAS_SUMS> {
     #[inline]
     pub(super) fn new(
         walk: &'a mut Walk<'w, HAS_SUMS>,
-        place: &'a Place<'a>,
+        location: &'a Location<'a>,
         type_name: &'static str,
     ) -> Self {
-        Self { walk, place, type_name, somes: 0 }
+        Self { walk, location, type_name, somes: 0 }
     }
 
     #[inline]
     pub(super) fn add(&mut self, aspect: Aspect, value: u64) {
-        self.walk.add_aspect(self.place, aspect, value);
+        self.walk.add_aspect(self.location, aspect, value);
     }
 
     /// Adds a scalar, which is empty if `value` is zero.
@@ -101,7 +101,7 @@ impl<'a, 'w, const HAS_SUMS: bool> Visitor<'a, 'w, HAS_SUMS> {
         self.add(Aspect::Presence, count);
         self.walk.note_type(mix(Aspect::Presence as u64, count));
         if self.somes > 0 {
-            self.walk.add_detail(self.place, Aspect::InnerPresence, count * self.somes);
+            self.walk.add_detail(self.location, Aspect::InnerPresence, count * self.somes);
         }
     }
 
@@ -115,9 +115,9 @@ impl<'a, 'w, const HAS_SUMS: bool> Visitor<'a, 'w, HAS_SUMS> {
         let hash = hash_name(name);
         self.add(Aspect::Variant, hash);
         // The variant has a field of its own too, so that the fields of a command name it.
-        let place = self.place.named(name, hash);
-        self.walk.add_to_field(place.field, place.exact, &place);
-        self.walk.add_to_structure(self.place, Shape::Variant);
+        let location = self.location.named(name, hash);
+        self.walk.add_to_field(location.field, location.exact, &location);
+        self.walk.add_to_structure(self.location, Shape::Variant);
         self.walk.summary.bytes += 1;
         self.walk.note_type(hash_name(owner));
         hash
@@ -150,7 +150,7 @@ impl<'a, 'w, const HAS_SUMS: bool> Visitor<'a, 'w, HAS_SUMS> {
         owner: &str,
         name: &'static str,
     ) -> Result<u64, CodecError> {
-        self.walk.descend(self.place)?;
+        self.walk.descend(self.location)?;
         self.walk.try_pack(|packer| packer.variant(name))?;
         Ok(self.variant(owner, name))
     }
@@ -308,7 +308,7 @@ impl<'a, 'w, const HAS_SUMS: bool> ser::Serializer for Visitor<'a, 'w, HAS_SUMS>
         value: &T,
     ) -> Visited {
         let name = self.variant_with_contents(owner, variant)?;
-        let contents = self.walk.visit(&self.place.named(variant, name), value)?;
+        let contents = self.walk.visit(&self.location.named(variant, name), value)?;
         Ok(Whole { hash: mix(name, contents), kind: Kind::Text })
     }
 

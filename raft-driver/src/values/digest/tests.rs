@@ -142,14 +142,15 @@ fn the_keys_of_a_flattened_map_are_data() {
     let open = |count, keys| Open { count, rest: (0..keys).map(|n| (n.to_string(), n)).collect() };
     assert!(difference(&open(1, 50_000), &open(2, 50_000)).is_some_and(|path| path == "?"));
     assert!(difference(&open(1, 0), &open(1, 1)).is_some());
-    let fields = Survey::of(&open(1, 5000), Rules::Fields).expect("serializable");
+    let fields = Digester::of(&open(1, 5000), Rules::Fields).expect("serializable");
     assert_eq!(fields.digest.ids().count(), 3);
 }
 
 #[test]
 fn sums_of_different_rules_are_not_compared() {
-    let survey = |list: [u8; 2], rules| Survey::of(&list.to_vec(), rules).expect("serializable");
-    let (old, new) = (survey([1, 2], Rules::Format2), survey([3, 4], RULES));
+    let digester =
+        |list: [u8; 2], rules| Digester::of(&list.to_vec(), rules).expect("serializable");
+    let (old, new) = (digester([1, 2], Rules::Format2), digester([3, 4], RULES));
     assert!(old.digest.ids().all(|id| new.digest.sum(id).is_none()));
     assert_eq!(difference(&vec![1, 2], &BTreeSet::from([1, 2])), None);
     assert_eq!(difference(&vec![1_u8, 2], &bytes::Bytes::from_static(&[1, 2])), None);
@@ -227,7 +228,7 @@ fn a_digest_has_a_limited_number_of_fields_and_still_covers_all() {
         let value = number + u64::from(number == odd);
         Tree { value, left: child(2 * number), right: child(2 * number + 1) }
     }
-    let digest = Survey::of(&tree(1, 0), RULES).expect("serializable").digest;
+    let digest = Digester::of(&tree(1, 0), RULES).expect("serializable").digest;
     assert_eq!(digest.fields.len(), RULES.fields_max());
     for odd in 500..512 {
         assert!(difference(&tree(1, 0), &tree(1, odd)).is_some(), "{odd}");
@@ -239,9 +240,9 @@ fn the_hashes_are_a_stable_format() {
     let list = vec![Some(1.5)];
     let value =
         (BTreeMap::from([("a".to_owned(), list)]), Ok::<_, ()>(-7), u128::MAX, json!([true]));
-    let survey = |rules| Survey::of(&value, rules).expect("serializable");
-    assert_eq!(survey(Rules::Format2).total, 10599997884604503226);
-    let Survey { total, whole, structure, .. } = survey(RULES);
+    let digester = |rules| Digester::of(&value, rules).expect("serializable");
+    assert_eq!(digester(Rules::Format2).total, 10599997884604503226);
+    let Digester { total, whole, structure, .. } = digester(RULES);
     assert_eq!(
         [total, whole, structure],
         [14360229477537032030, 13756784740015959035, 7720101293336743100]

@@ -6,10 +6,10 @@ use std::any::type_name;
 
 use serde::Serialize;
 
+use super::location::{Aspect, Location, mix};
 use super::order::Order;
-use super::place::{Aspect, Place, mix};
 use super::serializer::Visitor;
-use super::{Rules, Survey};
+use super::{Digester, Rules};
 use crate::codec::CodecError;
 use crate::codec::packer::{Collection, Length, Packer};
 use crate::codec::stack::{Stack, too_deep};
@@ -72,7 +72,7 @@ pub(super) struct Walk<'a, const HAS_SUMS: bool> {
     pub(super) order: &'a mut Order,
     pub(super) summary: Summary,
     /// The destination of the sums.
-    survey: Option<&'a mut Survey>,
+    digester: Option<&'a mut Digester>,
     /// True if there is a digester, and its rules are those of a comparison.
     is_compared: bool,
     /// The destination of the bytes. Without one, the value is only hashed.
@@ -88,13 +88,13 @@ impl<'a> Walk<'a, true> {
     pub(super) fn add<T: Serialize>(
         value: &T,
         number: u64,
-        survey: &'a mut Survey,
+        digester: &'a mut Digester,
         order: &'a mut Order,
         bytes: Option<&'a mut Vec<u8>>,
     ) -> Result<Summary, CodecError> {
-        let mut walk = Self::new(survey.rules, order);
-        walk.is_compared = matches!(survey.rules, Rules::Comparison { .. });
-        walk.survey = Some(survey);
+        let mut walk = Self::new(digester.rules, order);
+        walk.is_compared = matches!(digester.rules, Rules::Comparison { .. });
+        walk.digester = Some(digester);
         walk.packer = bytes.map(Packer::new);
         walk.run(value, number)
     }
@@ -118,7 +118,7 @@ impl<'a, const HAS_SUMS: bool> Walk<'a, HAS_SUMS> {
             rules,
             order,
             summary: Summary::default(),
-            survey: None,
+            digester: None,
             is_compared: false,
             packer: None,
             key: None,
@@ -128,14 +128,14 @@ impl<'a, const HAS_SUMS: bool> Walk<'a, HAS_SUMS> {
 
     #[inline(always)]
     fn run<T: Serialize>(&mut self, value: &T, number: u64) -> Result<Summary, CodecError> {
-        self.summary.identity.whole = self.visit(&Place::root(self.rules, number), value)?;
+        self.summary.identity.whole = self.visit(&Location::root(self.rules, number), value)?;
         Ok(self.summary)
     }
 
     /// Fails if the stack has no space for the parts of the value at this location.
     #[inline]
-    pub(super) fn descend(&self, place: &Place<'_>) -> Result<(), CodecError> {
-        if self.stack.is_spent() { Err(too_deep_at(place)) } else { Ok(()) }
+    pub(super) fn descend(&self, location: &Location<'_>) -> Result<(), CodecError> {
+        if self.stack.is_spent() { Err(too_deep_at(location)) } else { Ok(()) }
     }
 
     /// Visits a part, and returns its hash as a whole. Its parent must have called [`descend`](Self::descend).
@@ -143,25 +143,29 @@ impl<'a, const HAS_SUMS: bool> Walk<'a, HAS_SUMS> {
     #[cfg_attr(not(debug_assertions), inline(always))]
     pub(super) fn visit<T: Serialize + ?Sized>(
         &mut self,
-        place: &Place<'_>,
+        location: &Location<'_>,
         value: &T,
     ) -> Result<u64, CodecError> {
-        let Whole { hash, kind } = value.serialize(Visitor::new(self, place, type_name::<T>()))?;
+        let Whole { hash, kind } =
+            value.serialize(Visitor::new(self, location, type_name::<T>()))?;
         if HAS_SUMS && self.is_compared {
-            self.add_part(place, kind);
+            self.add_part(location, kind);
         }
         Ok(hash)
     }
 
     #[inline]
-    fn add_part(&mut self, place: &Place<'_>, kind: Kind) {
-        self.add_to_structure(place, if kind == Kind::Bytes { Shape::Bytes } else { Shape::Part });
-        self.add_kind(place, kind);
+    fn add_part(&mut self, location: &Location<'_>, kind: Kind) {
+        self.add_to_structure(
+            location,
+            if kind == Kind::Bytes { Shape::Bytes } else { Shape::Part },
+        );
+        self.add_kind(location, kind);
     }
 
     #[inline(always)]
-    fn survey(&mut self) -> Option<&mut Survey> {
-        if HAS_SUMS { self.survey.as_deref_mut() } else { None }
+    fn digester(&mut self) -> Option<&mut Digester> {
+        if HAS_SUMS { self.digester.as_deref_mut() } else { None }
     }
 
     /// Writes an item, if this walk encodes.
@@ -202,7 +206,7 @@ impl<'a, const HAS_SUMS: bool> Walk<'a, HAS_SUMS> {
         key: &T,
     ) -> Result<[u64; 2], CodecError> {
         let outer = self.key.replace(0);
-        let whole = self.visit(&Place::root(self.rules, 0), key)?;
+        let whole = self.visit(&Location::root(self.rules, 0), key)?;
         Ok([std::mem::replace(&mut self.key, outer).unwrap_or_default(), whole])
     }
 
@@ -213,70 +217,70 @@ impl<'a, const HAS_SUMS: bool> Walk<'a, HAS_SUMS> {
     }
 
     pub(super) fn note_timers(&mut self) {
-        if let Some(survey) = self.survey() {
-            survey.timers = survey.timers.saturating_add(1);
+        if let Some(digester) = self.digester() {
+            digester.timers = digester.timers.saturating_add(1);
         }
     }
 
     #[inline]
-    pub(super) fn add_to_structure(&mut self, place: &Place<'_>, shape: Shape) {
-        if let Some(survey) = self.survey() {
-            survey.structure = survey.structure.wrapping_add(mix(place.field, shape as u64));
+    pub(super) fn add_to_structure(&mut self, location: &Location<'_>, shape: Shape) {
+        if let Some(digester) = self.digester() {
+            digester.structure = digester.structure.wrapping_add(mix(location.field, shape as u64));
         }
     }
 
     /// Adds the kind of a value. A release with another version may give a field another type.
     #[inline]
-    pub(super) fn add_kind(&mut self, place: &Place<'_>, kind: Kind) {
+    pub(super) fn add_kind(&mut self, location: &Location<'_>, kind: Kind) {
         if let Rules::Comparison { version } = self.rules
             && kind != Kind::Bytes
             && self.key.is_none()
         {
-            self.add_value(place, Aspect::Kind as u64 + u64::from(version), kind as u64);
+            self.add_value(location, Aspect::Kind as u64 + u64::from(version), kind as u64);
         }
     }
 
     /// Adds one aspect of a value. Zero is empty.
     #[inline]
-    pub(super) fn add_aspect(&mut self, place: &Place<'_>, aspect: Aspect, value: u64) {
-        self.add_value(place, aspect as u64, value);
+    pub(super) fn add_aspect(&mut self, location: &Location<'_>, aspect: Aspect, value: u64) {
+        self.add_value(location, aspect as u64, value);
     }
 
     /// Adds an aspect that the digests of earlier releases lack. It stays out of the sums that they have.
-    pub(super) fn add_detail(&mut self, place: &Place<'_>, aspect: Aspect, value: u64) {
-        let (Rules::Comparison { .. }, Some(survey)) = (self.rules, &mut self.survey) else {
+    pub(super) fn add_detail(&mut self, location: &Location<'_>, aspect: Aspect, value: u64) {
+        let (Rules::Comparison { .. }, Some(digester)) = (self.rules, &mut self.digester) else {
             return;
         };
         // The keys of all maps share their locations, and a release may add a map.
         if self.key.is_none()
-            && let Some(at) = survey.find(place.field.wrapping_add(aspect as u64), place)
+            && let Some(at) = digester.find(location.field.wrapping_add(aspect as u64), location)
             && value != 0
         {
-            let (_, sum) = &mut survey.digest.fields[at];
-            *sum = sum.wrapping_add(mix(place.exact, value));
+            let (_, sum) = &mut digester.digest.fields[at];
+            *sum = sum.wrapping_add(mix(location.exact, value));
         }
     }
 
     #[inline(always)]
-    fn add_value(&mut self, place: &Place<'_>, aspect: u64, value: u64) {
-        let hash = if value == 0 { 0 } else { mix(place.exact.wrapping_add(aspect), value) };
-        self.add_to_field(place.field.wrapping_add(aspect), hash, place);
+    fn add_value(&mut self, location: &Location<'_>, aspect: u64, value: u64) {
+        let hash = if value == 0 { 0 } else { mix(location.exact.wrapping_add(aspect), value) };
+        self.add_to_field(location.field.wrapping_add(aspect), hash, location);
     }
 
     /// Adds `hash` to a field, and creates the field if it is new.
     #[inline]
-    pub(super) fn add_to_field(&mut self, id: u64, hash: u64, place: &Place<'_>) {
-        let (true, Some(survey)) = (HAS_SUMS, &mut self.survey) else { return };
+    pub(super) fn add_to_field(&mut self, id: u64, hash: u64, location: &Location<'_>) {
+        let (true, Some(digester)) = (HAS_SUMS, &mut self.digester) else { return };
         if let Some(key) = &mut self.key {
             *key = key.wrapping_add(hash);
             return;
         }
-        survey.total = survey.total.wrapping_add(hash);
-        survey.add_to_field(id, hash, place);
+        digester.total = digester.total.wrapping_add(hash);
+        digester.add_to_field(id, hash, location);
     }
 }
 
 #[cold]
-fn too_deep_at(place: &Place<'_>) -> CodecError {
-    too_deep(&place.path())
+fn too_deep_at(location: &Location<'_>) -> CodecError {
+    too_deep(&location.path())
 }

@@ -7,7 +7,7 @@ use std::sync::OnceLock;
 
 use crate::app::any::AnyApp;
 use crate::codec::CodecError;
-use crate::values::digest::{Identity, Rules, Survey};
+use crate::values::digest::{Digester, Identity, Rules};
 
 /// The largest copy that is hashed at once. A larger one is hashed at its first use, so only the
 /// changes from then on are noticed. Those include the replay of its steps.
@@ -46,5 +46,5 @@ impl CheapCopy {
 }
 
 fn hash(state: &dyn AnyApp) -> Option<Identity> {
-    Some(state.add_to(&mut Survey::without_paths(Rules::Fields)).ok()?.identity)
+    Some(state.add_to(&mut Digester::without_paths(Rules::Fields)).ok()?.identity)
 }

@@ -8,23 +8,23 @@ use bytes::Bytes;
 use super::{Batch, Finding, Job, Slot};
 use crate::app::any::{AnyApp, AppType};
 use crate::app::contract::host::Host;
+use crate::app::copies::digest_state;
 use crate::app::copies::steps;
-use crate::app::copies::survey;
 use crate::app::snapshot::Capture;
 use crate::codec::CodecError;
 use crate::panics::describe;
-use crate::values::digest::{Rules, Survey};
+use crate::values::digest::{Digester, Rules};
 
 pub(super) struct Copies {
     app: &'static AppType,
-    own: Own,
+    own: StandbyState,
     /// The last digest, until a command follows.
-    digest: Option<(Rules, Survey)>,
+    digest: Option<(Rules, Digester)>,
     unsaved: Vec<Unsaved>,
     has_captured: bool,
 }
 
-enum Own {
+enum StandbyState {
     Encoded(Vec<u8>),
     Decoded(Box<dyn AnyApp>),
     /// The description of a difference from the serving copy.
@@ -41,7 +41,7 @@ struct Unsaved {
 
 impl Copies {
     pub(super) fn new(app: &'static AppType, state: Vec<u8>) -> Self {
-        let own = Own::Encoded(state);
+        let own = StandbyState::Encoded(state);
         Self { app, own, digest: None, unsaved: Vec::new(), has_captured: false }
     }
 
@@ -51,7 +51,7 @@ impl Copies {
     }
 
     pub(super) fn is_encoded(&self) -> bool {
-        matches!(self.own, Own::Encoded(_))
+        matches!(self.own, StandbyState::Encoded(_))
     }
 
     pub(super) fn perform(&mut self, job: Job, host: Option<&dyn Host>) -> Vec<Finding> {
@@ -64,7 +64,7 @@ impl Copies {
                 let done = self.attempt(|copies| {
                     let state = copies.state()?;
                     let start = now();
-                    let taken = survey(state, rules);
+                    let taken = digest_state(state, rules);
                     digest = Some((taken.clone(), now().saturating_sub(start)));
                     copies.digest = Some((rules, taken));
                     copies.has_captured = true;
@@ -89,7 +89,7 @@ impl Copies {
 
     /// Exchanges the standby with the serving copy, which has made the same steps.
     pub(super) fn exchange(&mut self, serving: &mut dyn AnyApp) {
-        if let Own::Decoded(own) = &mut self.own {
+        if let StandbyState::Decoded(own) = &mut self.own {
             (self.app.exchange)(&mut **own, serving);
         }
     }
@@ -99,7 +99,9 @@ impl Copies {
     pub(super) fn compare(&mut self) -> bool {
         self.has_captured = false;
         let compared = self.digest.take().map_or(Ok(()), |(rules, digest)| {
-            guarded(|| check_equal(&survey(self.state()?, rules), &digest).map_err(of_standby))
+            guarded(|| {
+                check_equal(&digest_state(self.state()?, rules), &digest).map_err(of_standby)
+            })
         });
         let mut are_equal = compared.is_ok();
         for Unsaved { bytes, decoded, slot } in std::mem::take(&mut self.unsaved) {
@@ -122,8 +124,11 @@ impl Copies {
         describe: fn(String) -> String,
     ) -> Result<(), String> {
         guarded(|| {
-            check_equal(&survey(self.state()?, Rules::Fields), &survey(other, Rules::Fields))
-                .map_err(describe)
+            check_equal(
+                &digest_state(self.state()?, Rules::Fields),
+                &digest_state(other, Rules::Fields),
+            )
+            .map_err(describe)
         })
     }
 
@@ -161,19 +166,19 @@ impl Copies {
     ) -> Result<(), String> {
         guarded(|| work(self)).inspect_err(|reason| {
             self.unsaved.drain(..).for_each(|unsaved| refuse(&unsaved.slot, reason));
-            self.own = Own::Differing(reason.clone());
+            self.own = StandbyState::Differing(reason.clone());
         })
     }
 
     fn state(&mut self) -> Result<&mut dyn AnyApp, String> {
-        if let Own::Encoded(bytes) = &self.own {
+        if let StandbyState::Encoded(bytes) = &self.own {
             let decoded = (self.app.decode)(self.app.encoding, bytes);
-            self.own = Own::Decoded(decoded.map_err(|error| failure(&error))?);
+            self.own = StandbyState::Decoded(decoded.map_err(|error| failure(&error))?);
         }
         match &mut self.own {
-            Own::Decoded(state) => Ok(&mut **state),
-            Own::Differing(reason) => Err(reason.clone()),
-            Own::Encoded(_) => unreachable!("it was decoded"),
+            StandbyState::Decoded(state) => Ok(&mut **state),
+            StandbyState::Differing(reason) => Err(reason.clone()),
+            StandbyState::Encoded(_) => unreachable!("it was decoded"),
         }
     }
 }
@@ -184,7 +189,7 @@ fn guarded(work: impl FnOnce() -> Result<(), String>) -> Result<(), String> {
 }
 
 /// Fails with the path of a difference.
-fn check_equal(served: &Survey, other: &Survey) -> Result<(), String> {
+fn check_equal(served: &Digester, other: &Digester) -> Result<(), String> {
     if served.whole == other.whole {
         return Ok(());
     }

@@ -33,7 +33,7 @@ pub(super) struct Queue {
     pub(super) findings: Vec<Finding>,
     pub(super) has_worker: bool,
     /// True during a pass over the whole state.
-    pub(super) stands_still: bool,
+    pub(super) is_paused: bool,
 }
 
 impl Queue {
@@ -48,20 +48,20 @@ impl Queue {
     }
 
     pub(super) fn pop(&mut self) -> Option<Job> {
-        self.stands_still = false;
+        self.is_paused = false;
         let job = self.jobs.pop_front()?;
         if let Job::Follow(batch) = &job {
             self.lag_bytes -= batch.steps.size_bytes();
             self.lag_time -= batch.time;
         } else {
             self.captures -= 1;
-            self.stands_still = true;
+            self.is_paused = true;
         }
         Some(job)
     }
 
     /// Removes the newest digest if too many wait, and returns its check.
-    pub(super) fn make_room_for_digest(&mut self) -> Option<Index> {
+    pub(super) fn drop_excess_digest(&mut self) -> Option<Index> {
         let check_of =
             |job: &Job| if let Job::Digest(check, _) = job { Some(*check) } else { None };
         let checks =
@@ -108,7 +108,7 @@ impl Queue {
 
     /// Returns whether the next batch must wait for the worker.
     pub(super) fn holds_back(&self, time_max: Duration, state_bytes: u64) -> bool {
-        let is_catching_up = !self.stands_still && self.lag_time > time_max;
+        let is_catching_up = !self.is_paused && self.lag_time > time_max;
         self.has_worker && (is_catching_up || !self.has_room(0, state_bytes))
     }
 
@@ -147,7 +147,7 @@ mod tests {
     fn the_newest_digest_gives_way_to_the_next() {
         let mut queue = Queue::default();
         let dropped = Vec::from_iter((1..=10).filter_map(|check| {
-            let dropped = queue.make_room_for_digest();
+            let dropped = queue.drop_excess_digest();
             queue.push(Job::Digest(Index(check), Rules::Fields));
             dropped
         }));

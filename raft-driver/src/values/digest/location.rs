@@ -25,16 +25,16 @@ pub(super) enum Aspect {
 
 /// The position of a value within the outermost one.
 #[derive(Clone, Copy)]
-pub(super) struct Place<'a> {
+pub(super) struct Location<'a> {
     /// The hash of the path without keys and indexes.
     pub(super) field: u64,
     /// The hash of the path with them.
     pub(super) exact: u64,
-    parent: Option<&'a Place<'a>>,
+    parent: Option<&'a Location<'a>>,
     name: &'static str,
 }
 
-impl<'a> Place<'a> {
+impl<'a> Location<'a> {
     #[inline]
     pub(super) fn root(rules: Rules, number: u64) -> Self {
         let field = match rules {
@@ -66,9 +66,9 @@ impl<'a> Place<'a> {
     }
 
     pub(super) fn path(&self) -> String {
-        let places = std::iter::successors(Some(self), |place| place.parent);
+        let places = std::iter::successors(Some(self), |location| location.parent);
         let mut names =
-            Vec::from_iter(places.map(|place| place.name).filter(|name| !name.is_empty()));
+            Vec::from_iter(places.map(|location| location.name).filter(|name| !name.is_empty()));
         names.reverse();
         names.join(".")
     }
