@@ -90,7 +90,7 @@ pub(crate) trait DueTimers<C> {
 
     fn first_ms(&self) -> Option<u64>;
 
-    /// Implements [`AnyApp::update_next_timers`](super::app::any::AnyApp::update_next_timers).
+    /// Implements [`AnyApp::update_next_timers`](crate::protocol::AnyApp::update_next_timers).
     fn update_next(&self, now_ms: u64, count_max: usize, times_ms: &mut Vec<u64>) -> bool;
 
     fn pop_due(&mut self, now: Duration) -> Option<C>;

@@ -85,9 +85,9 @@ pub struct Replica<A: ?Sized> {
     replay: Replay,
     /// The index up to which a fetched state already has the effects of the entries.
     fetched: Index,
-    /// The entry that has founded the group, if this process has applied it.
+    /// The entry that has founded the group, if it was applied since the start.
     founded_at: Index,
-    /// The entry that has converted the group from format 1, if this process has applied it.
+    /// The entry that has converted the group from format 1, if it was applied since the start.
     converted_at: Index,
     /// The lock around this replica, which a standby needs.
     view: Option<WeakView>,
@@ -119,7 +119,7 @@ pub struct Overview {
     pub active_version: u32,
     /// The index up to which a snapshot should replace the log soon.
     pub changed_at: Index,
-    /// The entry that has founded the group. Zero if this process began from a later snapshot.
+    /// The entry that has founded the group. Zero if the replica started from a later snapshot.
     pub founded_at: Index,
     /// The version that each member has last reported.
     pub versions: BTreeMap<u64, u32>,

@@ -135,7 +135,7 @@ pub(crate) struct Digester {
     pub(crate) rules: Rules,
     /// True if the order of all sequences is ignored.
     is_unordered: bool,
-    /// The number of [`Timers`](crate::app::Timers) in the values.
+    /// The number of [`Timers`](crate::Timers) in the values.
     pub(crate) timers: u8,
     /// The sum over all fields, including those beyond the limit.
     pub(crate) total: u64,
