@@ -1,257 +1,81 @@
-//! Runs an [`App`]: typed commands on a state, each executed exactly once.
+//! The replicated state machine of an [`App`]: typed commands on a state, each executed exactly
+//! once.
 //!
-//! The rule is that a replica has the state that the group acknowledged, or does not serve:
+//! Invariant: a replica has the state that the group acknowledged, or it does not serve.
 //!
-//! | module | rule |
+//! A replica only applies entries. The engine proposes them; see [`protocol`].
+//!
+//! # Layers
+//! A module uses only the modules after it, which `tests/architecture/layers.rs` checks.
+//!
+//! | module | job |
 //! |---|---|
-//! | `command` | a command is executed only if all of it is decoded |
-//! | `outside` | the entry of a caller that is no member is rewritten before it is proposed |
-//! | `fidelity` | a value is written only if decoding gives it back |
-//! | `format` | a group writes only what all of its members can read |
-//! | `group` | the first state and the active version are replicated |
-//! | `keys` | a command with a key is executed once while the group remembers that key |
-//! | `registry` | the root of the hosts registers the id of each group once |
-//! | `rejections` | a command that panics is rejected by an entry, so that no later release executes it |
-//! | `digest`, `comparison` | replicas compare their responses and states through the log |
-//! | `image` | a snapshot is written only if it can be read, and read only if nothing is lost |
-//! | `replica/aborts` | a command that ends the process is named |
-//! | `skips` | an operator may have that command rejected, if no member has executed it |
-//! | `replica` | applies entries under these rules |
-//! | `savepoint` | undoes a command that has panicked |
-//! | `standby` | a second copy of the state is captured in place of the first, and must equal it |
+//! | `listing` | decodes entries and snapshots without their types, for the command line |
+//! | `replica` | applies entries, and tells the engine what to propose |
+//! | `copies` | rolls back a command that has panicked; keeps a standby, which must equal the state |
+//! | `snapshot` | writes a snapshot only if it can be read, and reads one only if nothing is lost |
+//! | `group` | the replicated metadata: versions, keys, rejections, comparisons and the registry |
+//! | `any` | erases the type of the state, so that the layers above are compiled once |
+//! | `outside` | rewrites the entry of a caller that is not a member, before it is proposed |
+//! | `command` | encodes commands and responses; a command runs only if all of it is decoded |
+//! | `entry` | the formats of entries; a group writes only what all of its members can read |
+//! | `contract` | the traits that an application and an engine implement, and queries |
 //!
-//! A replica only reacts to entries. The engine proposes them; see [`protocol`].
+//! Digests and the round-trip checks of values are in `crate::values`, because tables use them too.
+//!
+//! # Terms
+//! - To *found* a group is to bootstrap it: the first leader replicates the initial state.
+//! - A *check* is a log entry at which every replica computes a digest of its state. Each member
+//!   then proposes its digest in a *report*.
+//! - A *capture* is a pass over the whole state, for a snapshot or a digest.
+//! - An *image* is the in-memory part of a snapshot: everything except the rows of the tables.
 
 mod any;
 mod command;
-mod comparison;
-mod completeness;
-mod digest;
-mod duties;
+mod contract;
+mod copies;
 mod entry;
-mod fidelity;
-mod format;
 mod group;
-mod image;
-mod keys;
 mod listing;
 mod outside;
-mod pauses;
-mod query;
-mod registry;
-mod rejections;
 mod replica;
-mod runner;
-mod sample;
-mod savepoint;
-mod skips;
-mod standby;
-mod steps;
-mod timers;
+mod snapshot;
 
-use std::time::Duration;
-
-use serde::de::DeserializeOwned;
-use serde::{Deserialize, Serialize};
-
-use crate::codec::Encoding;
-use crate::sessions::Context;
-
-use crate::tables::{Prefetch, Tables};
+pub use contract::App;
+pub use contract::query::{Queries, Query};
 pub(crate) use entry::{fired_at, head_in};
-pub(crate) use fidelity::encode_row;
-pub use query::{Queries, Query};
-pub use runner::{Runner, View};
-pub use timers::{TimerId, Timers};
+pub use replica::runner::{Runner, View};
 
 /// The interface between a [`Runner`] and the engine or the simulator. It is not a stable API.
 pub mod protocol {
     pub use super::any::{AnyApp, AppType};
     pub use super::command::{Prepared, Response, command_of, decode_command, decode_response};
-    pub use super::comparison::{Divergence, Remedy, Standing};
-    pub use super::digest::Fingerprint;
-    pub use super::duties::{Activation, is_active};
+    pub use super::contract::host::Host;
+    pub use super::contract::query::{AnyQuery, decode_value, encode_value};
+    pub use super::entry::format::{Format, FormatNumber, NEWEST_FORMAT_NUMBER};
+    pub use super::entry::key::{KeyRefusal, is_valid_key};
+    pub use super::entry::registration::{Directive, Registered, Registration};
+    pub use super::entry::skip_vote::SkipVote;
     pub use super::entry::{
         Control, FirstPart, Roster, admit_key, has_key, ids_in, is_command, is_in_format_4,
     };
-    pub use super::format::{Format, FormatNumber, NEWEST_FORMAT_NUMBER};
+    pub use super::group::comparison::{Divergence, Remedy, Standing};
+    pub use super::group::registry::{Directives, Registry};
+    pub use super::group::skips::Skip;
     pub use super::group::{Founding, Phase};
-    pub use super::image::Image;
-    pub use super::keys::{KeyRefusal, is_valid_key};
     pub use super::listing::{Listed, StateSink, list_state};
-    pub use super::outside::{Stamp, rewrite_entry, rewrite_frame, without_panic};
-    pub use super::query::{AnyQuery, decode_value, encode_value};
-    pub use super::registry::{Directive, Directives, Registered, Registration, Registry};
+    pub use super::outside::{Stamp, rewrite_entry, rewrite_frame};
+    pub use super::replica::duties::{Activation, is_active};
     pub use super::replica::{AbortNote, Executed, Overview, PROMISES_MAX, RejectReply, Replica};
-    pub use super::runner::Host;
-    pub use super::skips::{Skip, SkipVote};
+    pub use super::snapshot::Image;
+    pub use crate::panics::without_panic;
     pub use crate::source_reader::SourceReader;
     pub use crate::tables::database::{
         Change, Database, Direction, Saving, Store, StoreView, StoredRows, Use,
     };
     pub use crate::tables::rows::Blob;
     pub use crate::tables::stream::Incoming;
-}
-
-/// The state of a replicated service, and the effect of each command on it.
-///
-/// Every node has a copy of the state in memory and executes the same commands in the same order.
-/// Snapshots hold the state as serde encodes it, and a state decoded from them must behave like the
-/// original, which an arena such as `Slab` does not. Data that exceeds the memory belongs in
-/// [tables](Self::disk_tables).
-///
-/// Each command, response and snapshot is decoded once, and compared with the original in serde's
-/// data model. A command that would come back changed is refused. Such a response is replaced by an
-/// error, and such a state gets no snapshot, so the node keeps its log.
-///
-/// A later release may add fields with `#[serde(default)]`, and enum variants. A release that
-/// executes a command differently needs a new [`VERSION`](Self::VERSION).
-pub trait App: Serialize + DeserializeOwned + Send + Sync + 'static {
-    /// The version of this release, from 1 on. Raise it when `apply` changes, or when a field is
-    /// removed or renamed.
-    ///
-    /// A group has one active version: that of its founders, until it activates another one.
-    /// `apply` must behave like the release of [`Context::version`], because it also executes the
-    /// commands of that release again after a restart. A node below the active version stops.
-    const VERSION: u32 = 1;
-
-    /// The encoding of new commands, responses and snapshots. Any release may change it.
-    const ENCODING: Encoding = Encoding::MessagePack;
-
-    /// Set this if every command and every read takes only microseconds. Commands are then mostly
-    /// executed on the engine's thread, which saves two thread switches for each batch.
-    ///
-    /// A slow command or read then delays heartbeats, and can cause an election. So can a command
-    /// that panics in a large state. No data is at risk.
-    const IS_QUICK: bool = false;
-
-    /// Set this to keep a second copy of the state, so that commands do not wait for snapshots and
-    /// comparisons. That *standby* repeats each command on another thread, and stands still while it
-    /// is encoded. It costs the memory of another state, and twice the time in [`apply`](Self::apply).
-    ///
-    /// The standby is decoded from the first copy, so a field that serde skips has its default in it.
-    /// The two take turns at serving. If they differ, the node stops serving, and saves neither.
-    /// Commands still wait while one that has panicked is undone. That needs a state that comes back from its
-    /// encoding; otherwise the node stops.
-    ///
-    /// This has no effect with a [cheap copy](Self::cheap_copy) or with [tables](Self::disk_tables).
-    /// Any release may change it.
-    const STANDBY: bool = false;
-
-    /// The [queries](Query) that other processes may ask. None by default.
-    const QUERIES: Queries<Self> = &[];
-
-    /// The time for which the group remembers the key of a command, by its [clock](Context::time). A
-    /// repetition with `execute_with_key` gets the first response meanwhile. Ten minutes by default.
-    const KEY_RETENTION: Duration = Duration::from_secs(600);
-
-    /// The memory for those keys, on each node. A key counts as its own size, that of its response, and
-    /// 128 bytes. At the limit, the node refuses commands with new keys; those in flight may exceed it.
-    /// 32 MiB by default. `Builder::key_memory_bytes` overrides this.
-    const KEY_MEMORY_BYTES: u64 = 32 << 20;
-
-    /// A function that names the rows of the [tables](Self::disk_tables) that a command will need. If the
-    /// disk is slow, the node reads the rows for a batch of commands side by side, with up to 16 further
-    /// threads in the process. None by default.
-    ///
-    /// This is only a hint: one that is wrong, or panics, changes no result, and any release may change it.
-    /// The hint costs a second decoding of each command, and a second lookup of each row. It is not used for the
-    /// replay after a start, nor with `panic = "abort"`.
-    ///
-    /// ```
-    /// # use kontiki_driver::tables::{Prefetch, Table};
-    /// # const SIZES: Table<String, u64> = Table::new("sizes");
-    /// # type Command = (String, u64);
-    /// const PREFETCH: Option<fn(&Command, &mut Prefetch)> = Some(|(name, _), rows| rows.add(SIZES, name));
-    /// ```
-    const PREFETCH: Option<fn(&Self::Command, &mut Prefetch)> = None;
-
-    /// A command, which changes the state. A recursive type must limit its depth when it is
-    /// decoded: a stack overflow cannot be caught, and would end the process on every node.
-    type Command: Serialize + DeserializeOwned;
-    /// The response to the caller. A failure that the caller should know of, such as "the account
-    /// has too little money", belongs here: use a `Result`.
-    type Response: Serialize + DeserializeOwned;
-
-    /// Executes a command. The effect and the response must depend only on the state and the
-    /// arguments: no clock but that of `context`, no randomness, no I/O, no order of a `HashMap`.
-    /// A node on which they differ from the group's is taken out of service.
-    ///
-    /// # Panics
-    /// A panic rejects the command, also for later releases that would not panic. Run the same
-    /// build on all nodes, because integer overflow panics only in debug builds. With
-    /// `panic = "abort"`, a panic cannot be caught and ends the process on every node, until an operator
-    /// runs `kontiki debug skip`.
-    ///
-    /// A node undoes the command by repeating the earlier ones on a copy of the state. It stops if that
-    /// copy responds differently.
-    ///
-    /// # Tracing
-    /// With the level `debug` for the target `kontiki::apply`, this method runs in a span with the index.
-    fn apply(&mut self, context: &Context, command: Self::Command) -> Self::Response;
-
-    /// Returns the first [version](Self::VERSION) that knows this command. The command is refused
-    /// until the group has activated that version, so that the nodes can still be rolled back.
-    /// Returns 1 by default.
-    fn version_of(command: &Self::Command) -> u32 {
-        let _ = command;
-        1
-    }
-
-    /// Returns a copy of the state that shares nearly all of its memory with it, such as the clone
-    /// of a persistent collection. Another thread then encodes the copy for snapshots and compares
-    /// it with the other replicas. Without a copy or a [standby](Self::STANDBY), commands wait meanwhile.
-    ///
-    /// One copy is kept at all times, to undo a command that panics. A copy must never change with the
-    /// state, as the clone of an `Arc<Mutex<_>>` does.
-    fn cheap_copy(&self) -> Option<Self> {
-        None
-    }
-
-    /// Returns the [`Timers`] in the state, whose commands the group executes when they are due.
-    /// Returns `None` by default. This method must not change the state.
-    fn timers(&mut self) -> Option<&mut Timers<Self::Command>> {
-        None
-    }
-
-    /// Returns the [`Tables`] in the state, whose rows stay on disk. Returns `None` by default. This
-    /// method must not change the state. [`IS_QUICK`](Self::IS_QUICK) has no effect with tables.
-    fn disk_tables(&mut self) -> Option<&mut Tables> {
-        None
-    }
-}
-
-/// An app without a state, for the root of hosts that have nothing to share.
-impl App for () {
-    const IS_QUICK: bool = true;
-
-    type Command = ();
-    type Response = ();
-
-    fn apply(&mut self, _: &Context, (): ()) {}
-}
-
-/// The reason why a command was not executed on any node. A retry would be rejected too.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
-#[non_exhaustive]
-pub enum Rejected {
-    /// The command cannot be decoded from its own encoding.
-    #[error("the command was rejected: it cannot be decoded; see the log of this node")]
-    Undecodable,
-    /// The state machine panicked on the command, or its response cannot be encoded.
-    #[error("the command was rejected: the state machine panicked; see the log of a node")]
-    Panicked,
-    /// The command has written a key beyond [`KEY_BYTES_MAX`](crate::tables::KEY_BYTES_MAX) to a table.
-    #[error("the command was rejected: a key for a table exceeds 4 KiB; use a shorter key")]
-    KeyTooLarge,
-    /// The command has written a value beyond [`VALUE_BYTES_MAX`](crate::tables::VALUE_BYTES_MAX).
-    #[error(
-        "the command was rejected: a value for a table exceeds 8 MiB; split it into several rows"
-    )]
-    ValueTooLarge,
-    /// The writes of the command exceed [`COMMAND_BYTES_MAX`](crate::tables::COMMAND_BYTES_MAX).
-    #[error("the command was rejected: it writes more than 64 MiB to its tables; split it")]
-    TooManyWrites,
+    pub use crate::values::digest::Fingerprint;
 }
 
 #[cfg(test)]

@@ -1,5 +1,6 @@
-//! The driver: connects the core with its callers, and turns its effects into work for the engine.
-//! The tokio engine and the simulator run the same code.
+//! The sans-I/O event loop of one replica. The driver connects the Raft core with its callers, and
+//! turns its effects into work for the engine. The tokio engine and the simulator run the same
+//! code.
 //!
 //! ```text
 //!   proposals ─┐                    ┌─▶ writes     (storage thread)
@@ -34,6 +35,7 @@ use kontiki_core::{
 };
 
 use crate::clock::ReplicatedClock;
+use crate::outcome::{NoSnapshot, RequestResult};
 use crate::threshold::Threshold;
 use crate::waiters::Waiters;
 use observer::Observed;
@@ -49,8 +51,8 @@ pub use snapshots::{DurableState, SnapshotPolicy};
 use snapshots::{SnapshotRequest, Snapshots};
 use stamping::ClockWait;
 pub use work::{
-    Batch, BuildFailed, Input, Load, MembershipUpdate, NoSnapshot, Progress, Regression,
-    RequestResult, SnapshotJob, Task, Work,
+    Batch, BuildFailed, Input, Load, MembershipUpdate, Progress, Regression, SnapshotJob, Task,
+    Work,
 };
 
 /// The maximum number of batches in the queue of the apply thread: one in progress, and the next
@@ -58,7 +60,7 @@ pub use work::{
 const APPLY_BATCHES_MAX: usize = 2;
 /// The maximum size of a batch to apply. A larger entry is applied alone.
 const APPLY_BYTES_MAX: Threshold = Threshold { usual: 1 << 20, shrunk: 8 << 10 };
-/// The maximum number of open requests. Further ones are refused.
+/// The maximum number of pending requests. Admission control refuses further ones.
 const CALLS_MAX: Threshold = Threshold { usual: 1 << 17, shrunk: 800 };
 
 /// Runs the core, and answers the callers that wait for it.
@@ -67,6 +69,7 @@ const CALLS_MAX: Threshold = Threshold { usual: 1 << 17, shrunk: 800 };
 /// because the leader changed are sent to the next leader, until the time that
 /// [`with_retry_timeout`](Self::with_retry_timeout) sets has passed.
 #[derive(Debug)]
+#[doc(alias("RawNode", "event loop"))]
 pub struct Driver<W> {
     raft: Raft,
     effects: Vec<Effect>,
@@ -96,7 +99,7 @@ pub struct Driver<W> {
     snapshot_calls: SnapshotCalls<W>,
     /// Whether the engine knows that the configuration in force is committed.
     is_membership_committed: bool,
-    /// `None` unless the engine carries reports.
+    /// `None` unless the engine sends and receives peer reports.
     exchanges: Option<Exchanges>,
     observed: Observed,
     clock: Option<ReplicatedClock>,
@@ -109,7 +112,7 @@ pub struct Driver<W> {
 #[derive(Debug)]
 struct Call<W> {
     kind: Kind,
-    /// The end of its retries.
+    /// The deadline of its retries.
     until: Instant,
     waiter: W,
 }
@@ -202,6 +205,7 @@ impl<W> Driver<W> {
     }
 
     /// Proposes a batch of commands. Leaves `proposals` empty.
+    #[doc(alias("client_write", "submit"))]
     pub fn propose(&mut self, now: Instant, proposals: &mut Vec<(Bytes, W)>, work: &mut Work<W>) {
         if proposals.is_empty() {
             return;
@@ -215,7 +219,7 @@ impl<W> Driver<W> {
         if self.clock_wait.is_some() {
             self.follow_up(now, work); // The wait may have ended since the last input.
         }
-        if let Some(reason) = self.proposal_obstacle() {
+        if let Some(reason) = self.proposal_refusal() {
             for (command, waiter) in proposals.drain(..) {
                 let request = Request::Propose(command);
                 self.pending.add(PendingRequest { request, reason, until, waiter });
@@ -252,6 +256,7 @@ impl<W> Driver<W> {
     }
 
     /// Changes the members or transfers leadership. Any node accepts the request.
+    #[doc(alias("ConfChange", "membership change", "leadership transfer"))]
     pub fn admin(&mut self, now: Instant, operation: AdminRequest, waiter: W, work: &mut Work<W>) {
         if self.is_full() {
             return refuse_all([waiter], Refusal::Overloaded, work);
@@ -261,6 +266,7 @@ impl<W> Driver<W> {
     }
 
     /// Transfers leadership to the most suitable voter if this node is the leader.
+    #[doc(alias("step down", "TimeoutNow"))]
     pub fn resign(&mut self, now: Instant, waiter: W, work: &mut Work<W>) {
         let (operation, until) = (Box::new(AdminRequest::Transfer(None)), now + self.retry_timeout);
         self.submit_admin(now, (operation, AllowedLeader::ThisNode), (until, waiter), work);
@@ -277,7 +283,7 @@ impl<W> Driver<W> {
             let leader = self.raft.leader();
             return refuse_all([waiter], Refusal::NotLeader { leader }, work);
         }
-        if let Some(reason) = self.read_obstacle() {
+        if let Some(reason) = self.read_refusal() {
             let request = Request::Admin(operation, allowed);
             return self.pending.add(PendingRequest { request, reason, until, waiter });
         }
@@ -288,6 +294,7 @@ impl<W> Driver<W> {
     }
 
     /// Lets the next snapshot remove the entries up to `index`; see [`Raft::release_log`].
+    #[doc(alias = "compaction")]
     pub fn release_log(&mut self, index: Index) {
         self.raft.release_log(index);
     }

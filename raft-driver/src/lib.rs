@@ -16,22 +16,42 @@
 //!            └──────────────────────────────────────────────────┘
 //! ```
 //!
-//! Most users want the crate `kontiki`, which exports [`App`], [`StateMachine`] and the sessions. The
-//! modules [`clock`], [`host`], [`protocol`], [`start`] and [`transfer`] are for the authors of an engine.
+//! Most users want the crate `kontiki`, which exports [`App`], [`StateMachine`] and the sessions.
+//! The modules [`clock`], [`host`], [`protocol`], [`start`] and [`transfer`] are for the authors of
+//! an engine.
 //!
 //! The module [`host`] has only a part of the logic of a host with many groups: it routes messages,
 //! schedules the replicas, batches their writes and plans moves. The async procedures that create,
 //! move, back up and call groups are in the crate `kontiki`.
+//!
+//! # Layers
+//! A module uses only the modules after it, which `tests/architecture/layers.rs` checks.
+//!
+//! | modules | job |
+//! |---|---|
+//! | `start`, `host`, `trace` | restore a replica, schedule many replicas, and record their steps |
+//! | `applier`, `driver`, `clock` | run the state machine and the core of one replica |
+//! | `app` | the state machine of an [`App`], which has layers of its own |
+//! | `tables`, `values`, `timers` | the parts of an app's state, and their digests |
+//! | `sessions` | exactly-once commands |
+//! | `life` | the decisions to bootstrap, join or rejoin a group |
+//! | `transfer`, `snapshot`, `source_reader` | send, write and read snapshots |
+//! | `waiters`, `machine`, `outcome`, `panics`, `codec`, `threshold` | interfaces and helpers |
 
 mod app;
 mod applier;
 pub mod clock;
+#[doc(alias = "serialization")]
 pub mod codec;
 mod driver;
+#[doc(alias("multi-Raft", "sharding"))]
 pub mod host;
 #[doc(hidden)]
 pub mod life;
 mod machine;
+mod outcome;
+mod panics;
+#[doc(alias("exactly-once", "deduplication", "client session"))]
 pub mod sessions;
 mod snapshot;
 mod source_reader;
@@ -39,19 +59,22 @@ pub mod start;
 pub mod tables;
 #[doc(hidden)]
 pub mod threshold;
+mod timers;
 pub mod trace;
+#[doc(alias = "InstallSnapshot")]
 pub mod transfer;
+mod values;
 mod waiters;
 
 pub use app::protocol;
-pub use app::{App, Queries, Query, Rejected, Runner, TimerId, Timers, View};
-pub use applier::{
-    Answer, Applier, Captured, TaskError, TaskOutput, TaskResult, describe, preview,
-};
+pub use app::{App, Queries, Query, Runner, View};
+pub use applier::{Answer, Applier, Captured, TaskError, TaskOutput, TaskResult, preview};
 pub use driver::{
-    Batch, BuildFailed, Driver, DurableState, Input, Load, MembershipUpdate, NoSnapshot, Observer,
-    Progress, Questions, ReadKind, Regression, RequestResult, Settings, SnapshotJob,
-    SnapshotPolicy, Task, Work,
+    Batch, BuildFailed, Driver, DurableState, Input, Load, MembershipUpdate, Observer, Progress,
+    Questions, ReadKind, Regression, Settings, SnapshotJob, SnapshotPolicy, Task, Work,
 };
 pub use machine::{Applied, StateMachine};
+pub use outcome::{NoSnapshot, Rejected, RequestResult};
+pub use panics::describe;
 pub use snapshot::build_snapshot;
+pub use timers::{TimerId, Timers};

@@ -1,5 +1,5 @@
-//! Restores the core and the driver of a replica, for the engine and the simulators. It is not a
-//! stable API.
+//! Crash recovery: restores the core and the driver of a replica from its log and its snapshots,
+//! for the engine and the simulators. It is not a stable API.
 
 use std::time::Duration;
 
@@ -8,13 +8,15 @@ use kontiki_core::{
     Saved, SnapshotStore,
 };
 
-use crate::{Driver, DurableState, Settings, SnapshotPolicy, StateMachine, preview};
+use crate::applier::preview;
+use crate::driver::{Driver, DurableState, Settings, SnapshotPolicy};
+use crate::machine::StateMachine;
 
 /// The size of the longest log that stays in memory from the start until it is applied. Each of the
 /// many replicas of a host may keep that much.
 const SHORT_LOG_BYTES: usize = 4 << 10;
 
-/// The place of a replica in its process.
+/// The position of a replica in its process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ReplicaKind {
     /// The only replica of a node, or the root of a host.
@@ -26,8 +28,9 @@ pub enum ReplicaKind {
 
 /// The durable state and the settings of a replica.
 #[derive(Debug)]
+#[doc(alias("recovery", "restart"))]
 pub struct Start {
-    /// The place of the replica in its process.
+    /// The position of the replica in its process.
     pub kind: ReplicaKind,
     /// The settings of the core.
     pub config: Config,
@@ -103,7 +106,7 @@ impl Start {
         if let Some(contradiction) = raft.contradiction() {
             return Err(StartFailed::Contradiction(contradiction));
         }
-        // Keep the last election timeout for the leader's answer.
+        // Keep the last election timeout for the leader's reply.
         let retry_timeout = call_timeout.saturating_sub(election_timeout);
         let driver = Driver::new(raft, Settings { election_timeout, policy, durable_state });
         Ok(driver.with_retry_timeout(retry_timeout).with_reports(heartbeat_interval))

@@ -1,4 +1,4 @@
-//! Typed tables: the part of an app's state that stays on disk.
+//! Typed, ordered key-value tables: the part of an app's state that stays on disk.
 //!
 //! ```text
 //!   Tables ──▶ Rows: recent writes, in memory ──▶ Database: saves all replicas at once ──▶ Store
@@ -7,7 +7,7 @@
 //! |---|---|
 //! | `key` | encodes keys, so that their bytes have their order |
 //! | `rows` | the rows of one replica, and the undoing of a command |
-//! | `prefetch` | reads the rows of a batch side by side |
+//! | `prefetch` | reads the rows of a batch in parallel |
 //! | `scan` | merges recent and stored rows |
 //! | `stream` | the rows in a snapshot |
 //! | `snapshots` | receives a snapshot into the database |
@@ -33,8 +33,9 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use crate::app::{Rejected, encode_row};
 use crate::codec::Encoding;
+use crate::outcome::Rejected;
+use crate::values::fidelity::encode_row;
 pub use key::{AsKey, Key, KeyRange};
 pub use prefetch::Prefetch;
 use rows::{HASH_BYTES, Rows};
@@ -48,6 +49,7 @@ pub const VALUE_BYTES_MAX: usize = 8 << 20;
 pub const COMMAND_BYTES_MAX: usize = 64 << 20;
 
 /// The name of a table, with the types of its keys and values. A table exists while it has rows.
+#[doc(alias("column family", "bucket", "keyspace"))]
 pub struct Table<K, V> {
     name: &'static str,
     types: PhantomData<fn() -> (K, V)>,
@@ -71,9 +73,10 @@ pub struct Table<K, V> {
 ///
 /// No method returns an error, so `apply` cannot take a failed disk for a failed command. If a row
 /// cannot be read or decoded, the call unwinds, and the replica stops.
+#[doc(alias("storage engine", "key-value store", "on-disk state machine"))]
 pub struct Tables {
     totals: Totals,
-    place: Place,
+    owner: RowsOwner,
 }
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -89,7 +92,8 @@ struct Total {
     key_type: u64,
 }
 
-enum Place {
+/// The owner of the rows that belong to the totals.
+enum RowsOwner {
     /// No replica knows these rows.
     Own(Arc<Rows>),
     Replica(Arc<Rows>),
@@ -130,9 +134,10 @@ impl Tables {
     /// Sets the value of a key, and returns the previous one.
     ///
     /// # Panics
-    /// The value would not come back as it is, or the [key](KEY_BYTES_MAX), the
-    /// [value](VALUE_BYTES_MAX) or the [command](COMMAND_BYTES_MAX) is too large. As with any panic,
-    /// the command is rejected and has no effect. The caller's [`Rejected`] names the limit.
+    /// The value would change in a round trip through its encoding, or the [key](KEY_BYTES_MAX),
+    /// the [value](VALUE_BYTES_MAX) or the [command](COMMAND_BYTES_MAX) is too large. As with any
+    /// panic, the command is rejected and has no effect. The caller's [`Rejected`] names the limit.
+    #[doc(alias("put", "upsert"))]
     pub fn insert<K: Key, V: Serialize + DeserializeOwned>(
         &mut self,
         table: Table<K, V>,
@@ -160,6 +165,7 @@ impl Tables {
     ///
     /// # Panics
     /// The [command](COMMAND_BYTES_MAX) is too large.
+    #[doc(alias = "delete")]
     pub fn remove<K: Key, V: DeserializeOwned>(
         &mut self,
         table: Table<K, V>,
@@ -170,6 +176,7 @@ impl Tables {
 
     /// Returns the rows in a range of keys, in ascending order. They are read as the iterator
     /// advances, from either end. A range that ends before its start is empty.
+    #[doc(alias("scan", "cursor"))]
     pub fn range<K: Key, V: DeserializeOwned, R: KeyRange<K>>(
         &self,
         table: Table<K, V>,
@@ -190,27 +197,27 @@ impl Tables {
         self.totals.by_name.get(table.name).map_or(0, |total| total.rows)
     }
 
-    /// Hands the rows of a first state to its replica.
+    /// Hands the rows of an initial state to its replica.
     pub(crate) fn adopt(&mut self) -> Option<Arc<Rows>> {
-        let rows = match &self.place {
-            Place::Own(rows) => Arc::clone(rows),
-            Place::Replica(_) | Place::Nowhere => Arc::default(),
+        let rows = match &self.owner {
+            RowsOwner::Own(rows) => Arc::clone(rows),
+            RowsOwner::Replica(_) | RowsOwner::Nowhere => Arc::default(),
         };
         self.attach(&rows).then_some(rows)
     }
 
     /// Connects the totals with the rows of a replica. Returns whether they belong together.
     pub(crate) fn attach(&mut self, rows: &Arc<Rows>) -> bool {
-        if matches!(&self.place, Place::Replica(own) if Arc::ptr_eq(own, rows)) {
+        if matches!(&self.owner, RowsOwner::Replica(own) if Arc::ptr_eq(own, rows)) {
             return true;
         }
-        self.place = Place::Replica(Arc::clone(rows));
+        self.owner = RowsOwner::Replica(Arc::clone(rows));
         self.sum() == rows.size().sum
     }
 
     /// Leaves only the totals, also if serde has filled in a default.
     pub(crate) fn detach(&mut self) {
-        self.place = Place::Nowhere;
+        self.owner = RowsOwner::Nowhere;
     }
 
     pub(crate) fn sum(&self) -> u64 {
@@ -218,9 +225,9 @@ impl Tables {
     }
 
     fn rows(&self) -> &Arc<Rows> {
-        match &self.place {
-            Place::Own(rows) | Place::Replica(rows) => rows,
-            Place::Nowhere => panic!("a copy of a node's tables has no rows; use the original"),
+        match &self.owner {
+            RowsOwner::Own(rows) | RowsOwner::Replica(rows) => rows,
+            RowsOwner::Nowhere => panic!("a copy of a node's tables has no rows; use the original"),
         }
     }
 
@@ -269,26 +276,26 @@ impl Tables {
 
 impl Default for Tables {
     fn default() -> Self {
-        Self { totals: Totals::default(), place: Place::Own(Arc::default()) }
+        Self { totals: Totals::default(), owner: RowsOwner::Own(Arc::default()) }
     }
 }
 
 impl Clone for Tables {
     fn clone(&self) -> Self {
-        let place = match &self.place {
-            Place::Own(rows) => Place::Own(Arc::new(rows.copy())),
-            Place::Replica(_) | Place::Nowhere => Place::Nowhere,
+        let owner = match &self.owner {
+            RowsOwner::Own(rows) => RowsOwner::Own(Arc::new(rows.copy())),
+            RowsOwner::Replica(_) | RowsOwner::Nowhere => RowsOwner::Nowhere,
         };
-        Self { totals: self.totals.clone(), place }
+        Self { totals: self.totals.clone(), owner }
     }
 }
 
 /// Fails unless a node stores the rows, because they would be lost.
 impl Serialize for Tables {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        match self.place {
-            Place::Replica(_) | Place::Nowhere => self.totals.serialize(serializer),
-            Place::Own(_) => Err(serde::ser::Error::custom(
+        match self.owner {
+            RowsOwner::Replica(_) | RowsOwner::Nowhere => self.totals.serialize(serializer),
+            RowsOwner::Own(_) => Err(serde::ser::Error::custom(
                 "no node stores these tables; keep one `Tables` in the state, and return it from `App::disk_tables`",
             )),
         }
@@ -297,7 +304,7 @@ impl Serialize for Tables {
 
 impl<'de> Deserialize<'de> for Tables {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        Ok(Self { totals: Totals::deserialize(deserializer)?, place: Place::Nowhere })
+        Ok(Self { totals: Totals::deserialize(deserializer)?, owner: RowsOwner::Nowhere })
     }
 }
 

@@ -1,4 +1,5 @@
-//! An [`App`] whose type is erased.
+//! Type erasure for an [`App`]: the object-safe trait [`AnyApp`], and the function table
+//! [`AppType`].
 //!
 //! A replica and the engine around it are compiled once, for `dyn AnyApp`. The functions in this file, and the
 //! serde code that they call, are compiled again for each `App`.
@@ -15,14 +16,14 @@ use tracing::span::EnteredSpan;
 
 use super::App;
 use super::command::{check_complete, encode_response};
-use super::digest::{Rules, Summary, Survey};
 use super::entry::Label;
-use super::fidelity::Original;
-use super::format::Format;
+use super::entry::format::Format;
 use crate::codec::{CodecError, Encoding};
 use crate::sessions::Context;
 use crate::tables::rows::Rows;
 use crate::tables::{Prefetch, Tables};
+use crate::values::digest::{Digester, Rules, Summary};
+use crate::values::fidelity::Original;
 
 /// The state of any [`App`].
 #[expect(private_interfaces, reason = "only this crate calls the methods")]
@@ -59,20 +60,20 @@ pub trait AnyApp: Any + Send + Sync {
         times_ms: &mut Vec<u64>,
     ) -> bool;
 
-    /// Returns the survey with which this state is compared.
-    fn survey(&self, rules: Rules) -> Result<Survey, CodecError>;
+    /// Computes the digest by which this state is compared with other replicas.
+    fn survey(&self, rules: Rules) -> Result<Digester, CodecError>;
 
-    /// Adds this state to a survey.
-    fn add_to(&self, survey: &mut Survey) -> Result<Summary, CodecError>;
+    /// Adds this state to a digester.
+    fn add_to(&self, digester: &mut Digester) -> Result<Summary, CodecError>;
 
-    /// Adds this state to a survey, and appends it to `bytes` as MessagePack.
+    /// Adds this state to a digester, and appends it to `bytes` as MessagePack.
     #[doc(hidden)]
     fn add_and_pack(
         &self,
-        survey: &mut Survey,
+        digester: &mut Digester,
         bytes: &mut Vec<u8>,
     ) -> Result<Summary, CodecError> {
-        let summary = self.add_to(survey)?;
+        let summary = self.add_to(digester)?;
         self.append_to(Encoding::MessagePack, bytes).map(|()| summary)
     }
 
@@ -91,7 +92,7 @@ pub trait AnyApp: Any + Send + Sync {
     /// The command cannot be decoded. The state is then unchanged.
     fn execute(&mut self, execution: &mut Execution<'_>) -> Result<(), CodecError>;
 
-    /// Makes a step that was made before, or drops a timer. Returns whether its response is the same.
+    /// Replays a recorded step. Returns whether the response equals the recorded one.
     fn repeat(&mut self, step: Step, context: &Context, command: &[u8])
     -> Result<bool, CodecError>;
 }
@@ -114,15 +115,15 @@ pub struct AppType {
     pub(super) hash_command: fn(Encoding, &[u8]) -> Result<u64, CodecError>,
     /// Decodes a command, and calls [`App::PREFETCH`].
     pub(super) name_rows: Option<fn(Encoding, &[u8], &mut Prefetch)>,
-    /// Names the command of a call.
+    /// Returns the type and variant of a caller's command, for the log.
     pub(super) kind_of_call: fn(&Call<'_>) -> Option<String>,
-    /// Names the command of the first timer in a state.
+    /// Returns the type and variant of the first timer's command, for the log.
     pub(super) kind_of_timer: fn(&mut dyn AnyApp) -> Option<String>,
 }
 
 type Decoded = Result<Box<dyn AnyApp>, CodecError>;
 
-/// A change of the state.
+/// A recorded change of the state, which a copy can replay.
 #[derive(Clone, Copy)]
 pub(super) enum Step {
     /// A command was executed.
@@ -146,8 +147,8 @@ pub(super) struct Execution<'a> {
     /// `None` executes the first timer, which must be due.
     pub(super) call: Option<Call<'a>>,
     pub(super) rows: Option<&'a Arc<Rows>>,
-    /// The survey to which the response is added.
-    pub(super) survey: &'a mut Survey,
+    /// The digester to which the response is added.
+    pub(super) digester: &'a mut Digester,
     /// Set once the command has been applied.
     pub(super) is_responding: bool,
     pub(super) response_hash: ResponseHash,
@@ -169,13 +170,13 @@ impl<'a> Execution<'a> {
         context: &'a Context,
         call: Option<Call<'a>>,
         rows: Option<&'a Arc<Rows>>,
-        survey: &'a mut Survey,
+        digester: &'a mut Digester,
     ) -> Self {
         Self {
             context,
             call,
             rows,
-            survey,
+            digester,
             is_responding: false,
             response_hash: ResponseHash::default(),
         }
@@ -184,7 +185,7 @@ impl<'a> Execution<'a> {
 
 impl ResponseHash {
     pub(super) fn of(rules: Rules, response: &impl Serialize) -> Result<Self, CodecError> {
-        Ok(Self { rules, hash: Survey::for_responses(rules).summarize(response)?.identity.whole })
+        Ok(Self { rules, hash: Digester::for_responses(rules).summarize(response)?.identity.whole })
     }
 }
 
@@ -203,7 +204,7 @@ impl AppType {
                 exchange: |one, other| mem::swap(one.typed_mut::<A>(), other.typed_mut()),
                 hash_command: |encoding, bytes| {
                     let command: A::Command = encoding.decode(bytes)?;
-                    Ok(Survey::without_paths(Rules::Fields).summarize(&command)?.identity.whole)
+                    Ok(Digester::without_paths(Rules::Fields).summarize(&command)?.identity.whole)
                 },
                 name_rows: if A::PREFETCH.is_some() { Some(name_rows::<A>) } else { None },
                 kind_of_call: |call| {
@@ -276,20 +277,20 @@ impl<A: App> AnyApp for A {
         self.timers()?.for_replica().first_ms()
     }
 
-    fn survey(&self, rules: Rules) -> Result<Survey, CodecError> {
-        Survey::of(self, rules)
+    fn survey(&self, rules: Rules) -> Result<Digester, CodecError> {
+        Digester::of(self, rules)
     }
 
-    fn add_to(&self, survey: &mut Survey) -> Result<Summary, CodecError> {
-        survey.add(0, self)
+    fn add_to(&self, digester: &mut Digester) -> Result<Summary, CodecError> {
+        digester.add(0, self)
     }
 
     fn add_and_pack(
         &self,
-        survey: &mut Survey,
+        digester: &mut Digester,
         bytes: &mut Vec<u8>,
     ) -> Result<Summary, CodecError> {
-        survey.add_and_pack(0, self, Some(bytes))
+        digester.add_and_pack(0, self, Some(bytes))
     }
 
     fn append_to(&self, encoding: Encoding, bytes: &mut Vec<u8>) -> Result<(), CodecError> {
@@ -301,14 +302,14 @@ impl<A: App> AnyApp for A {
     }
 
     fn check_encoded(&self, bytes: &[u8]) -> Result<(), CodecError> {
-        let survey = &Survey::without_paths(Rules::Fields);
-        let summary = survey.summarize(self)?;
-        let original = Original { value: self, survey, summary, encoding: A::ENCODING };
-        original.check::<A>(&A::ENCODING.decode(bytes)?)
+        let digester = &Digester::without_paths(Rules::Fields);
+        let summary = digester.summarize(self)?;
+        let original = Original { value: self, digester, summary, encoding: A::ENCODING };
+        original.check(&A::ENCODING.decode(bytes)?, A::ENCODING)
     }
 
     fn execute(&mut self, execution: &mut Execution<'_>) -> Result<(), CodecError> {
-        let Execution { context, call, rows, survey, is_responding, response_hash } = execution;
+        let Execution { context, call, rows, digester, is_responding, response_hash } = execution;
         let command = match call {
             Some(Call { encoding, command: bytes, unchecked, .. }) => {
                 let command = encoding.decode(bytes)?;
@@ -326,12 +327,12 @@ impl<A: App> AnyApp for A {
         *is_responding = true;
         let recorded = match call {
             Some(Call { format, responses, .. }) => {
-                encode_response::<A>(&response, context.index, survey, *format, responses)
+                encode_response::<A>(&response, context.index, digester, *format, responses)
             }
-            None => survey.add(context.index.0, &response),
+            None => digester.add(context.index.0, &response),
         };
         let summary = recorded.unwrap_or_else(|error| panic!("its response: {error}"));
-        *response_hash = ResponseHash { rules: survey.rules, hash: summary.identity.whole };
+        *response_hash = ResponseHash { rules: digester.rules, hash: summary.identity.whole };
         Ok(())
     }
 
@@ -372,9 +373,9 @@ fn name_rows<A: App>(encoding: Encoding, command: &[u8], rows: &mut Prefetch) {
 
 /// Names a command by its type, and by its variant or else its fields. No value appears in the result.
 fn kind_of<C: Serialize>(command: &C) -> Option<String> {
-    let mut survey = Survey::new(Rules::Fields);
-    survey.add(0, command).ok()?;
-    Some(survey.kind(type_name::<C>()))
+    let mut digester = Digester::new(Rules::Fields);
+    digester.add(0, command).ok()?;
+    Some(digester.kind(type_name::<C>()))
 }
 
 /// Connects a state with the rows of its replica. Panics if its tables have other contents.

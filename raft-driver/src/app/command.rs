@@ -1,27 +1,30 @@
-//! Encodes and decodes commands and responses, so that nothing in them is lost on the way.
+//! Encodes and decodes commands and responses, with a round-trip check that no data is lost.
+
+mod sample;
 
 use bytes::Bytes;
 use kontiki_core::Index;
 
-use super::completeness::check_kept;
-use super::digest::{Digest, Rules, Summary, Survey};
+use super::App;
+use super::entry::format::Format;
+use super::entry::key::{CommandKey, Fingerprint};
 use super::entry::{Command, Contents, Label, admit_key, key_prefix};
-use super::fidelity::Original;
-use super::format::Format;
-use super::keys::{CommandKey, Fingerprint};
-use super::{App, Rejected};
 use crate::codec::{CodecError, Encoding, decode};
+use crate::outcome::Rejected;
 use crate::sessions::Head;
 use crate::sessions::client::Commands;
+use crate::values::completeness::check_kept;
+use crate::values::digest::{Digest, Digester, Rules, Summary};
+use crate::values::fidelity::Original;
 
 /// The first byte of the response to a command that panicked. Its index follows. Other responses
-/// begin with the tag of their encoding, or are a [`KeyRefusal`](super::keys::KeyRefusal).
+/// begin with the tag of their encoding, or are a [`KeyRefusal`](super::entry::key::KeyRefusal).
 const PANICKED: u8 = 0xff;
-/// The first byte of a response that would not come back as it was. The reason follows.
+/// The first byte of a response that fails the round-trip check. The reason follows.
 const UNREADABLE: u8 = 0xfe;
 /// The first byte of a response in format 1, where it is the tag of `Ok`.
 const EXECUTED_IN_FORMAT_1: u8 = 0;
-/// The shape of a command of which even its own release drops data, as with `skip_deserializing`.
+/// The [shape] of a command that loses data even in its own release, as with `skip_deserializing`.
 /// Earlier releases of Kontiki have proposed such commands. They are not checked for completeness.
 const LOSSY: u32 = u32::MAX;
 
@@ -29,18 +32,18 @@ const LOSSY: u32 = u32::MAX;
 #[derive(Debug)]
 pub struct Prepared {
     encoded: Commands,
-    survey: Survey,
+    digester: Digester,
     pub(super) format: Format,
     /// The bytes that precede the label. Empty unless the command has a key.
     key: Vec<u8>,
 }
 
 impl Default for Prepared {
-    /// Returns room for a command.
+    /// Returns an empty buffer for a command.
     #[inline]
     fn default() -> Self {
-        let survey = Survey::without_paths(Rules::Fields);
-        Self { encoded: Commands::default(), survey, format: Format::NEWEST, key: Vec::new() }
+        let digester = Digester::without_paths(Rules::Fields);
+        Self { encoded: Commands::default(), digester, format: Format::NEWEST, key: Vec::new() }
     }
 }
 
@@ -66,12 +69,12 @@ impl Prepared {
         format: Format,
     ) -> Result<Result<(), CodecError>, CodecError> {
         self.format = format;
-        let Self { encoded, survey, .. } = self;
-        survey.clear();
+        let Self { encoded, digester, .. } = self;
+        digester.clear();
         let label = if format == Format::One { &[][..] } else { &[0; Label::BYTES] };
         let is_packed = format.always_packs(A::ENCODING);
         let (summary, encoding) = encoded.replace(label, usual_bytes::<A::Command>(), |bytes| {
-            let summary = survey.add_and_pack(0, value, is_packed.then_some(bytes))?;
+            let summary = digester.add_and_pack(0, value, is_packed.then_some(bytes))?;
             let encoding = format.encoding(A::ENCODING, &summary);
             if !is_packed {
                 bytes.reserve(summary.bytes as usize + 64);
@@ -81,21 +84,21 @@ impl Prepared {
         })?;
         if format != Format::One {
             encoded.relabel(
-                &Label { encoding, version: A::VERSION, shape: shape(&survey.digest) }.encode(),
+                &Label { encoding, version: A::VERSION, shape: shape(&digester.digest) }.encode(),
             );
         }
-        let original = Original { value, survey, summary, encoding };
+        let original = Original { value, digester, summary, encoding };
         match encoding.decode(encoded.first().1) {
-            Ok(decoded) => original.check::<A>(&decoded).map(Ok),
+            Ok(decoded) => original.check(&decoded, A::ENCODING).map(Ok),
             // The format of the group is at fault, and not the command.
             Err(error) if format == Format::Two && encoding != A::ENCODING => {
-                Err(original.refusal::<A>(error))
+                Err(original.refusal(error, A::ENCODING))
             }
             Err(error) => Ok(Err(error)),
         }
     }
 
-    /// Gives the command a [valid](super::keys::is_valid_key) key. Its group must have format 4.
+    /// Gives the command a [valid](super::entry::key::is_valid_key) key. Its group must have format 4.
     ///
     /// # Errors
     /// Serde cannot serialize the command.
@@ -104,7 +107,7 @@ impl Prepared {
         Ok(())
     }
 
-    /// Works like [`set_key`](Self::set_key), but repetitions are recognised by their request.
+    /// Works like [`set_key`](Self::set_key), but retries are recognised by their request.
     #[doc(hidden)]
     pub fn set_request<A: App>(&mut self, key: &[u8], request: &[u8]) {
         self.set_fingerprint::<A>(key, Fingerprint::of_request(request));
@@ -114,7 +117,7 @@ impl Prepared {
         self.key = key_prefix(CommandKey::of::<A>(key, fingerprint));
     }
 
-    /// Says whether the key has room.
+    /// Records whether the table of idempotency keys has space for the key.
     #[doc(hidden)]
     pub fn admit_key(&mut self, has_room: bool) {
         admit_key(&mut self.key, has_room);
@@ -143,7 +146,7 @@ impl Prepared {
     /// Returns the ids of the fields and variants that the command uses. Format 1 names none.
     #[inline]
     pub fn fields(&self) -> impl Iterator<Item = u64> {
-        self.survey.digest.used().take_while(|_| self.format != Format::One)
+        self.digester.digest.used().take_while(|_| self.format != Format::One)
     }
 
     /// Returns the command, for its session to take.
@@ -174,7 +177,7 @@ pub enum Response<R> {
     Executed(R),
     /// The command was rejected, in format 1.
     Rejected(Rejected),
-    /// The command at this index has panicked. The caller may hear of it once a
+    /// The command at this index has panicked. The caller may be told once a
     /// [`Reject`](super::entry::Control::Reject) has taken effect.
     Panicked(Index),
 }
@@ -210,7 +213,7 @@ pub(super) fn panic_response(index: Index) -> Bytes {
     [&[PANICKED][..], &index.0.to_le_bytes()].concat().into()
 }
 
-/// Adds the response to the command at `index` to a survey, and appends it to `buffer`.
+/// Adds the response to the command at `index` to a digester, and appends it to `buffer`.
 ///
 /// # Errors
 /// Serde cannot serialize the response.
@@ -218,29 +221,30 @@ pub(super) fn panic_response(index: Index) -> Bytes {
 pub(super) fn encode_response<A: App>(
     value: &A::Response,
     index: Index,
-    survey: &mut Survey,
+    digester: &mut Digester,
     format: Format,
     buffer: &mut Vec<u8>,
 ) -> Result<Summary, CodecError> {
     let tag_at = buffer.len();
     buffer.push(0);
     let is_packed = format.always_packs(A::ENCODING);
-    let summary = survey.add_and_pack(index.0, value, is_packed.then_some(buffer))?;
+    let summary = digester.add_and_pack(index.0, value, is_packed.then_some(buffer))?;
     let mut encoding = format.encoding(A::ENCODING, &summary);
     loop {
         buffer[tag_at] = if format == Format::One { EXECUTED_IN_FORMAT_1 } else { encoding.tag() };
-        let original = Original { value, survey, summary, encoding };
+        let original = Original { value, digester, summary, encoding };
         let appended = if is_packed { Ok(()) } else { encoding.append(value, buffer) };
         let checked = appended.map(|()| match encoding.decode(&buffer[tag_at + 1..]) {
-            Ok(decoded) => original.check::<A>(&decoded),
-            Err(error) => Err(original.refusal::<A>(error)),
+            Ok(decoded) => original.check(&decoded, A::ENCODING),
+            Err(error) => Err(original.refusal(error, A::ENCODING)),
         });
         if let Ok(Ok(())) = checked {
             return Ok(summary);
         }
         buffer.truncate(tag_at + 1);
         if format == Format::Two && encoding != A::ENCODING {
-            // Only a caller of an earlier release cannot read this, which is better than none.
+            // Only a caller of an earlier release cannot read this encoding, which is better than
+            // no response.
             encoding = A::ENCODING;
             continue;
         }
@@ -305,20 +309,20 @@ pub(super) fn check_complete<A: App>(
         return Ok(());
     }
     // In the same shape, all fields with data are still there.
-    let mut survey = Survey::without_paths(Rules::Fields);
-    survey.add(0, command)?;
-    if shape(&survey.digest) == label.shape {
+    let mut digester = Digester::without_paths(Rules::Fields);
+    digester.add(0, command)?;
+    if shape(&digester.digest) == label.shape {
         return Ok(());
     }
     check_kept(bytes, &label.encoding.encode(command)?)
 }
 
-/// Guesses the size of an encoded command. The log may keep the unused room in memory.
+/// Guesses the size of an encoded command. The log may keep the unused capacity in memory.
 fn usual_bytes<T>() -> usize {
     (3 * size_of::<T>()).clamp(80, 512)
 }
 
-/// Returns a hash of the fields in which a command has data.
+/// Returns the *shape* of a command: a hash of the fields in which it has data.
 #[inline]
 fn shape(digest: &Digest) -> u32 {
     digest.used().fold(0, |shape, id| shape ^ id as u32)

@@ -1,4 +1,5 @@
-//! Takes the entries and snapshots of an [`App`](super::App) apart without its types, for the command line.
+//! Decodes the entries and snapshots of an [`App`](super::App) without its types, for dumps on the
+//! command line.
 
 use std::collections::BTreeMap;
 use std::io::{self, Read};
@@ -9,7 +10,7 @@ use rmpv::Value;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::entry::{Command, Contents, Control, has_magic};
-use super::image::read_head;
+use super::snapshot::read_head;
 use crate::codec::Encoding;
 use crate::sessions::Frame;
 use crate::tables::key::KeyType;

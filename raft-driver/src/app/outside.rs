@@ -1,23 +1,22 @@
-//! Rewrites the entries of callers that are no members.
+//! Input validation for external clients: re-encodes the entries of callers that are not members.
 //!
-//! Such an entry is never proposed as it came. The replica takes the numbers of the session and the
-//! decoded command from it, and encodes them with its own label, clock and limits of keys. So a
-//! caller can neither move the clock, nor propose a control entry, nor stop replicas with bytes that they cannot read.
-//! Its sessions are [secret](SecretOpening), so it cannot use those of others either.
-
-use std::panic::{self, AssertUnwindSafe};
+//! Such an entry is never proposed as it was received. The replica takes the numbers of the session
+//! and the decoded command from it, and encodes them with its own label, clock and limits for
+//! idempotency keys. So a caller can neither move the clock, nor propose a control entry, nor stop
+//! replicas with bytes that they cannot read. Its sessions are [secret](SecretOpening), so it
+//! cannot use those of others either.
 
 use bytes::Bytes;
 
 use super::App;
 use super::command::Prepared;
-use super::completeness::check_kept;
+use super::entry::format::Format;
+use super::entry::key::CommandKey;
 use super::entry::{Command, Label};
-use super::format::Format;
-use super::keys::CommandKey;
-use crate::applier::describe;
 use crate::codec::{CodecError, Encoding};
+use crate::panics::without_panic;
 use crate::sessions::{Closing, Frame, Head, Request, SecretOpening, is_secret};
+use crate::values::completeness::check_kept;
 
 /// The parts of an entry that come from the replica.
 #[derive(Clone, Copy, Debug)]
@@ -97,12 +96,6 @@ fn prepare<A: App>(
         None => {}
     }
     Ok((A::version_of(&command), prepared))
-}
-
-/// Calls code of the application with the input of a caller.
-pub fn without_panic<T>(call: impl FnOnce() -> Result<T, CodecError>) -> Result<T, CodecError> {
-    panic::catch_unwind(AssertUnwindSafe(call))
-        .unwrap_or_else(|it| Err(CodecError::new(describe(&*it))))
 }
 
 fn unknown_format() -> CodecError {

@@ -1,16 +1,29 @@
-//! One replica of an [`App`](super::App): applies entries, and tells the engine what to propose next.
+//! The apply loop of one replica of an [`App`](super::App). It also tells the engine which entries
+//! to propose next.
+//!
+//! | module | job |
+//! |---|---|
+//! | `runner` | implements `StateMachine`, and shares the replica with readers |
+//! | `execute`, `control` | apply commands and timers, and control entries |
+//! | `bootstrap`, `duties` | replicate the initial state, and decide what the engine proposes |
+//! | `digests`, `replay`, `repair` | detect and repair a divergence |
+//! | `veto`, `poison` | handle commands that panic, or that abort the process |
+//! | `snapshots`, `saving`, `prefetching` | take snapshots, and save and read tables |
+//! | `offline` | replays a log outside of a node |
 
-mod aborts;
+mod bootstrap;
 mod control;
 mod digests;
+pub(super) mod duties;
 mod execute;
-mod founding;
+mod offline;
+mod poison;
 mod prefetching;
 mod repair;
 mod replay;
+pub(super) mod runner;
 mod saving;
 mod snapshots;
-mod stepping;
 mod veto;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -21,25 +34,25 @@ use std::time::Duration;
 use kontiki_core::{Entry, Index, Payload};
 
 use super::any::{AnyApp, AppType};
-use super::comparison::{Comparison, Naming, Standing};
-use super::digest::{Rules, Survey};
+use super::contract::host::Host;
+use super::copies::pauses::Pauses;
+use super::copies::savepoint::Savepoint;
+use super::entry::format::{Format, FormatNumber, NEWEST_FORMAT_NUMBER};
 use super::entry::{Command, Contents, Control, format_begun_by};
-use super::format::{Format, FormatNumber, NEWEST_FORMAT_NUMBER};
+use super::group::comparison::{Comparison, Naming, Standing};
+use super::group::registry::Registry;
+use super::group::skips::Skips;
 use super::group::{Group, Phase};
-use super::pauses::Pauses;
-use super::registry::Registry;
-use super::runner::{Host, WeakView};
-use super::savepoint::Savepoint;
-use super::skips::Skips;
 use crate::codec::CodecError;
 use crate::sessions::{Admission, Answer, Head, Outcome, Sessions};
 use crate::threshold::Threshold;
-pub use aborts::AbortNote;
-pub(super) use digests::{DIGESTS_MAX, survey};
+use crate::values::digest::{Digester, Rules};
+use bootstrap::{BootstrapChunks, InitialState};
 use execute::Executor;
-use founding::{First, FirstState};
+pub use offline::Executed;
+pub use poison::AbortNote;
 use replay::Replay;
-pub use stepping::Executed;
+use runner::WeakView;
 pub use veto::{PROMISES_MAX, RejectReply};
 
 /// The most due timers that the engine fires at once.
@@ -47,7 +60,7 @@ const FIRED_MAX: Threshold = Threshold { usual: 256, shrunk: 64 };
 /// The size of a report without its fields, and of each field, at most.
 const REPORT_BYTES: usize = 40;
 const FIELD_BYTES: usize = 18;
-/// The size of responses at which a run ends. They are freed together.
+/// The size of responses at which a run of consecutive commands ends. They are freed together.
 const RUN_BYTES_MAX: Threshold = Threshold { usual: 64 << 10, shrunk: 256 };
 /// The largest batch that is applied on the engine's thread.
 const QUICK_BYTES_MAX: Threshold = Threshold { usual: 1 << 20, shrunk: 512 };
@@ -60,24 +73,24 @@ pub struct Replica<A: ?Sized> {
     group: Group,
     applied: Index,
     /// The state with which this node was started.
-    first: First,
-    /// The parts of the group's first state so far.
-    founding: Option<FirstState>,
+    first: InitialState,
+    /// The chunks of the group's initial state that have arrived, during the bootstrap.
+    founding: Option<BootstrapChunks>,
     comparison: Comparison,
     /// The copies of the state whose digests are still to be computed, by check.
     copies: VecDeque<(Index, Rules, Box<dyn AnyApp>)>,
-    /// The last check of each node that is known to have its report, unless it was applied. The state
-    /// is not compared at other checks before them, so that a replay takes few digests.
+    /// For each node, the last check for which the unapplied log has its report. The state is not
+    /// compared at other checks before them, so that a replay computes few digests.
     last_reported: BTreeMap<u64, Index>,
     replay: Replay,
     /// The index up to which a fetched state already has the effects of the entries.
     fetched: Index,
-    /// The entry that has founded the group, if this run has applied it.
+    /// The entry that has founded the group, if it was applied since the start.
     founded_at: Index,
-    /// The same for the entry that has converted the group from format 1.
+    /// The entry that has converted the group from format 1, if it was applied since the start.
     converted_at: Index,
     /// The lock around this replica, which a standby needs.
-    pub(super) view: Option<WeakView>,
+    view: Option<WeakView>,
     storage: Option<Box<saving::Storage>>,
     /// The index of the last check.
     checked: Index,
@@ -86,6 +99,7 @@ pub struct Replica<A: ?Sized> {
     next_timers_ms: Vec<u64>,
     starts: u64,
     repairs: u64,
+    /// True if the [`Overview`] may have changed since the engine was last notified.
     is_news: bool,
     has_warned_of_timers: bool,
     /// True while the engine's own thread is about to apply entries, and must not wait for a reader.
@@ -105,7 +119,7 @@ pub struct Overview {
     pub active_version: u32,
     /// The index up to which a snapshot should replace the log soon.
     pub changed_at: Index,
-    /// The entry that has founded the group. Zero if this run began from a later snapshot.
+    /// The entry that has founded the group. Zero if the replica started from a later snapshot.
     pub founded_at: Index,
     /// The version that each member has last reported.
     pub versions: BTreeMap<u64, u32>,
@@ -245,7 +259,7 @@ impl<A: ?Sized> Replica<A> {
 impl<A: AnyApp> Replica<A> {
     pub(super) fn new(mut state: A) -> Result<Self, CodecError> {
         let rows = saving::adopt(&mut state)?;
-        let first = First::of(&state)?;
+        let first = InitialState::of(&state)?;
         rows.iter().for_each(|rows| rows.set_savepoint());
         Ok(Self {
             app: Executor {
@@ -258,12 +272,12 @@ impl<A: AnyApp> Replica<A> {
                 rows,
                 state_bytes: first.bytes,
                 changed_at: Index::ZERO,
-                responses: Some(Survey::for_responses(Rules::Format2)),
-                doomed: BTreeSet::new(),
+                responses: Some(Digester::for_responses(Rules::Format2)),
+                to_reject: BTreeSet::new(),
                 complete_shapes: BTreeSet::new(),
                 rejected: 0,
                 exceeded: BTreeMap::new(),
-                aborts: None,
+                poison_watch: None,
                 skips: Skips::default(),
             },
             sessions: Sessions::default(),
@@ -389,7 +403,7 @@ impl<A: AnyApp + ?Sized> Replica<A> {
         for (_, control) in controls {
             match control {
                 Control::Reject { index } if index > reported.max(self.applied.0) => {
-                    self.app.doomed.insert(Index(index));
+                    self.app.to_reject.insert(Index(index));
                 }
                 Control::Report { node, check, .. } => {
                     let last = self.last_reported.entry(node).or_default();
@@ -550,7 +564,8 @@ impl<A: AnyApp + ?Sized> Replica<A> {
         }
     }
 
-    /// A group of format 1 has no entry that founds it, and begins with the request of a session.
+    /// Bootstraps a group of format 1, which has no entry for that, and begins with the request of
+    /// a session.
     fn found_in_format_1(&mut self) {
         if self.group.phase == Phase::New {
             self.group = Group::new(Format::One, 1, 0);

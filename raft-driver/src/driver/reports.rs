@@ -1,5 +1,6 @@
-//! Decides when a node exchanges reports with its peers, and when it writes its commit index. The
-//! rules that use them are in `raft-core/src/raft/reports.rs`.
+//! Detects lost or rolled-back disks: schedules the RPCs in which peers exchange summaries of their
+//! logs (*reports*), and the writes of the commit index. The rules that use them are in
+//! `raft-core/src/raft/reports.rs`.
 
 use std::collections::BTreeSet;
 use std::mem;
@@ -14,10 +15,11 @@ use super::{Driver, Work};
 /// The age, in intervals, up to which a round also serves a campaign.
 const SHARED_ROUND_INTERVALS: u32 = 3;
 
-/// A report to be sent. Pass each answer to [`Driver::on_answer`]. Failures need no handling,
-/// because the driver asks again.
+/// A request with this node's report, to be sent to peers. Pass each reply to
+/// [`Driver::on_answer`]. Failures need no handling, because the driver retries.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
+#[doc(alias("RPC", "peer report"))]
 pub struct Questions {
     /// The receivers. Each passes the report to [`Driver::answer`].
     pub to: Vec<NodeId>,
@@ -27,19 +29,19 @@ pub struct Questions {
     pub round: u64,
 }
 
-/// The state of the exchanges. A round lasts until every peer has answered.
+/// The state of the exchanges. A round lasts until every peer has replied.
 #[derive(Debug)]
 pub(super) struct Exchanges {
     interval: Duration,
     round: u64,
-    /// The time of the round's first questions.
+    /// The time of the round's first requests.
     began_at: Option<Instant>,
-    answered: Vec<NodeId>,
+    replied: Vec<NodeId>,
     has_leader: bool,
     /// The last node that sent a message to this restored node, whose own members may be outdated.
     last_sender: Option<NodeId>,
     ask_at: Option<Instant>,
-    questions: Option<Questions>,
+    requests: Option<Questions>,
     /// A commit index, and the time by which it must be written.
     unwritten: Option<(Index, Instant)>,
 }
@@ -49,26 +51,26 @@ impl Exchanges {
         self.ask_at.into_iter().chain(self.unwritten.map(|(_, at)| at)).min()
     }
 
-    /// Returns whether the commit index is written, and every live peer has answered.
+    /// Returns whether the commit index is written, and every live peer has replied.
     pub(super) fn is_quiet(&self, raft: &Raft, is_live: impl Fn(NodeId) -> bool) -> bool {
-        self.unwritten.is_none() && (self.ask_at.is_none() || !self.unanswered(raft).any(is_live))
+        self.unwritten.is_none() && (self.ask_at.is_none() || !self.peers_to_ask(raft).any(is_live))
     }
 
-    /// Returns the peers to ask. A restored node keeps asking those that have answered, because they
+    /// Returns the peers to ask. A restored node keeps asking those that have replied, because they
     /// may remove a member for which it waits.
-    fn unanswered(&self, raft: &Raft) -> impl Iterator<Item = NodeId> {
+    fn peers_to_ask(&self, raft: &Raft) -> impl Iterator<Item = NodeId> {
         let members = raft.membership().members().iter().map(|member| member.id);
         let awaited: Vec<_> = raft.awaited_voters().into_iter().flatten().collect();
         let is_blocked = !awaited.is_empty();
         let sender = self.last_sender.filter(|_| raft.awaited_voters().is_some());
         let others = members.chain(sender).filter(|id| *id != raft.id());
-        others.filter(move |id| is_blocked || !self.answered.contains(id)).chain(awaited)
+        others.filter(move |id| is_blocked || !self.replied.contains(id)).chain(awaited)
     }
 }
 
-/// Protection against a disk that went back in time.
+/// Protection against a disk that was rolled back to an earlier state.
 impl<W> Driver<W> {
-    /// Lets the node exchange reports with its peers. It repeats a question after `interval`, and
+    /// Lets the node exchange reports with its peers. It retries a request after `interval`, and
     /// writes a commit index after at most twice that time. After each call of the driver, use
     /// [`take_questions`](Self::take_questions) and [`take_knowledge`](Self::take_knowledge).
     #[must_use]
@@ -77,11 +79,11 @@ impl<W> Driver<W> {
             interval,
             round: 0,
             began_at: None,
-            answered: Vec::new(),
+            replied: Vec::new(),
             has_leader: false,
             last_sender: None,
             ask_at: Some(Instant(0)),
-            questions: None,
+            requests: None,
             unwritten: None,
         });
         self
@@ -89,7 +91,7 @@ impl<W> Driver<W> {
 
     /// Returns the report that must be sent now, if any.
     pub fn take_questions(&mut self) -> Option<Questions> {
-        self.exchanges.as_mut()?.questions.take()
+        self.exchanges.as_mut()?.requests.take()
     }
 
     /// Returns the knowledge if it must be stored: after all writes that were returned so far, and
@@ -98,7 +100,7 @@ impl<W> Driver<W> {
         self.raft.take_knowledge()
     }
 
-    /// Handles the report of a peer that asks, and returns the answer.
+    /// Handles the report in a peer's request, and returns the reply.
     pub fn answer(&mut self, now: Instant, report: &PeerReport, work: &mut Work<W>) -> PeerReport {
         self.change_core(now, work, |raft, effects| {
             raft.handle_question(now, report, effects);
@@ -107,12 +109,12 @@ impl<W> Driver<W> {
         self.raft.report()
     }
 
-    /// Handles the answer to [`Questions`] of this driver.
+    /// Handles the reply to [`Questions`] of this driver.
     pub fn on_answer(&mut self, now: Instant, round: u64, report: &PeerReport, work: &mut Work<W>) {
         if let Some(exchanges) = self.exchanges.as_mut().filter(|it| it.round == round)
-            && !exchanges.answered.contains(&report.from())
+            && !exchanges.replied.contains(&report.from())
         {
-            exchanges.answered.push(report.from());
+            exchanges.replied.push(report.from());
         }
         self.change_core(now, work, |raft, effects| {
             raft.handle_answer(now, report, effects);
@@ -120,7 +122,9 @@ impl<W> Driver<W> {
         self.follow_up(now, work);
     }
 
-    /// Passes on [`Raft::name_witnesses`], and asks those members for their reports.
+    /// Calls [`Raft::name_witnesses`], and asks those members for their reports. A witness is a
+    /// member on another host for which a restored sole voter waits. It is not a voter without
+    /// data.
     pub fn name_witnesses(&mut self, now: Instant, members: Vec<NodeId>, work: &mut Work<W>) {
         self.change_core(now, work, |raft, effects| raft.name_witnesses(now, members, effects));
         self.begin_exchanges(now);
@@ -168,7 +172,7 @@ impl<W> Driver<W> {
         if let Some(exchanges) = &mut self.exchanges {
             exchanges.round += 1;
             exchanges.began_at = None;
-            exchanges.answered.clear();
+            exchanges.replied.clear();
             exchanges.ask_at = Some(now);
         }
     }
@@ -186,12 +190,12 @@ impl<W> Driver<W> {
         let (Some(exchanges), raft) = (&mut self.exchanges, &mut self.raft) else { return };
         if exchanges.ask_at.is_some_and(|at| at <= now) {
             exchanges.began_at.get_or_insert(now);
-            let to: BTreeSet<_> = exchanges.unanswered(raft).collect();
+            let to: BTreeSet<_> = exchanges.peers_to_ask(raft).collect();
             let continues = !to.is_empty() || raft.awaited_voters().is_some();
             exchanges.ask_at = continues.then_some(now + exchanges.interval);
             if !to.is_empty() {
                 let (to, round) = (to.into_iter().collect(), exchanges.round);
-                exchanges.questions = Some(Questions { to, report: raft.report(), round });
+                exchanges.requests = Some(Questions { to, report: raft.report(), round });
             }
         }
         // Under load, the next entries carry the commit index to the disk, so no write is added.

@@ -1,4 +1,4 @@
-//! Lets the timers of replicas be late while their host is busy.
+//! Timer slack: lets the timers of replicas fire late while their host is busy.
 //!
 //! A leader delays its commit index, so that the next append carries it. On a busy host, its callers
 //! take longer than that delay to call again, because they wait for the turns of other replicas. A
@@ -34,8 +34,8 @@ mod tests {
     use kontiki_core::{GroupId, Instant, Membership, NodeId, Raft, ReplicaId, Saved};
 
     use super::*;
+    use crate::driver::{Driver, DurableState, Settings, SnapshotPolicy, Work};
     use crate::host::{Host, HostLimits};
-    use crate::{Driver, DurableState, Settings, SnapshotPolicy, Work};
 
     #[test]
     fn a_turn_on_a_busy_host_delays_the_timer_of_the_core() {

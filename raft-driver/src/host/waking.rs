@@ -1,8 +1,9 @@
-//! Wakes the replicas that the loss or the return of a host concerns, at a limited rate.
+//! Rate-limited wake-ups, against a thundering herd: wakes the replicas that the loss or the return
+//! of a host concerns.
 //!
 //! If thousands of groups began their elections at once, their messages would queue for longer than
 //! the random delays that keep candidates apart. A replica that gets a message or a caller does not
-//! wait for its place in the queue.
+//! wait in the queue.
 //!
 //! The queue also waits until the replicas that it has woken sleep again. Otherwise a slow host would
 //! repeat its unanswered votes and heartbeats, and become slower still.
@@ -22,13 +23,14 @@ const WAKING_MAX: Threshold = Threshold { usual: 128, shrunk: 2 };
 /// The number of woken replicas at which the queue waits.
 const ELECTING_MAX: Threshold = Threshold { usual: 512, shrunk: 3 };
 /// The longest wait for one of them, in heartbeat intervals. A busy group never sleeps.
-const PATIENCE: u32 = 4;
+const WAIT_HEARTBEATS: u32 = 4;
 
 #[derive(Debug)]
 pub(super) struct Waking {
     queue: VecDeque<ReplicaId>,
     next_at: Instant,
-    /// The woken replicas that may not sleep yet, and the end of the queue's patience with each.
+    /// The woken replicas that may not sleep yet, and the deadline until which the queue waits for
+    /// each.
     electing: Vec<(GroupId, Instant)>,
     /// Restarted replicas do not vote before this time, because they may have granted a lease.
     voting_from: Instant,
@@ -99,7 +101,7 @@ impl Host {
         electing.retain(|(group, until)| {
             now < *until && self.slots.get(group).is_some_and(is_electing)
         });
-        let until = now.max(*voting_from) + PATIENCE * self.config.heartbeat_interval;
+        let until = now.max(*voting_from) + WAIT_HEARTBEATS * self.config.heartbeat_interval;
         for _ in 0..WAKING_MAX.get().min(ELECTING_MAX.get() - electing.len()) {
             let Some(replica) = self.waking.queue.pop_front() else { break };
             if let Some(slot) = self.slot(replica) {

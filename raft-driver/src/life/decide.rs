@@ -1,13 +1,13 @@
-//! Decides the next step of a start.
+//! Decides the next step of a start: bootstrap a group, join one, resume, wait or fail.
 //!
 //! Invariants:
-//! - An empty disk takes only an id for which the answer names no disk. The answer may be stale, so the
-//!   disk counts only once it is [recorded](kontiki_core::Raft::counting_recorded_disks).
-//! - A node founds a group without evidence only if no group answers its first question, because one
+//! - An empty disk takes only an id for which the reply names no disk. The reply may be stale, so
+//!   the disk counts only once it is [recorded](kontiki_core::Raft::counting_recorded_disks).
+//! - A node founds a group without evidence only if no group replies to its first RPC, because one
 //!   node has to be the first. Its log is then [provisional](Provisional).
 //! - An empty disk takes part in a first election only if its node, or the node that answers, may found a
 //!   group. Otherwise it could replace a lost disk beside a founder that no leader has reached.
-//! - Only a provisional log is deleted, and only when the node has another place in the group.
+//! - Only a provisional log is deleted, and only when the node can join the group with a new log.
 
 use kontiki_core::{Index, LogPosition, NodeId};
 
@@ -15,7 +15,7 @@ use super::facts::{Answer, Disk, Heard, Intent, Knows, Log, Provisional, Recover
 use super::ids::is_known;
 use super::step::{Need, Obstacle, OldLog, Standing, Step};
 
-/// Returns the next step of a node's start, if anyone may have sent the answers.
+/// Returns the next step of a node's start, if anyone may have sent the replies.
 pub fn decide(intent: &Intent, disk: &Disk, heard: Heard<'_>) -> Step {
     decide_with(intent, disk, heard, Senders::Anyone)
 }
@@ -29,7 +29,7 @@ pub fn decide_with(intent: &Intent, disk: &Disk, heard: Heard<'_>, senders: Send
     }
 }
 
-/// Returns a group for which a log must make way, if all groups that answer agree on that.
+/// Returns a group that supersedes a log, if all groups that reply agree on that.
 pub fn superseding<'a>(intent: &Intent, log: &Log, answers: &'a [Answer]) -> Option<&'a Answer> {
     superseding_with(intent, log, answers, Senders::Anyone)
 }
@@ -93,9 +93,9 @@ fn open(intent: &Intent, cluster: u64, found: NodeId) -> Step {
 fn resume(intent: &Intent, log: &Log, heard: Heard<'_>, senders: Senders) -> Step {
     let lacks_address = intent.listens_as_member && log.knows != Knows::Itself;
     let needs_group = intent.has_seeds && (lacks_address || log.knows == Knows::Nobody);
-    let may_make_way = intent.has_seeds && (log.provisional.is_some() || intent.returns);
+    let may_be_superseded = intent.has_seeds && (log.provisional.is_some() || intent.returns);
     let answers = match heard {
-        Heard::NotAsked if needs_group || may_make_way => return Step::Ask,
+        Heard::NotAsked if needs_group || may_be_superseded => return Step::Ask,
         Heard::NotAsked => &[],
         Heard::Again([]) => return Step::Wait(Obstacle::Unreachable),
         Heard::First(answers) | Heard::Again(answers) => answers,
@@ -126,12 +126,14 @@ fn resume(intent: &Intent, log: &Log, heard: Heard<'_>, senders: Senders) -> Ste
     }
 }
 
-/// Looks for a place. A foreign node may answer too, so the most hopeful answer decides.
+/// Chooses the group to join. A node of a foreign cluster may reply too, so the most promising
+/// reply decides.
 fn join(intent: &Intent, id: NodeId, old: Option<OldLog>, answers: &[Answer]) -> Step {
-    // A group that has never had a leader may have been begun in vain. No log makes way for it.
-    let makes_way = old.is_some_and(|old| old != OldLog::Keep);
+    // A group that has never had a leader may have been bootstrapped by mistake, so it supersedes
+    // no log.
+    let is_superseded = old.is_some_and(|old| old != OldLog::Keep);
     let groups =
-        answers.iter().enumerate().filter(|(_, group)| !makes_way || !group.joined.is_empty());
+        answers.iter().enumerate().filter(|(_, group)| !is_superseded || !group.joined.is_empty());
     let rank = |step: &Step| match step {
         Step::Join { answer, .. } if !answers[*answer].joined.is_empty() => 0,
         Step::Request { need: Need::Replacement | Need::Return, .. } => 1,
@@ -139,11 +141,11 @@ fn join(intent: &Intent, id: NodeId, old: Option<OldLog>, answers: &[Answer]) ->
         Step::Request { .. } | Step::Wait(_) => 3,
         _ => 4,
     };
-    let steps = groups.map(|group| place_in(intent, group, id, old));
+    let steps = groups.map(|group| step_for_group(intent, group, id, old));
     steps.min_by_key(rank).unwrap_or(Step::Wait(Obstacle::Unreachable))
 }
 
-fn place_in(
+fn step_for_group(
     intent: &Intent,
     (answer, group): (usize, &Answer),
     id: NodeId,
@@ -151,16 +153,16 @@ fn place_in(
 ) -> Step {
     let is_new_disk = old != Some(OldLog::Keep);
     let id = if is_new_disk { intent.id_in(&group.membership, id) } else { id };
-    let no_place = |need| Obstacle::NoPlace { answer, id, need };
+    let not_expected = |need| Obstacle::NoPlace { answer, id, need };
     let request = |need| Step::Request { answer, id, need };
     let step = if group.membership.was_removed(id) {
         if !(intent.auto_joins && is_new_disk) {
-            return Step::Refuse(no_place(Need::Return));
+            return Step::Refuse(not_expected(Need::Return));
         }
         request(Need::Return)
     } else if group.membership.member(id).is_none() {
         if !intent.auto_joins {
-            return Step::Wait(no_place(Need::Place));
+            return Step::Wait(not_expected(Need::Place));
         }
         request(Need::Place)
     } else if is_new_disk && is_unwanted_founding(intent, group) {
@@ -170,7 +172,7 @@ fn place_in(
     } else if intent.rejoins {
         request(Need::Replacement)
     } else {
-        Step::Refuse(no_place(Need::Replacement))
+        Step::Refuse(not_expected(Need::Replacement))
     };
     if !intent.accepts_cluster(group.cluster) || intent.is_lost_cluster(group.cluster) {
         return Step::Refuse(Obstacle::WrongCluster(group.cluster));
@@ -220,7 +222,7 @@ fn supersedes(intent: &Intent, group: &Answer, log: &Log, senders: Senders) -> b
         return false;
     }
     let has_missed_restore = !is_same_cluster && intent.is_own_cluster(group.cluster, log);
-    // A stale answer knows only the generations before this one.
+    // A stale reply knows only the generations before this one.
     let is_replaced = is_known(&group.membership, id) && intent.id_in(&group.membership, id) != id;
     let has_lost_disk =
         is_same_cluster && group.marks.get(&id).is_some_and(|mark| *mark != log.mark);

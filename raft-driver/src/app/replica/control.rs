@@ -1,25 +1,27 @@
-//! Applies the entries that the engine proposes.
+//! Applies control entries: those that the engine proposes for bootstrap, upgrades, checks,
+//! rejections and timers.
 
 use kontiki_core::{Entry, Index};
 
 use super::Replica;
 use crate::app::any::AnyApp;
-use crate::app::comparison::Remedy;
-use crate::app::digest::Survey;
+use crate::app::entry::format::Format;
 use crate::app::entry::{Control, Digests, Roster};
-use crate::app::format::Format;
+use crate::app::group::comparison::Remedy;
+use crate::app::group::rejections::Rejection;
 use crate::app::group::{Group, Phase};
-use crate::app::image::check_version;
-use crate::app::rejections::Rejection;
+use crate::app::snapshot::check_version;
 use crate::codec::CodecError;
 use crate::sessions::Outcome;
+use crate::values::digest::Digester;
 
-/// The outcomes of a control entry.
+/// The outcomes of a control entry, which reuse those of the sessions.
 pub(super) const EFFECTIVE: Outcome = Outcome::Ticked;
 pub(super) const IGNORED: Outcome = Outcome::Forgotten;
 
 impl<A: AnyApp + ?Sized> Replica<A> {
-    /// Returns the entry that has converted the group from format 1, if this run has applied it.
+    /// Returns the entry that has converted the group from format 1, if this process has applied
+    /// it.
     pub fn converted_at(&self) -> Index {
         self.converted_at
     }
@@ -83,7 +85,7 @@ impl<A: AnyApp + ?Sized> Replica<A> {
         self.group.versions.retain(|node, _| roster.members().any(|member| member == *node));
         self.checked = entry.index;
         let rules = self.group.format.values().comparison(self.version());
-        let responses = self.app.responses.replace(Survey::for_responses(rules));
+        let responses = self.app.responses.replace(Digester::for_responses(rules));
         let responses = responses.unwrap_or_default().completed();
         let state = self.take_digest(entry.index, rules);
         self.comparison.on_check(entry.index, roster, responses, state);

@@ -1,23 +1,21 @@
-//! Takes the digest of the state at a check, and does the work on whole states that commands need not wait for.
+//! Computes the digest of the state for a consistency check, in the background if a copy of the
+//! state exists.
 
 use std::mem;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
 use kontiki_core::Index;
 
 use super::Replica;
+use super::runner::View;
 use crate::app::any::AnyApp;
-use crate::app::comparison::{Own, Remedy};
-use crate::app::digest::{Rules, Survey};
-use crate::app::runner::View;
-use crate::app::savepoint::Savepoint;
-use crate::app::standby::{Finding, Standby};
-
-/// The most checks that wait for their digest: those of the last reports in the log at the start,
-/// and the newest one.
-pub(in crate::app) const DIGESTS_MAX: usize = 8;
+use crate::app::contract::host::Host;
+use crate::app::copies::savepoint::Savepoint;
+use crate::app::copies::standby::{Finding, Owner, OwnerLock, Standby};
+use crate::app::copies::{DIGESTS_MAX, digest_state};
+use crate::app::group::comparison::{OwnDigest, Remedy};
+use crate::values::digest::{Digester, Rules};
 
 impl<A: AnyApp + ?Sized> Replica<A> {
     /// Returns whether the engine should call [`View::work_in_background`].
@@ -28,7 +26,7 @@ impl<A: AnyApp + ?Sized> Replica<A> {
             || savepoint.standby().is_some_and(|standby| standby.has_work())
     }
 
-    /// Returns the time for which captures of the state have held commands back.
+    /// Returns the time for which captures of the state have blocked commands.
     pub fn capture_wait(&self) -> Duration {
         self.app.pauses.total()
     }
@@ -40,10 +38,10 @@ impl<A: AnyApp + ?Sized> Replica<A> {
     }
 
     /// Computes the digest of the state, or leaves that to a thread that has a copy.
-    pub(super) fn take_digest(&mut self, check: Index, rules: Rules) -> Own {
+    pub(super) fn take_digest(&mut self, check: Index, rules: Rules) -> OwnDigest {
         let reported = || self.last_reported.values();
         if reported().any(|last| *last > check) && !reported().any(|last| *last == check) {
-            return Own::Skipped;
+            return OwnDigest::Skipped;
         }
         self.app.savepoint.hand_over(Duration::ZERO);
         let dropped = if let Some(standby) = self.app.savepoint.standby() {
@@ -54,41 +52,43 @@ impl<A: AnyApp + ?Sized> Replica<A> {
             self.copies.push_back((check, rules, copy));
             dropped.map(|(check, ..)| check)
         } else {
-            let (survey, time) = self.app.pauses.measure(|| survey(self.app.state.erased(), rules));
-            return self.note_digest(check, survey, time);
+            let (digester, time) =
+                self.app.pauses.measure(|| digest_state(self.app.state.erased(), rules));
+            return self.note_digest(check, digester, time);
         };
         if let Some(dropped) = dropped {
-            self.comparison.on_digest(dropped, Own::Skipped);
+            self.comparison.on_digest(dropped, OwnDigest::Skipped);
         }
-        Own::Pending
+        OwnDigest::Pending
     }
 
-    fn note_digest(&mut self, check: Index, survey: Survey, time: Duration) -> Own {
-        self.app.savepoint.on_digest(check, &survey);
+    fn note_digest(&mut self, check: Index, digester: Digester, time: Duration) -> OwnDigest {
+        self.app.savepoint.on_digest(check, &digester);
         self.digest_times.rotate_right(1);
         self.digest_times[0] = time;
-        self.app.state_bytes = survey.bytes;
+        self.app.state_bytes = digester.bytes;
         let returned = u8::from(self.app.state.has_timers());
-        if survey.timers > returned && !mem::replace(&mut self.has_warned_of_timers, true) {
+        if digester.timers > returned && !mem::replace(&mut self.has_warned_of_timers, true) {
             tracing::warn!(
                 "the state has Timers that App::timers does not return, so they never fire; keep \
                  one Timers, and return it from that method"
             );
         }
-        Own::Taken(survey)
+        OwnDigest::Taken(digester)
     }
 
-    fn on_digest(&mut self, check: Index, digest: Option<(Survey, Duration)>) {
-        let own =
-            digest.map_or(Own::Skipped, |(survey, time)| self.note_digest(check, survey, time));
+    fn on_digest(&mut self, check: Index, digest: Option<(Digester, Duration)>) {
+        let own = digest
+            .map_or(OwnDigest::Skipped, |(digester, time)| self.note_digest(check, digester, time));
         self.comparison.on_digest(check, own);
         self.is_news = true;
     }
 }
 
 impl Replica<dyn AnyApp> {
-    /// Returns the function that keeps the lag of the standby within its limits, if there is one. Call it
-    /// after each batch, without the lock. Without an engine, the standby follows at once.
+    /// Returns the function that keeps the lag of the standby within its limits, if there is one.
+    /// Call it after each batch, without the lock. Without an engine, the standby replays the batch
+    /// at once.
     pub(in crate::app) fn pacing(&self) -> Option<impl FnOnce(&View<dyn AnyApp>) + use<>> {
         let standby = Arc::clone(self.app.savepoint.standby()?);
         let host = self.host();
@@ -103,27 +103,6 @@ impl Replica<dyn AnyApp> {
         })
     }
 
-    /// Returns the serving copy, unless another standby has taken the place of this one.
-    pub(in crate::app) fn state_beside(
-        &mut self,
-        standby: &Arc<Standby>,
-    ) -> Option<&mut dyn AnyApp> {
-        let is_own = self.app.savepoint.standby().is_some_and(|own| Arc::ptr_eq(own, standby));
-        is_own.then_some(&mut self.app.state)
-    }
-
-    pub(in crate::app) fn on_findings(&mut self, standby: &Arc<Standby>, findings: Vec<Finding>) {
-        for finding in findings {
-            if self.state_beside(standby).is_none() {
-                return;
-            }
-            match finding {
-                Finding::Digest(check, digest) => self.on_digest(check, digest),
-                Finding::Difference(finding) => self.on_difference(finding),
-            }
-        }
-    }
-
     fn on_difference(&mut self, finding: String) {
         self.comparison.diverge(finding, Remedy::Repair);
         self.is_news = true;
@@ -134,16 +113,47 @@ impl Replica<dyn AnyApp> {
     }
 }
 
+impl Owner for Replica<dyn AnyApp> {
+    fn state_beside(&mut self, standby: &Arc<Standby>) -> Option<&mut dyn AnyApp> {
+        let is_own = self.app.savepoint.standby().is_some_and(|own| Arc::ptr_eq(own, standby));
+        is_own.then_some(&mut self.app.state)
+    }
+
+    fn on_findings(&mut self, standby: &Arc<Standby>, findings: Vec<Finding>) {
+        for finding in findings {
+            if self.state_beside(standby).is_none() {
+                return;
+            }
+            match finding {
+                Finding::Digest(check, digest) => self.on_digest(check, digest),
+                Finding::Difference(finding) => self.on_difference(finding),
+            }
+        }
+    }
+}
+
+impl OwnerLock for View<dyn AnyApp> {
+    type Owner = Replica<dyn AnyApp>;
+
+    fn host(&self) -> Option<Arc<dyn Host>> {
+        self.look(Replica::host)
+    }
+
+    fn with_owner<T>(&self, change: impl FnOnce(&mut Self::Owner) -> T) -> T {
+        self.change(change)
+    }
+}
+
 impl<A: AnyApp + ?Sized> View<A> {
     /// Computes the digest of the first copy that waits for one. The replica is not locked meanwhile.
     pub fn digest_copy(&self) {
         let taken = self.change(|it| it.copies.pop_front().zip(it.host()));
         let Some(((check, rules, copy), host)) = taken else { return };
         let start = host.now();
-        let survey = survey(&*copy, rules);
+        let digester = digest_state(&*copy, rules);
         drop(copy);
         let time = host.now().saturating_sub(start);
-        self.change(|replica| replica.on_digest(check, Some((survey, time))));
+        self.change(|replica| replica.on_digest(check, Some((digester, time))));
     }
 }
 
@@ -171,16 +181,4 @@ impl View<dyn AnyApp> {
             standby.work(self);
         }
     }
-}
-
-/// Surveys a state. One that cannot be serialized is not compared.
-pub(in crate::app) fn survey(state: &dyn AnyApp, rules: Rules) -> Survey {
-    /// A state that fails does so at each check, so the warnings become rarer.
-    static FAILURES: AtomicU64 = AtomicU64::new(1);
-    state.survey(rules).unwrap_or_else(|error| {
-        if FAILURES.fetch_add(1, Relaxed).is_power_of_two() {
-            tracing::warn!(%error, "the state is neither compared nor saved");
-        }
-        Survey::default()
-    })
 }

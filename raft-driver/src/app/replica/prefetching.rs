@@ -1,4 +1,4 @@
-//! Asks the app for the rows that the next commands will need, and has them read.
+//! Read-ahead for tables: asks the app which rows the next commands will need, and prefetches them.
 
 use std::panic::{self, AssertUnwindSafe};
 
@@ -19,8 +19,9 @@ impl<A: AnyApp + ?Sized> Replica<A> {
         else {
             return entries.len();
         };
-        // A hint must neither end the process, nor hide which command of a replay does.
-        if cfg!(panic = "abort") || app.aborts.is_some() {
+        // A hint must neither abort the process, nor hide which command of a replay is the poison
+        // command.
+        if cfg!(panic = "abort") || app.poison_watch.is_some() {
             return entries.len();
         }
         let mut prefetch = Prefetch::new();
@@ -30,7 +31,7 @@ impl<A: AnyApp + ?Sized> Replica<A> {
         {
             covered += 1;
             if *index > self.fetched
-                && !app.doomed.contains(index)
+                && !app.to_reject.contains(index)
                 && app.skips.get(*index).is_none()
                 && let Payload::Command(entry) = payload
                 && let Some(Command { label: Some(label), bytes, .. }) = Command::decode(entry)

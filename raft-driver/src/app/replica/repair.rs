@@ -1,4 +1,4 @@
-//! Replaces a diverged or lost state by that of another node.
+//! State transfer as a repair: replaces a diverged or lost state by a snapshot from another node.
 //!
 //! The engine holds further entries back while it fetches that state, so they wait in the log, however
 //! many there are. The fetched state is ahead of this replica, which then skips the entries up to its index.
@@ -7,10 +7,10 @@ use kontiki_core::Index;
 
 use super::Replica;
 use crate::app::any::AnyApp;
-use crate::app::comparison::{Remedy, Standing};
-use crate::app::format::Format;
+use crate::app::entry::format::Format;
 use crate::app::group::Group;
-use crate::app::image::Image;
+use crate::app::group::comparison::{Remedy, Standing};
+use crate::app::snapshot::Image;
 use crate::codec::CodecError;
 
 impl<A: AnyApp + ?Sized> Replica<A> {
@@ -39,7 +39,7 @@ impl<A: AnyApp + ?Sized> Replica<A> {
             return Err(CodecError::new("a later snapshot has arrived during the transfer".into()));
         }
         let had_diverged = !self.is_lost();
-        self.app.changed_at = applied; // Even a first state that seems equal is replaced.
+        self.app.changed_at = applied; // Even an initial state that seems equal is replaced.
         self.restore(index, image.cast())?;
         self.fetched = index;
         self.applied = applied;

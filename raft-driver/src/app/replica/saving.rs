@@ -1,7 +1,8 @@
-//! Keeps a replica with tables in the [`Database`] of its process.
+//! Checkpoints a replica with tables into the [`Database`] of its process.
 //!
 //! A replica takes snapshots like any other until it has its first row. So a release that only
-//! declares tables can still be rolled back. From then on, saving takes the place of snapshots.
+//! declares tables can still be rolled back. From then on, checkpoints replace snapshots. The
+//! *weight* of a write is its size plus a fixed overhead.
 //!
 //! One transaction saves all replicas, so it must not wait for the long read of one.
 
@@ -13,13 +14,14 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use kontiki_core::{Index, ReplicaId};
 
 use super::Replica;
+use super::runner::View;
 use crate::app::any::AnyApp;
-use crate::app::comparison::Standing;
-use crate::app::format::{Format, FormatNumber};
+use crate::app::contract::host::Host;
+use crate::app::entry::format::{Format, FormatNumber};
+use crate::app::group::comparison::Standing;
 use crate::app::group::{Group, Phase};
-use crate::app::runner::Host;
-use crate::app::{Rejected, View};
 use crate::codec::CodecError;
+use crate::outcome::Rejected;
 use crate::tables::database::{Checkpoint, Database, Loaded, Saveable, Saving, Use};
 use crate::tables::rows::{Contents, Rows};
 use crate::tables::stream::{Destination, Incoming};
@@ -27,9 +29,9 @@ use crate::threshold::Threshold;
 
 /// The weight of unsaved writes at which they are saved, however large the rest of the state is.
 const DEFERRED_WEIGHT_MAX: Threshold = Threshold { usual: 64 << 20, shrunk: 4 << 10 };
-/// The weight of unsaved writes at which a replay is saved before its end has been verified. A sound replica
-/// leaves less unsaved, even with a saving in flight and a command of the largest size. So a longer replay
-/// usually catches up with other members, which have the state.
+/// The weight of unsaved writes at which a replay is saved before its end has been verified. A
+/// sound replica leaves less unsaved, even with a checkpoint in flight and a command of the largest
+/// size. So a longer replay usually catches up with other members, which have the state.
 const REPLAY_WEIGHT_MAX: Threshold = Threshold { usual: 256 << 20, shrunk: 2 << 20 };
 /// The weight of unsaved writes at which a replica stops, because its state cannot be saved.
 const UNSAVED_WEIGHT_MAX: usize = 1 << 30;
@@ -47,7 +49,8 @@ pub(super) struct Storage {
 #[derive(Clone)]
 struct Durable(Arc<Mutex<Option<Index>>>);
 
-/// A replica as its database knows it. The result of a saving reaches it without its lock.
+/// The handle through which the database checkpoints a replica. It delivers the result without the
+/// replica's lock.
 struct Saver<A: ?Sized> {
     view: View<A>,
     rows: Arc<Rows>,
@@ -61,7 +64,7 @@ impl Durable {
     }
 }
 
-/// Takes over the rows of a first state, if it has tables.
+/// Takes over the rows of an initial state, if it has tables.
 pub(super) fn adopt(state: &mut dyn AnyApp) -> Result<Option<Arc<Rows>>, CodecError> {
     let Some(mut tables) = state.tables().map(mem::take) else { return Ok(None) };
     // The new tables in its place refuse to be serialized.
@@ -115,7 +118,7 @@ impl<A: ?Sized> Replica<A> {
         self.app.exceeded.get(&index).copied().unwrap_or(Rejected::Panicked)
     }
 
-    /// Lets go of the rows of a replica that was removed, although its handles may live on.
+    /// Releases the rows of a replica that was removed, although its handles may still exist.
     pub fn release_rows(&mut self) {
         if let Some(rows) = &self.app.rows {
             rows.fail("the replica was removed".into());
@@ -168,7 +171,7 @@ impl<A: AnyApp + ?Sized> View<A> {
             let Some(rows) = replica.app.rows.clone() else { return Ok((advance(replica)?, None)) };
             let run = AssertUnwindSafe(|| guard(Some(&rows), || advance(replica)).flatten());
             let result = panic::catch_unwind(run)
-                .unwrap_or_else(|it| Err(CodecError::new(crate::describe(&*it))));
+                .unwrap_or_else(|it| Err(CodecError::new(crate::panics::describe(&*it))));
             let result = result.inspect_err(|error| rows.fail(error.to_string()))?;
             let weight = rows.take_unreported();
             let has_rows = rows.size().bytes > 0 && replica.phase() != Phase::New;
@@ -191,9 +194,9 @@ impl<A: AnyApp + ?Sized> View<A> {
     /// Saves the state if the database keeps it, and returns the index up to which it is saved.
     pub fn save(&self) -> Option<Index> {
         loop {
-            let skips = self.skips();
+            let deferrals = self.deferrals();
             self.look(Replica::database)?.save(Saving::All);
-            if self.skips() == skips {
+            if self.deferrals() == deferrals {
                 return self.look(Replica::durable);
             }
         }
@@ -276,7 +279,8 @@ impl<A: AnyApp + ?Sized> Saveable for Saver<A> {
 }
 
 impl<A: AnyApp + ?Sized> Replica<A> {
-    /// Returns the image if the state may replace the log, like a [snapshot](Self::snapshot).
+    /// Returns the in-memory part of a checkpoint, if the state may replace the log like a
+    /// [snapshot](Self::snapshot).
     fn image_to_save(&self, weight: usize, bytes_max: usize) -> Option<Box<dyn Read + Send>> {
         let bytes = self.image_bytes();
         let is_due = if self.is_verified() {

@@ -1,21 +1,22 @@
-//! Takes the snapshots of a replica, and replaces its state by that of one.
+//! Takes and restores the snapshots of a replica.
 
 use std::io::Read;
 use std::sync::Arc;
 
 use kontiki_core::Index;
 
+use super::runner::WeakView;
 use super::{Executor, Replica};
 use crate::app::any::{AnyApp, attach};
-use crate::app::comparison::Standing;
-use crate::app::digest::Survey;
-use crate::app::format::FormatNumber;
-use crate::app::image::{Capture, Image, later};
-use crate::app::runner::{Host, WeakView};
-use crate::app::savepoint::Savepoint;
+use crate::app::contract::host::Host;
+use crate::app::copies::savepoint::Savepoint;
+use crate::app::entry::format::FormatNumber;
+use crate::app::group::comparison::Standing;
+use crate::app::snapshot::{Capture, Image, later};
 use crate::codec::CodecError;
 use crate::tables::rows::Contents;
 use crate::tables::stream;
+use crate::values::digest::Digester;
 
 impl<A: AnyApp + ?Sized> Replica<A> {
     /// Returns a snapshot.
@@ -38,7 +39,7 @@ impl<A: AnyApp + ?Sized> Replica<A> {
         self.applied >= self.fetched && self.founding.is_none()
     }
 
-    /// Returns whether the replay at the start was compared with the previous run.
+    /// Returns whether the replay at the start was compared with the reports from before the start.
     pub(super) fn is_verified(&self) -> bool {
         self.replay.is_verified(self.applied, &self.comparison)
     }
@@ -85,8 +86,8 @@ impl<A: AnyApp + ?Sized> Replica<A> {
         applied: Index,
         image: Image,
     ) -> Result<(), CodecError> {
-        let Image { sessions, group, state, survey, rows, .. } = image;
-        self.replace_state(applied, state, rows, &survey)?;
+        let Image { sessions, group, state, digester, rows, .. } = image;
+        self.replace_state(applied, state, rows, &digester)?;
         self.sessions = sessions;
         self.group = group;
         self.applied = applied;
@@ -106,11 +107,11 @@ impl<A: AnyApp + ?Sized> Replica<A> {
         at: Index,
         mut state: Box<dyn AnyApp>,
         rows: Contents,
-        survey: &Survey,
+        digester: &Digester,
     ) -> Result<(), CodecError> {
-        // An equal first state is kept, with its fields that serde skips.
-        let is_kept = self.app.changed_at == Index::ZERO && self.first.equals(&*state, survey)?;
-        let new = || Savepoint::new(&*state, survey.bytes, self.app.rows.clone());
+        // An equal initial state is kept, with its fields that serde skips.
+        let is_kept = self.app.changed_at == Index::ZERO && self.first.equals(&*state, digester)?;
+        let new = || Savepoint::new(&*state, digester.bytes, self.app.rows.clone());
         let savepoint = (!is_kept).then(new).transpose()?;
         if let Some(own) = &self.app.rows {
             own.replace(rows);
@@ -122,7 +123,7 @@ impl<A: AnyApp + ?Sized> Replica<A> {
             }
             self.app.savepoint = savepoint;
             self.app.state.replace(state);
-            self.app.state_bytes = survey.bytes;
+            self.app.state_bytes = digester.bytes;
             self.app.changed_at = at;
         }
         Ok(())

@@ -1,4 +1,5 @@
-//! Asks the other replicas before a command that has panicked is [rejected](crate::app::rejections).
+//! The veto round for a poison command: the other replicas are asked before a command that has
+//! panicked is [rejected](crate::app::group::rejections).
 //!
 //! **A replica that has executed the command vetoes its rejection**, because it may have acknowledged results
 //! that depend on it. A replica that has not reached the command consents, and then skips it.
@@ -7,7 +8,7 @@ use bytes::{Buf, Bytes};
 use kontiki_core::Index;
 
 use super::Replica;
-use crate::app::comparison::Standing;
+use crate::app::group::comparison::Standing;
 
 /// The most commands that a replica promises to skip, and so the most in one request.
 #[doc(hidden)]
@@ -66,18 +67,18 @@ impl<A: ?Sized> Replica<A> {
             return Some(RejectReply::Veto { executed, undecided });
         }
         let is_settled =
-            |index: &Index| *index <= self.reached() || self.app.doomed.contains(index);
+            |index: &Index| *index <= self.reached() || self.app.to_reject.contains(index);
         commands.iter().all(is_settled).then_some(RejectReply::Consent)
     }
 
-    /// Makes the replica skip those of the commands that it has not reached, and replies. No earlier run of
-    /// this node may have executed them.
+    /// Makes the replica skip those of the commands that it has not reached, and replies. No
+    /// earlier process of this node may have executed them.
     pub fn promise_to_skip(&mut self, commands: &[Index]) -> Option<RejectReply> {
         let reached = self.reached();
-        self.app.doomed.retain(|index| *index > reached);
+        self.app.to_reject.retain(|index| *index > reached);
         if self.reject_reply(commands).is_none() {
-            let free = PROMISES_MAX.saturating_sub(self.app.doomed.len());
-            self.app.doomed.extend(commands.iter().filter(|index| **index > reached).take(free));
+            let free = PROMISES_MAX.saturating_sub(self.app.to_reject.len());
+            self.app.to_reject.extend(commands.iter().filter(|index| **index > reached).take(free));
         }
         self.reject_reply(commands)
     }

@@ -1,15 +1,17 @@
-//! Keeps the rows of a space at one moment readable for a long time: for a transfer, a repair or a backup.
+//! Snapshot isolation by copy-on-write: keeps the rows of a space at one moment readable during a
+//! long transfer, repair or backup.
 //!
-//! A view of the store would do that, but the store reuses no page while an older view exists, so its file
-//! would grow with every write. A *pin* holds no view. Instead, a saving copies the old version of each row
-//! that it changes into a second space, once, and only if the reader has not passed that row.
+//! A view of the store would do that, but the store reuses no page while an older view exists, so
+//! its file would grow with every write. A *pin* holds no view. Instead, a checkpoint copies the
+//! old version of each row that it changes into a second space, once, and only if the reader has
+//! not passed that row.
 //!
 //! ```text
 //!   old version:   1 │ row       or 0, for a row that did not exist
 //! ```
 //! No head names the second space, so it is deleted after the pin is dropped, or after a crash.
 //!
-//! The work of a pin is optional, and saving is not. So a pin *gives way* when the disk is about to be full:
+//! Checkpoints have priority over pins. So a pin is *abandoned* when the disk is about to be full:
 //! it drops its old versions, and its reader gets an error.
 
 use std::ops::Range;
@@ -37,7 +39,7 @@ struct State {
     old: Option<Arc<Space>>,
     /// The last key that will not be read again.
     passed: Option<Blob>,
-    has_given_way: bool,
+    is_abandoned: bool,
 }
 
 /// A short view of the stored rows of a state.
@@ -51,13 +53,13 @@ pub(crate) struct RowsView {
 pub(super) struct OldVersions {
     added: Vec<(Arc<Space>, Blob, Vec<u8>)>,
     added_bytes: usize,
-    /// The rows that came and went after the pin began.
+    /// The rows that were inserted and removed again after the pin began.
     removed: Vec<(Arc<Space>, Blob)>,
 }
 
 impl Pin {
-    /// Pins the present rows. A saving in progress may miss the pin, so the caller must either exclude
-    /// savings, or have the writes of that saving in memory.
+    /// Pins the present rows. A checkpoint in progress may miss the pin, so the caller must either
+    /// exclude checkpoints, or have the writes of that checkpoint in memory.
     pub(crate) fn new(space: Arc<Space>) -> Arc<Self> {
         let reserve_bytes = reserve_bytes(space.shared.store.free_bytes().unwrap_or(0));
         let pin = Arc::new(Self { space, reserve_bytes, state: Mutex::default() });
@@ -69,9 +71,9 @@ impl Pin {
     }
 
     pub(crate) fn view(&self) -> Result<RowsView, String> {
-        // The lock keeps a saving from abandoning the pin before the view is taken.
+        // The lock keeps a checkpoint from abandoning the pin before the view is taken.
         let state = lock(&self.state);
-        if state.has_given_way {
+        if state.is_abandoned {
             return Err(format!(
                 "reading the tables was abandoned to keep {} bytes of the disk free; make room, or \
                  write less meanwhile",
@@ -86,17 +88,17 @@ impl Pin {
     /// Notes that the rows up to this key will not be read again.
     pub(crate) fn pass(&self, key: Option<Blob>) {
         lock(&self.state).passed = key;
-        self.give_way_unless_room_for(0);
+        self.abandon_unless_space_for(0);
     }
 
-    pub(crate) fn has_given_way(&self) -> bool {
-        lock(&self.state).has_given_way
+    pub(crate) fn is_abandoned(&self) -> bool {
+        lock(&self.state).is_abandoned
     }
 
-    fn give_way_unless_room_for(&self, bytes: usize) {
+    fn abandon_unless_space_for(&self, bytes: usize) {
         let free = self.space.shared.store.free_bytes();
         if free.is_some_and(|free| free < self.reserve_bytes + bytes as u64) {
-            *lock(&self.state) = State { has_given_way: true, ..State::default() };
+            *lock(&self.state) = State { is_abandoned: true, ..State::default() };
         }
     }
 }
@@ -161,7 +163,7 @@ impl Database {
         versions: &mut OldVersions,
     ) -> Result<(), String> {
         let mut state = lock(&pin.state);
-        if state.has_given_way {
+        if state.is_abandoned {
             return Ok(());
         }
         let old = Arc::clone(state.old.get_or_insert_with(|| self.new_space()));
@@ -186,8 +188,8 @@ impl Database {
                     Some(_) | None => {}
                 }
             }
-            pin.give_way_unless_room_for(versions.added_bytes);
-            if pin.has_given_way() {
+            pin.abandon_unless_space_for(versions.added_bytes);
+            if pin.is_abandoned() {
                 versions.added.truncate(earlier.0);
                 versions.added_bytes = earlier.1;
                 break;

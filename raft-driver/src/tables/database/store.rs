@@ -1,9 +1,9 @@
-//! The interface of the engine that holds the rows, and the spaces within it.
+//! The storage engine interface for rows, and the numbered key spaces within a store.
 
 use std::ops::Range;
 use std::sync::Arc;
 
-use super::Shared;
+use super::SharedStore;
 use crate::tables::rows::Blob;
 
 /// Contains every key of a space, because each begins with the length of a short name.
@@ -12,6 +12,7 @@ pub(crate) const ALL_KEYS: Range<&[u8]> = (&[] as &[u8])..&[0xff];
 /// Ordered rows in numbered spaces. Each change is atomic, and durable when it returns. An error is
 /// final, and its message names the file.
 #[allow(missing_docs)]
+#[doc(alias("storage engine", "backend"))]
 pub trait Store: Send + Sync {
     /// Returns the rows after the last change. Later changes do not affect the result. Drop it soon,
     /// because the store reuses no space that is freed while it exists.
@@ -69,7 +70,7 @@ pub enum Direction {
 /// The space of one state. Its rows are deleted once no head, replica or transfer holds it.
 pub(crate) struct Space {
     pub(super) number: u64,
-    pub(super) shared: Arc<Shared>,
+    pub(super) shared: Arc<SharedStore>,
 }
 
 #[derive(Clone)]

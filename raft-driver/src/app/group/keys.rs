@@ -1,0 +1,140 @@
+//! Idempotency keys: the table of recent keys, from which a retry by any process gets the first
+//! response.
+//!
+//! Invariants:
+//! - A key is forgotten only when its time has passed. A full table refuses new keys instead.
+//! - The member that proposes a command decides whether the table has space for its key, and the
+//!   entry carries that [verdict](crate::app::entry::key::set_verdict) and the retention. Replicas
+//!   measure different sizes during a rollout.
+//! - A rejected command has had no effect, and leaves no key.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytes::Bytes;
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
+
+use crate::app::entry::key::{CommandKey, Fingerprint, KeyRefusal};
+
+/// The memory that a key takes besides its name and its response.
+const OVERHEAD_BYTES: usize = 128;
+
+/// The keys that a group remembers. It is serialized as its records.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Keys {
+    records: BTreeMap<Bytes, Record>,
+    by_expiry: BTreeSet<(u64, Bytes)>,
+    size_bytes: u64,
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+struct Record(Expiry, Fingerprint, Bytes, #[serde(skip)] OwnHash);
+
+/// The hash of a command as this release decodes it. A snapshot has none, because another release may read it.
+type OwnHash = Option<u64>;
+
+/// The last millisecond in which a key is remembered.
+type Expiry = u64;
+
+impl Keys {
+    pub(crate) fn is_empty(&self) -> bool {
+        self.records.is_empty()
+    }
+
+    pub(crate) fn size_bytes(&self) -> u64 {
+        self.size_bytes
+    }
+
+    /// Returns whether the keys that have not expired at this time are below a limit.
+    pub(crate) fn has_room(&self, clock_ms: u64, bytes_max: u64) -> bool {
+        let mut expired = self.by_expiry.iter().take_while(|(expiry, _)| *expiry < clock_ms);
+        let mut size_bytes = self.size_bytes;
+        while size_bytes >= bytes_max {
+            let Some((_, name)) = expired.next() else { return false };
+            size_bytes -= self.records[name].size_bytes(name);
+        }
+        true
+    }
+
+    /// Returns the stored response or a refusal, or `None` if the command must be executed.
+    pub(crate) fn response(
+        &mut self,
+        key: CommandKey<'_>,
+        clock_ms: u64,
+        hash: impl FnOnce() -> OwnHash,
+    ) -> Option<&[u8]> {
+        self.expire(clock_ms);
+        match self.records.get(key.name) {
+            Some(first @ Record(_, _, response, _)) if first.matches(key.fingerprint, hash) => {
+                Some(response)
+            }
+            Some(_) => Some(&[KeyRefusal::Reused as u8]),
+            None if self.size_bytes >= key.memory_bytes => Some(&[KeyRefusal::Full as u8]),
+            None => None,
+        }
+    }
+
+    /// Stores the response to a command whose key is new.
+    pub(crate) fn insert(
+        &mut self,
+        key: CommandKey<'_>,
+        clock_ms: u64,
+        hash: OwnHash,
+        response: &[u8],
+    ) {
+        let expiry = clock_ms.saturating_add(key.retention_ms);
+        let record = Record(expiry, key.fingerprint, Bytes::copy_from_slice(response), hash);
+        self.add(Bytes::copy_from_slice(key.name), record);
+    }
+
+    pub(crate) fn expire(&mut self, clock_ms: u64) {
+        while self.by_expiry.first().is_some_and(|(expiry, _)| *expiry < clock_ms) {
+            let (_, name) = self.by_expiry.pop_first().expect("it is not empty");
+            let record = self.records.remove(&name).expect("each expiry has its record");
+            self.size_bytes -= record.size_bytes(&name);
+        }
+    }
+
+    fn add(&mut self, name: Bytes, record: Record) {
+        self.size_bytes += record.size_bytes(&name);
+        self.by_expiry.insert((record.0, name.clone()));
+        self.records.insert(name, record);
+    }
+}
+
+impl Record {
+    /// Returns whether a command is a retry of the recorded one. The command is not executed in
+    /// either case, so replicas that disagree keep the same state.
+    fn matches(
+        &self,
+        Fingerprint(total, structure, whole): Fingerprint,
+        hash: impl FnOnce() -> OwnHash,
+    ) -> bool {
+        let Self(_, first, _, first_hash) = *self;
+        if first.1 == structure {
+            return (first.0, first.2) == (total, whole);
+        }
+        // Either a release has added an empty field, or the commands differ in empty values.
+        first.0 == total && (first_hash.is_none() || first_hash == hash())
+    }
+
+    fn size_bytes(&self, name: &[u8]) -> u64 {
+        let Self(_, _, response, _) = self;
+        (OVERHEAD_BYTES + name.len() + response.len()) as u64
+    }
+}
+
+impl Serialize for Keys {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        self.records.serialize(serializer)
+    }
+}
+
+impl<'de> Deserialize<'de> for Keys {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        let mut keys = Self::default();
+        for (name, record) in BTreeMap::deserialize(deserializer)? {
+            keys.add(name, record);
+        }
+        Ok(keys)
+    }
+}

@@ -1,0 +1,55 @@
+//! Agrees by a unanimous vote to skip a poison command, at the request of an operator.
+//!
+//! A member that survives the command may have acknowledged it. So a skip decides nothing by itself:
+//!
+//! ```text
+//!   the command │ … │ vote of 1 │ vote of 2 ┬ vote of 3 │ Reject      no member has executed it
+//!                                           └ Report of 3             1 and 2 fetch the state of 3
+//! ```
+//! Invariants:
+//! - A skipped command is [rejected](super::rejections) only when the log has the vote of every member.
+//! - Until the decision, the replica neither serves nor saves its state. So a restart finds the same skip in
+//!   the operator's file, and the same votes in the log.
+
+use kontiki_core::{GroupId, Index};
+
+use crate::app::entry::skip_vote::SkipVote;
+
+/// A command that this replica skips.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[doc(hidden)]
+pub struct Skip {
+    pub index: Index,
+    /// The members whose votes are in the log.
+    pub voters: Vec<u64>,
+}
+
+/// The skips of one replica.
+#[derive(Default)]
+pub(crate) struct Skips {
+    requested: Vec<Skip>,
+    /// The last command that any member is known to have skipped.
+    pub(crate) last: Index,
+    /// The group that an operator must name, on a host.
+    pub(crate) group: Option<GroupId>,
+}
+
+impl Skips {
+    pub(crate) fn new(requested: Vec<Index>) -> Self {
+        let requested = requested.into_iter().map(|index| Skip { index, voters: Vec::new() });
+        Self { requested: requested.collect(), ..Self::default() }
+    }
+
+    #[inline]
+    pub(crate) fn get(&self, index: Index) -> Option<&Skip> {
+        self.requested.iter().find(|skip| skip.index == index)
+    }
+
+    pub(crate) fn on_vote(&mut self, SkipVote { index, member }: SkipVote) {
+        self.last = self.last.max(index);
+        let skip = self.requested.iter_mut().find(|skip| skip.index == index);
+        if let Some(skip) = skip.filter(|skip| !skip.voters.contains(&member)) {
+            skip.voters.push(member);
+        }
+    }
+}

@@ -1,0 +1,114 @@
+//! Bootstraps (*founds*) a group: replicates its initial state through the log, in chunks.
+//!
+//! A replica that was started with the same state keeps its own, with the fields that serde skips.
+
+use std::io::Cursor;
+
+use kontiki_core::Index;
+
+use super::Replica;
+use super::control::{EFFECTIVE, IGNORED};
+use crate::app::any::AnyApp;
+use crate::app::entry::FirstPart;
+use crate::app::entry::format::Format;
+use crate::app::group::{Founding, Group};
+use crate::app::snapshot::{Capture, Image, check_version};
+use crate::codec::CodecError;
+use crate::sessions::Outcome;
+use crate::values::digest::{Digest, Digester, Rules};
+
+/// The digests and the size of the state with which this node was started.
+pub(super) struct InitialState {
+    pub(super) fields: Digest,
+    pub(super) bytes: u64,
+    /// The hashes by which formats 2 and 3 identify an initial state.
+    total: u64,
+    whole: u64,
+}
+
+impl InitialState {
+    /// Computes the digests of an initial state. Fails unless it survives a round trip through a
+    /// snapshot.
+    pub(super) fn of(state: &dyn AnyApp) -> Result<Self, CodecError> {
+        Capture::bare(None).encode(state)?.check()?;
+        let Digester { digest: fields, bytes, .. } = state.survey(Rules::Fields)?;
+        let total = state.survey(Rules::Format2)?.total;
+        Ok(Self { fields, bytes, total, whole: whole(state)? })
+    }
+
+    /// Returns whether `state`, whose digest is in `digester`, equals the initial state.
+    pub(super) fn equals(
+        &self,
+        state: &dyn AnyApp,
+        digester: &Digester,
+    ) -> Result<bool, CodecError> {
+        // The sizes spare a pass over a large state.
+        Ok(digester.bytes == self.bytes && whole(state)? == self.whole)
+    }
+
+    fn hash(&self, format: Format) -> u64 {
+        if format < Format::Three { self.total } else { self.whole }
+    }
+}
+
+fn whole(state: &dyn AnyApp) -> Result<u64, CodecError> {
+    Ok(state.survey(Format::NEWEST.comparison(state.app_type().version))?.whole)
+}
+
+/// The chunks of an initial state that have arrived.
+pub(super) struct BootstrapChunks {
+    attempt: u64,
+    len_bytes: u64,
+    /// Empty if this node has the same state.
+    bytes: Vec<u8>,
+}
+
+impl<A: AnyApp + ?Sized> Replica<A> {
+    /// Returns the entries that found the group in this format, with the state of this replica.
+    /// `attempt` tells them from those of another leader.
+    ///
+    /// # Errors
+    /// The state cannot be encoded.
+    #[doc(alias = "bootstrap")]
+    pub fn founding(&self, attempt: u64, format: Format) -> Result<Founding, CodecError> {
+        let image = self.capture(format.into())?;
+        let state = self.first.hash(format);
+        Ok(Founding { image, format, attempt, version: self.version(), state, offset: 0 })
+    }
+
+    /// Adds a chunk of the initial state if it begins an attempt, or continues the last one.
+    pub(super) fn on_first_part(
+        &mut self,
+        at: Index,
+        format: Format,
+        FirstPart { attempt, offset, is_last, version, state, part }: FirstPart,
+    ) -> Result<Outcome, CodecError> {
+        if offset == 0 {
+            self.founding = Some(BootstrapChunks { attempt, len_bytes: 0, bytes: Vec::new() });
+        }
+        let continues =
+            |first: &&mut BootstrapChunks| (first.attempt, first.len_bytes) == (attempt, offset);
+        let Some(first) = self.founding.as_mut().filter(continues) else { return Ok(IGNORED) };
+        first.len_bytes += part.len() as u64;
+        let is_own = state == self.first.hash(format);
+        if !is_own {
+            first.bytes.extend_from_slice(&part);
+        }
+        if !is_last {
+            return Ok(EFFECTIVE);
+        }
+        check_version(self.version(), version)?;
+        if let Some(first) = self.founding.take().filter(|_| !is_own) {
+            let Image { state, digester, rows, .. } =
+                self.app_type().read_with_rows(&mut Cursor::new(first.bytes), self.incoming())?;
+            self.replace_state(at, state, rows, &digester)?;
+            if self.app.changed_at == at {
+                tracing::info!("the group was founded with another first state; using that one");
+            }
+        }
+        self.group = Group::new(format, version, at.0);
+        self.app.responses = Some(Digester::for_responses(format.comparison(self.version())));
+        self.founded_at = at;
+        Ok(EFFECTIVE)
+    }
+}

@@ -1,0 +1,286 @@
+//! A single traversal of a value, which hashes it and may also encode it.
+//!
+//! The hashes do not depend on whether the walk encodes, and the bytes are those of a plain encoding.
+
+use std::any::type_name;
+
+use serde::Serialize;
+
+use super::location::{Aspect, Location, mix};
+use super::order::Order;
+use super::serializer::Visitor;
+use super::{Digester, Rules};
+use crate::codec::CodecError;
+use crate::codec::packer::{Collection, Length, Packer};
+use crate::codec::stack::{Stack, too_deep};
+
+/// The hashes that tell two values of one release apart, if they differ in serde's data model.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Identity {
+    pub(crate) whole: u64,
+    /// The sum over the names of structs and the widths of numbers, which a release may change.
+    types: u64,
+}
+
+/// The hashes and the size of one value.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Summary {
+    pub(crate) identity: Identity,
+    /// The approximate size in a compact encoding.
+    pub(crate) bytes: u64,
+    /// True if the value contains `Some(None)` or the like, which format 2 cannot write as
+    /// MessagePack.
+    pub(crate) has_some_nothing: bool,
+}
+
+/// The kind of a value. It tells the forms of an untagged enum or of JSON apart, which have no
+/// other aspect in common.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Kind {
+    /// An empty value or a struct. `skip_serializing_if` may leave these out in some releases only.
+    Neutral = 0,
+    Bool = 1,
+    Number = 2,
+    Text = 3,
+    Sequence = 4,
+    Map = 5,
+    /// Bytes, whose kind is not compared: they may replace a text or a sequence in any release.
+    Bytes = 6,
+}
+
+/// The part of the structure that a location adds. A release that replaces a text by bytes or by an
+/// enum reads the same data, so it must get another structure.
+pub(super) enum Shape {
+    Part,
+    Bytes,
+    Variant,
+    /// An element of a tested list.
+    Position,
+}
+
+/// A part of a value, as a unit.
+#[derive(Clone, Copy)]
+pub(super) struct Whole {
+    pub(super) hash: u64,
+    pub(super) kind: Kind,
+}
+
+/// A traversal of a value. Without `HAS_SUMS`, it only computes the [`Summary`], and all other work
+/// is compiled out.
+pub(super) struct Walk<'a, const HAS_SUMS: bool> {
+    pub(super) rules: Rules,
+    pub(super) order: &'a mut Order,
+    pub(super) summary: Summary,
+    /// The destination of the sums.
+    digester: Option<&'a mut Digester>,
+    /// True if there is a digester, and its rules are those of a comparison.
+    is_compared: bool,
+    /// The destination of the bytes. Without one, the value is only hashed.
+    pub(super) packer: Option<Packer<'a>>,
+    /// The sum over the key of a map, while one is visited.
+    key: Option<u64>,
+    stack: Stack,
+}
+
+impl<'a> Walk<'a, true> {
+    /// Adds a value to a digester.
+    #[inline(always)]
+    pub(super) fn add<T: Serialize>(
+        value: &T,
+        number: u64,
+        digester: &'a mut Digester,
+        order: &'a mut Order,
+        bytes: Option<&'a mut Vec<u8>>,
+    ) -> Result<Summary, CodecError> {
+        let mut walk = Self::new(digester.rules, order);
+        walk.is_compared = matches!(digester.rules, Rules::Comparison { .. });
+        walk.digester = Some(digester);
+        walk.packer = bytes.map(Packer::new);
+        walk.run(value, number)
+    }
+}
+
+impl<'a> Walk<'a, false> {
+    #[inline(always)]
+    pub(super) fn summarize<T: Serialize>(
+        value: &T,
+        rules: Rules,
+        order: &'a mut Order,
+    ) -> Result<Summary, CodecError> {
+        Self::new(rules, order).run(value, 0)
+    }
+}
+
+impl<'a, const HAS_SUMS: bool> Walk<'a, HAS_SUMS> {
+    #[inline]
+    fn new(rules: Rules, order: &'a mut Order) -> Self {
+        Self {
+            rules,
+            order,
+            summary: Summary::default(),
+            digester: None,
+            is_compared: false,
+            packer: None,
+            key: None,
+            stack: Stack::default(),
+        }
+    }
+
+    #[inline(always)]
+    fn run<T: Serialize>(&mut self, value: &T, number: u64) -> Result<Summary, CodecError> {
+        self.summary.identity.whole = self.visit(&Location::root(self.rules, number), value)?;
+        Ok(self.summary)
+    }
+
+    /// Fails if the stack has no space for the parts of the value at this location.
+    #[inline]
+    pub(super) fn descend(&self, location: &Location<'_>) -> Result<(), CodecError> {
+        if self.stack.is_spent() { Err(too_deep_at(location)) } else { Ok(()) }
+    }
+
+    /// Visits a part, and returns its hash as a whole. Its parent must have called [`descend`](Self::descend).
+    // Without optimisation, each copy would take stack space at each level of a nested value.
+    #[cfg_attr(not(debug_assertions), inline(always))]
+    pub(super) fn visit<T: Serialize + ?Sized>(
+        &mut self,
+        location: &Location<'_>,
+        value: &T,
+    ) -> Result<u64, CodecError> {
+        let Whole { hash, kind } =
+            value.serialize(Visitor::new(self, location, type_name::<T>()))?;
+        if HAS_SUMS && self.is_compared {
+            self.add_part(location, kind);
+        }
+        Ok(hash)
+    }
+
+    #[inline]
+    fn add_part(&mut self, location: &Location<'_>, kind: Kind) {
+        self.add_to_structure(
+            location,
+            if kind == Kind::Bytes { Shape::Bytes } else { Shape::Part },
+        );
+        self.add_kind(location, kind);
+    }
+
+    #[inline(always)]
+    fn digester(&mut self) -> Option<&mut Digester> {
+        if HAS_SUMS { self.digester.as_deref_mut() } else { None }
+    }
+
+    /// Writes an item, if this walk encodes.
+    #[inline]
+    pub(super) fn pack(&mut self, write: impl FnOnce(&mut Packer<'a>)) {
+        if HAS_SUMS && let Some(packer) = &mut self.packer {
+            write(packer);
+        }
+    }
+
+    #[inline]
+    pub(super) fn try_pack(
+        &mut self,
+        write: impl FnOnce(&mut Packer<'a>) -> Result<(), CodecError>,
+    ) -> Result<(), CodecError> {
+        match &mut self.packer {
+            Some(packer) if HAS_SUMS => write(packer),
+            _ => Ok(()),
+        }
+    }
+
+    /// Begins to write a collection, if this walk encodes.
+    #[inline]
+    pub(super) fn begin(
+        &mut self,
+        kind: Collection,
+        len: Option<usize>,
+    ) -> Result<Length, CodecError> {
+        match &mut self.packer {
+            Some(packer) if HAS_SUMS => packer.begin(kind, len),
+            _ => Ok(Length::Written(0)),
+        }
+    }
+
+    /// Visits the key of a map. Returns the sum over its fields, and its hash as a whole.
+    pub(super) fn visit_key<T: Serialize + ?Sized>(
+        &mut self,
+        key: &T,
+    ) -> Result<[u64; 2], CodecError> {
+        let outer = self.key.replace(0);
+        let whole = self.visit(&Location::root(self.rules, 0), key)?;
+        Ok([std::mem::replace(&mut self.key, outer).unwrap_or_default(), whole])
+    }
+
+    /// Records a detail of the type, such as the name of a struct.
+    #[inline]
+    pub(super) fn note_type(&mut self, hash: u64) {
+        self.summary.identity.types = self.summary.identity.types.wrapping_add(hash);
+    }
+
+    pub(super) fn note_timers(&mut self) {
+        if let Some(digester) = self.digester() {
+            digester.timers = digester.timers.saturating_add(1);
+        }
+    }
+
+    #[inline]
+    pub(super) fn add_to_structure(&mut self, location: &Location<'_>, shape: Shape) {
+        if let Some(digester) = self.digester() {
+            digester.structure = digester.structure.wrapping_add(mix(location.field, shape as u64));
+        }
+    }
+
+    /// Adds the kind of a value. A release with another version may give a field another type.
+    #[inline]
+    pub(super) fn add_kind(&mut self, location: &Location<'_>, kind: Kind) {
+        if let Rules::Comparison { version } = self.rules
+            && kind != Kind::Bytes
+            && self.key.is_none()
+        {
+            self.add_value(location, Aspect::Kind as u64 + u64::from(version), kind as u64);
+        }
+    }
+
+    /// Adds one aspect of a value. Zero is empty.
+    #[inline]
+    pub(super) fn add_aspect(&mut self, location: &Location<'_>, aspect: Aspect, value: u64) {
+        self.add_value(location, aspect as u64, value);
+    }
+
+    /// Adds an aspect that the digests of earlier releases lack. It stays out of the sums that they have.
+    pub(super) fn add_detail(&mut self, location: &Location<'_>, aspect: Aspect, value: u64) {
+        let (Rules::Comparison { .. }, Some(digester)) = (self.rules, &mut self.digester) else {
+            return;
+        };
+        // The keys of all maps share their locations, and a release may add a map.
+        if self.key.is_none()
+            && let Some(at) = digester.find(location.field.wrapping_add(aspect as u64), location)
+            && value != 0
+        {
+            let (_, sum) = &mut digester.digest.fields[at];
+            *sum = sum.wrapping_add(mix(location.exact, value));
+        }
+    }
+
+    #[inline(always)]
+    fn add_value(&mut self, location: &Location<'_>, aspect: u64, value: u64) {
+        let hash = if value == 0 { 0 } else { mix(location.exact.wrapping_add(aspect), value) };
+        self.add_to_field(location.field.wrapping_add(aspect), hash, location);
+    }
+
+    /// Adds `hash` to a field, and creates the field if it is new.
+    #[inline]
+    pub(super) fn add_to_field(&mut self, id: u64, hash: u64, location: &Location<'_>) {
+        let (true, Some(digester)) = (HAS_SUMS, &mut self.digester) else { return };
+        if let Some(key) = &mut self.key {
+            *key = key.wrapping_add(hash);
+            return;
+        }
+        digester.total = digester.total.wrapping_add(hash);
+        digester.add_to_field(id, hash, location);
+    }
+}
+
+#[cold]
+fn too_deep_at(location: &Location<'_>) -> CodecError {
+    too_deep(&location.path())
+}
