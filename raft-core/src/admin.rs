@@ -10,8 +10,10 @@ use crate::{
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub enum AdminRequest {
     /// Changes the members.
+    #[doc(alias = "ConfChange")]
     Change(ChangeSet),
     /// Transfers leadership to this voter, or to the most suitable one if `None`.
+    #[doc(alias = "TransferLeader")]
     Transfer(Option<NodeId>),
 }
 

@@ -18,11 +18,13 @@ pub struct Config {
     /// that hears from no quorum for this long steps down. Default 1 s.
     pub election_timeout: Duration,
     /// Ask the voters before starting an election (PreVote, thesis §9.6). Default on.
+    #[doc(alias = "PreVote")]
     pub pre_vote: bool,
     /// A leader steps down if it hears from no quorum (thesis §6.2), or if its entries make no progress
     /// for longer than [`disk_stuck_timeout`](Self::disk_stuck_timeout). Voters that hear from a
     /// leader reject other candidates (thesis §4.2.3). Default on. When off, a leader without a
     /// quorum leads until it learns of a newer term, and its requests wait until then.
+    #[doc(alias("CheckQuorum", "leader stickiness"))]
     pub check_quorum: bool,
     /// The time after which a leader sends a new commit index by itself, unless an append has carried
     /// it. This saves one message per peer and commit under load. A follower that forwarded a
@@ -31,14 +33,17 @@ pub struct Config {
     /// Forward proposals to the leader instead of refusing them. Default on.
     pub forward_proposals: bool,
     /// The maximum size of the entries in one append. A larger entry is sent alone. Default 1 MiB.
+    #[doc(alias = "MaxSizePerMsg")]
     pub append_bytes_max: usize,
     /// The maximum number of appends in flight to one peer. Default 256.
+    #[doc(alias("MaxInflightMsgs", "pipelining"))]
     pub inflight_appends_max: usize,
     /// The maximum size of the appends in flight to one peer. Default 16 MiB.
     pub inflight_bytes_max: usize,
     /// The maximum size of the entries in a leader's log that are not committed, or not yet durable
     /// on its own disk. Further proposals are refused as overloaded. Entries of earlier leaders
     /// count if they are in memory. Default 64 MiB.
+    #[doc(alias("backpressure", "MaxUncommittedEntriesSize"))]
     pub uncommitted_bytes_max: usize,
     /// The maximum size of the payload of an entry. Default 8 MiB.
     pub entry_bytes_max: usize,
@@ -49,6 +54,7 @@ pub struct Config {
     /// The time for which entries stay in the log after they were written, even if a snapshot
     /// covers them. A follower that was away for a shorter time receives entries instead of a
     /// snapshot. The log is compacted only when a snapshot is taken. Default 60 s.
+    #[doc(alias("TrailingLogs", "SnapshotCatchUpEntries"))]
     pub log_retention: Duration,
     /// The maximum size of the log that [`log_retention`](Self::log_retention) keeps. Entries that
     /// no snapshot covers are always kept. Default 512 MiB: ten seconds at 50 MB/s.
@@ -74,6 +80,7 @@ pub struct Config {
 /// A voter promises to elect no other leader for its election timeout after it heard from the current
 /// one. A leader with the promises of a quorum is therefore the only leader for nearly that long,
 /// counted from when it sent the heartbeat.
+#[doc(alias("LeaseRead", "ReadOnlyLeaseBased"))]
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Lease {
     /// The maximum rate error of a voter's clock, in parts per million. Hardware clocks drift by

@@ -15,6 +15,7 @@ use crate::{Index, LogPosition, Membership, Term};
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub enum Payload {
     /// No content. Every leader begins its term with such an entry (Raft §8).
+    #[doc(alias("noop", "no-op"))]
     Empty,
     /// A command for the state machine, opaque to Raft.
     Command(Bytes),
@@ -40,6 +41,7 @@ impl Payload {
 }
 
 /// A log entry.
+#[doc(alias = "LogEntry")]
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub struct Entry {

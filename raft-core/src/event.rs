@@ -15,6 +15,7 @@ use crate::{
 #[repr(u8)]
 pub enum Event {
     /// [`Raft::deadline`](crate::Raft::deadline) has passed. Timers that fire early are ignored.
+    #[doc(alias = "tick")]
     Timer,
     /// A message was received.
     Receive(Envelope),
@@ -26,6 +27,7 @@ pub enum Event {
         entries: Entries,
     },
     /// Callers request linearizable reads.
+    #[doc(alias("ReadIndex", "linearizable"))]
     Read {
         /// The requests.
         requests: Requests,
@@ -68,6 +70,7 @@ pub enum Event {
     /// A snapshot of this node's state machine is durable, so that the log can be compacted.
     SnapshotTaken(Snapshot),
     /// A snapshot from the leader of `term` was received completely and is durable.
+    #[doc(alias = "InstallSnapshot")]
     SnapshotReceived {
         /// The sender.
         from: NodeId,
@@ -91,6 +94,7 @@ pub enum Event {
 ///
 /// Effects may be performed in any order, except that [`Persist`](Effect::Persist) effects must
 /// keep their order, and so must [`Apply`](Effect::Apply) and [`Install`](Effect::Install) effects.
+#[doc(alias = "Ready")]
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 #[repr(u8)]
 pub enum Effect {
@@ -114,6 +118,7 @@ pub enum Effect {
     },
     /// Send the newest durable snapshot to `peer` on a separate stream, and report
     /// [`Event::SnapshotSent`]. A new transfer replaces an earlier one to the same peer.
+    #[doc(alias = "InstallSnapshot")]
     SendSnapshot {
         /// The receiver.
         peer: NodeId,
@@ -137,6 +142,7 @@ pub enum Effect {
         bytes_max: usize,
     },
     /// Serve these reads once the state machine has applied `index`.
+    #[doc(alias("ReadIndex", "ReadState"))]
     ReadReady {
         /// The requests.
         requests: Requests,
@@ -230,6 +236,7 @@ pub enum Refusal {
         leader: Option<NodeId>,
     },
     /// Too many bytes are waiting to be committed. Retry later.
+    #[doc(alias = "backpressure")]
     Overloaded,
     /// An entry exceeds [`Config::entry_bytes_max`](crate::Config::entry_bytes_max). Do not retry.
     TooLarge,
@@ -263,6 +270,7 @@ pub enum TransferError {
 }
 
 /// The role, the term and the leader of a node.
+#[doc(alias = "SoftState")]
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct RoleChange {
     /// The current term.
@@ -276,6 +284,7 @@ pub struct RoleChange {
 }
 
 /// The role of a node (Raft §5.1).
+#[doc(alias("StateRole", "ServerState"))]
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum RoleKind {
     /// Follows a leader, or waits for one.

@@ -19,6 +19,7 @@ const HOST_BITS: u32 = 48;
 const HAS_BACKUP: u8 = 0x80;
 
 /// The id of a group. The application chooses it.
+#[doc(alias = "multi-raft")]
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub struct GroupId(pub u64);
@@ -69,6 +70,7 @@ pub struct ReplicaId {
 }
 
 /// The arguments with which a group was created. They never change.
+#[doc(alias = "bootstrap")]
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Founding {
     kind: Arc<str>,

@@ -6,6 +6,7 @@ use core::ops::{Add, Sub};
 use core::time::Duration;
 
 /// The id of a node in its group. Never zero, so that an `Option<NodeId>` takes no extra space.
+#[doc(alias = "ServerId")]
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub struct NodeId(NonZeroU64);
@@ -197,6 +198,7 @@ impl Requests {
 
 /// The index and term of an entry. Positions are ordered as Raft §5.4.1 compares logs: by term,
 /// then by index. The derived order depends on the order of the fields.
+#[doc(alias = "LogId")]
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub struct LogPosition {

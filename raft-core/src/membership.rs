@@ -55,6 +55,7 @@ pub struct Member {
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub enum MemberState {
     /// Receives the log, but does not vote (thesis §4.2.1).
+    #[doc(alias = "non-voter")]
     Learner {
         /// Whether the leader makes it a voter as soon as it has caught up.
         promote: bool,
@@ -92,6 +93,7 @@ impl MemberState {
 ///
 /// Invariants: `members` and `removed` ascend and share no id. `voters` and `outgoing` are derived
 /// from `members`. `outgoing` is empty outside a joint phase.
+#[doc(alias("ConfState", "configuration"))]
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Membership {
     members: Vec<Member>,
@@ -109,6 +111,7 @@ impl Membership {
     }
 
     /// Returns a group with these voters and their addresses, or `None` if there are none.
+    #[doc(alias = "bootstrap")]
     pub fn founded<'a>(voters: impl IntoIterator<Item = (NodeId, &'a str)>) -> Option<Self> {
         let member = |(id, address): (NodeId, &str)| Member {
             id,
@@ -219,6 +222,7 @@ impl Membership {
     }
 
     /// Returns whether the group is in a joint phase, with two configurations in force (Raft §6).
+    #[doc(alias = "joint consensus")]
     pub fn is_joint(&self) -> bool {
         !self.outgoing.is_empty()
     }

@@ -21,6 +21,7 @@ pub struct Envelope {
 }
 
 /// The content of a message.
+#[doc(alias = "RPC")]
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[repr(u8)]
@@ -30,6 +31,7 @@ pub enum Message {
     ///
     /// Before a transfer by priority, the leader and its successor send this with an empty log, to find out
     /// whether the successor reaches a majority.
+    #[doc(alias = "MsgPreVote")]
     PreVote {
         /// The last entry of the sender's log.
         last: LogPosition,
@@ -42,6 +44,7 @@ pub enum Message {
         granted: bool,
     },
     /// RequestVote (Raft §5.2), for the term of the envelope.
+    #[doc(alias("RequestVote", "MsgVote"))]
     Vote {
         /// The last entry of the candidate's log.
         last: LogPosition,
@@ -50,15 +53,18 @@ pub enum Message {
         transfer: bool,
     },
     /// The reply to RequestVote. A granted vote is durable before the reply is sent.
+    #[doc(alias("RequestVoteResponse", "MsgVoteResp"))]
     VoteReply {
         /// Whether the vote was granted.
         granted: bool,
     },
     /// AppendEntries (Raft §5.3).
+    #[doc(alias("AppendEntries", "MsgApp"))]
     Append(Append),
     /// The reply to AppendEntries.
     AppendReply(AppendReply),
     /// A heartbeat (Raft §5.2). The reply never waits for a disk.
+    #[doc(alias = "MsgHeartbeat")]
     Heartbeat {
         /// The leader's commit index, but not beyond what the receiver is known to have.
         commit: Index,
@@ -80,6 +86,7 @@ pub enum Message {
     ///
     /// From a follower to its leader, it declines such a transfer for an election timeout, because the
     /// follower's state machine is behind. Leaders of earlier releases ignore that.
+    #[doc(alias("MsgTimeoutNow", "leadership transfer"))]
     TimeoutNow,
     /// Announces a commit index that no append carries. There is no reply: if the message is lost,
     /// the next append or heartbeat makes up for it.
@@ -88,6 +95,7 @@ pub enum Message {
         commit: Index,
     },
     /// Requests a read index from the leader (thesis §6.4).
+    #[doc(alias("ReadIndex", "MsgReadIndex"))]
     Read {
         /// The follower's number for the request, never used before.
         read_id: Round,
@@ -101,6 +109,7 @@ pub enum Message {
         index: Index,
     },
     /// Forwards a proposal to the leader.
+    #[doc(alias = "MsgProp")]
     Propose {
         /// A number that differs in every run of the follower. Together with `requests`, it
         /// identifies duplicates of this message.
@@ -139,14 +148,17 @@ pub enum Message {
 }
 
 /// AppendEntries (Raft §5.3). Without entries, it is a probe or announces a commit index.
+#[doc(alias = "AppendEntries")]
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub struct Append {
     /// The position before the first entry.
+    #[doc(alias("prevLogIndex", "prevLogTerm"))]
     pub previous: LogPosition,
     /// Consecutive entries, beginning at `previous.index + 1`.
     pub entries: Entries,
     /// The leader's commit index.
+    #[doc(alias = "leaderCommit")]
     pub commit: Index,
 }
 
@@ -158,6 +170,7 @@ impl Append {
 }
 
 /// The reply to AppendEntries.
+#[doc(alias("AppendEntriesResponse", "MsgAppResp"))]
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub enum AppendReply {

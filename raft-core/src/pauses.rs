@@ -17,6 +17,7 @@ const FACTOR: u32 = 4;
 const MEMORY: u32 = 60;
 
 /// The longest pauses between the messages of a leader, in the current and the previous period.
+#[doc(alias = "failure detector")]
 #[derive(Clone, Copy, Debug)]
 pub struct Pauses {
     longest: Duration,

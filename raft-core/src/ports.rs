@@ -10,6 +10,7 @@ use core::fmt::{Debug, Display};
 use crate::{Entry, Envelope, Index, Knowledge, LogPosition, NodeId, Snapshot, Term, Write};
 
 /// A durable log. One thread owns and writes it; readers work concurrently.
+#[doc(alias("WAL", "Storage", "RaftLogStorage"))]
 pub trait LogStore: Send + 'static {
     /// The error type. Its message names the file, the position and the cause.
     type Error: Display + Debug + Send + Sync + 'static;
@@ -20,6 +21,7 @@ pub trait LogStore: Send + 'static {
     ///
     /// After an error, every later call must fail. Entries before the base of a
     /// [`SnapshotMark`](crate::SnapshotMark) may be removed only once the mark is durable.
+    #[doc(alias("group commit", "fsync"))]
     fn persist(&mut self, writes: &[Write]) -> Result<(), Self::Error>;
 
     /// Returns whether every call takes only microseconds, as for a log in memory. The engine then
@@ -81,6 +83,7 @@ pub trait LogReader: Clone + Send + Sync + 'static {
 }
 
 /// The connections to the other nodes.
+#[doc(alias("RaftNetwork", "RPC"))]
 pub trait Transport: Send + Sync + 'static {
     /// Sends these messages and leaves `envelopes` empty. Keeps the order within each
     /// [`Lane`](crate::Lane) of each peer, although replies to appends need it only among themselves.
@@ -212,6 +215,7 @@ pub trait SnapshotSink: Send + 'static {
 }
 
 /// The description of a snapshot that precedes its transfer.
+#[doc(alias = "InstallSnapshot")]
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SnapshotOffer {
     /// The sender.

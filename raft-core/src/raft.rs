@@ -43,6 +43,7 @@ use crate::{
 /// assert_eq!(raft.role(), RoleKind::Candidate);
 /// # Ok::<(), kontiki_core::RestoreError>(())
 /// ```
+#[doc(alias = "RawNode")]
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Raft {
     pub(crate) node: Node,
@@ -156,6 +157,7 @@ impl Raft {
     ///
     /// This never fails: outdated events are ignored, and refusals are effects. If `now` is earlier
     /// than in a previous call, the previous time is used.
+    #[doc(alias = "step")]
     #[inline(always)] // Leaves one branch if the caller knows the kind of the event.
     pub fn handle(&mut self, now: Instant, event: Event, effects: &mut Vec<Effect>) {
         if let Event::Applied(index) = event {
@@ -210,6 +212,7 @@ impl Raft {
 
     /// Removes the entries that the newest snapshot covers and that are no longer retained. An idle
     /// group would keep them until its next snapshot.
+    #[doc(alias = "log compaction")]
     pub fn compact(&mut self, now: Instant, effects: &mut Vec<Effect>) {
         self.step(now, effects, |raft| raft.node.compact_again(raft.keep_after()));
     }

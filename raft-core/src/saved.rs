@@ -7,6 +7,7 @@ use alloc::vec::Vec;
 use crate::{Index, LogPosition, Membership, NodeId, Term};
 
 /// The state that a node must make durable before it answers (Raft, figure 2: persistent state).
+#[doc(alias("persistent state", "currentTerm", "votedFor"))]
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub struct HardState {
@@ -19,10 +20,12 @@ pub struct HardState {
 }
 
 /// The description of a snapshot: the state after the entry at `last` (Raft §7).
+#[doc(alias("SnapshotMeta", "SnapshotMetadata"))]
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub struct Snapshot {
     /// The last entry that the snapshot includes.
+    #[doc(alias("lastIncludedIndex", "lastIncludedTerm"))]
     pub last: LogPosition,
     /// The configuration in force at that entry.
     pub membership: Arc<Membership>,
@@ -45,6 +48,7 @@ pub struct SnapshotMark {
 /// The node may have acknowledged entries up to `last` and lost them since. Until its log reaches
 /// `last` again, it does not campaign, and votes only for candidates whose logs reach that far.
 /// Otherwise committed entries could be lost (Raft §5.4.1).
+#[doc(alias = "protocol-aware recovery")]
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct RepairTarget {
     /// The last position that the log is known to have had.
@@ -52,6 +56,7 @@ pub struct RepairTarget {
 }
 
 /// The state recovered from storage, for [`Raft::restore`](crate::Raft::restore).
+#[doc(alias = "InitialState")]
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Saved {
     /// The hard state.
@@ -72,6 +77,7 @@ pub struct Saved {
 impl Saved {
     /// Returns the initial state of a node in a new group with this `membership`. For a node that
     /// joins an existing group, use [`Membership::unknown`].
+    #[doc(alias = "bootstrap")]
     pub fn first_start(membership: Membership) -> Self {
         Self {
             hard_state: HardState::default(),

@@ -10,11 +10,13 @@ use crate::{
 };
 
 /// The state of a peer, as its leader knows it.
+#[doc(alias = "Progress")]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PeerView {
     /// The id of the peer.
     pub id: NodeId,
     /// The last index up to which the peer's durable log matches the leader's.
+    #[doc(alias = "matchIndex")]
     pub matched: Index,
     /// Whether the peer was heard within an election timeout.
     pub is_live: bool,
@@ -149,6 +151,7 @@ impl Raft {
     }
 
     /// Returns the last index that the state machine has applied.
+    #[doc(alias = "lastApplied")]
     pub fn applied_index(&self) -> Index {
         self.node.applied
     }

@@ -22,6 +22,7 @@ pub use unreadable::{OnDevice, read_stored};
 pub(crate) use unreadable::{has_unreadable_page, is_unreadable, pages};
 
 /// A file system.
+#[doc(alias("VFS", "file system"))]
 pub trait Disk: Debug + Send + Sync + 'static {
     /// Opens an existing file.
     fn open(&self, path: &Path, access: Access) -> io::Result<Arc<dyn DiskFile>>;

@@ -8,6 +8,7 @@ use crate::disk::DiskError;
 use crate::options::{Identity, OptionsError, Owner};
 
 /// Data on disk that differs from what was written and synced.
+#[doc(alias = "corruption")]
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{} is damaged at byte {offset}: {reason}; intact up to {intact:?}", file.display())]
 pub struct Damage {

@@ -77,6 +77,7 @@ pub enum StateKept {
 }
 
 /// Tells [`Wal::open`](crate::Wal::open) what to do with a damaged log that can be repaired.
+#[doc(alias("corruption", "protocol-aware recovery"))]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum OnDamage {
     /// Quarantines the damaged part, continues with the intact part, and records how far the log

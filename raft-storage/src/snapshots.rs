@@ -114,6 +114,7 @@ impl Snapshots {
     ///
     /// # Errors
     /// Returns an error if the disk fails or the snapshot does not exist.
+    #[doc(alias = "quarantine")]
     pub fn set_aside(&self, last: LogPosition) -> Result<(), SnapshotError> {
         let [usable, aside] = self.paths(last);
         Ok(self.rename(&usable, &aside)?)

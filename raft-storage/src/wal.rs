@@ -37,6 +37,7 @@ use reader::WalReader;
 /// # Panics
 /// `persist` panics, before writing anything, if a write does not fit the log: it leaves a gap,
 /// decreases the term, truncates before the start of the log, or changes the vote within a term.
+#[doc(alias("write-ahead log", "RaftLog", "LogStore"))]
 #[derive(Debug)]
 pub struct Wal {
     writer: Writer,
@@ -67,6 +68,7 @@ impl Wal {
     }
 
     /// Returns the initial members of the cluster; empty on a node that joined later.
+    #[doc(alias = "bootstrap")]
     pub fn founders(&self) -> &Membership {
         &self.store.meta.founders
     }
@@ -123,6 +125,7 @@ impl Wal {
     /// # Panics
     /// Panics if a write does not fit its log, if a replica is written before it is created, or if
     /// it is created after its removal or beside another replica of its group.
+    #[doc(alias("group commit", "multi-raft"))]
     pub fn persist_groups(
         &mut self,
         root: &[Write],

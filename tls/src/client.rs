@@ -25,6 +25,7 @@ pub struct ClientTls {
     /// are encrypted, but anyone can pose as the server.
     pub servers: Option<Authority>,
     /// The certificate and key of the client, for servers that require one.
+    #[doc(alias("mTLS", "mutual TLS"))]
     pub identity: Option<Identity>,
     /// The accepted protocol versions and cipher suites.
     pub protocol: Protocol,

@@ -121,6 +121,7 @@ impl fmt::Debug for Pem {
 type Accepts = dyn Fn(&PeerCertificate) -> Result<(), String> + Send + Sync;
 
 /// A certificate with its private key.
+#[doc(alias("key pair", "KeyPair"))]
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Identity {
     /// The certificate, followed by any intermediate certificates.
@@ -150,12 +151,14 @@ impl Identity {
 }
 
 /// The authorities that must have signed the other side's certificate.
+#[doc(alias("CA", "trust anchor", "root certificate"))]
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Authority {
     /// The certificates of one or more authorities.
     pub certificates: Pem,
     /// Revocation lists of these authorities in PEM format, or one list in DER format. Certificates
     /// without a list are accepted.
+    #[doc(alias = "CRL")]
     pub revocations: Option<Pem>,
 }
 

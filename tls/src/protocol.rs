@@ -19,6 +19,7 @@ pub enum Version {
 }
 
 /// A cipher suite, which must be one of rustls. All of those are secure.
+#[doc(alias = "cipher suite")]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Suite(CipherSuite);
 

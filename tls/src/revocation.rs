@@ -14,6 +14,7 @@ use crate::verifier::Verifier;
 const INTERVAL: Duration = Duration::from_secs(1);
 
 /// Notices that the certificate of an open connection has been revoked.
+#[doc(alias = "CRL")]
 pub struct RevocationCheck {
     is_revoked: Box<dyn FnMut() -> bool + Send>,
     next: Instant,

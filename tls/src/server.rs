@@ -31,6 +31,7 @@ pub struct ServerTls {
     pub identity: Identity,
     /// The authorities of client certificates, which are then required. `None`: clients need no
     /// certificate.
+    #[doc(alias("mTLS", "mutual TLS", "client-cert-auth"))]
     pub clients: Option<Authority>,
     /// The accepted protocol versions and cipher suites.
     pub protocol: Protocol,

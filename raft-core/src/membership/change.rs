@@ -28,10 +28,12 @@ pub struct NewMember {
 }
 
 /// A change of one member.
+#[doc(alias = "ConfChange")]
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub enum Change {
     /// Adds a voter. It starts as a learner and is promoted once it has caught up (thesis §4.2.1).
+    #[doc(alias("AddServer", "AddNode"))]
     AddVoter(NewMember),
     /// Adds a learner that is not promoted automatically.
     AddLearner(NewMember),
@@ -41,6 +43,7 @@ pub enum Change {
     Demote(NodeId),
     /// Removes a member permanently. If the same set adds voters, the member leaves when they join,
     /// so that the number of voters does not drop in the meantime. It stays if those are removed.
+    #[doc(alias("RemoveServer", "RemoveNode"))]
     Remove(NodeId),
     /// Changes the address of a member.
     SetAddress(NodeId, String),
@@ -56,6 +59,7 @@ pub enum Change {
 }
 
 /// A set of changes that are made atomically.
+#[doc(alias("ConfChangeV2", "joint consensus"))]
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub struct ChangeSet {

@@ -15,6 +15,7 @@ use crate::{Entries, Instant, NodeId};
 /// Sleep. The host in `kontiki-driver` calls these methods.
 impl Raft {
     /// Returns whether timers have nothing to do, until there is an event or `is_live` changes.
+    #[doc(alias("quiescence", "hibernate"))]
     pub fn is_quiet(&self, is_live: impl Fn(NodeId) -> bool) -> bool {
         let node = &self.node;
         let is_live = |id| id == node.id() || is_live(id);

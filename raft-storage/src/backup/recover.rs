@@ -50,6 +50,7 @@ pub struct Forced {
 ///
 /// # Errors
 /// See [`RecoverError`].
+#[doc(alias("disaster recovery", "unsafe recovery", "quorum loss"))]
 pub fn force_new_cluster(
     dir: &Path,
     cluster_id: u64,

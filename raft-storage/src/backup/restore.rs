@@ -70,6 +70,7 @@ impl Wal {
     ///
     /// # Errors
     /// See [`BackupError`]. Nothing is changed unless the backup is intact.
+    #[doc(alias("bootstrap", "disaster recovery"))]
     pub fn restore(
         dir: &Path,
         identity: Identity,

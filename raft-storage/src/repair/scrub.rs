@@ -25,6 +25,7 @@ const CHUNK_BYTES: usize = 64 << 10;
 /// Repeatedly verifies all full segments and the newest snapshot. Runs concurrently with the
 /// writer. Files being read stay open, so they may be removed at any time. In a log with groups,
 /// it verifies the entries of all groups, and the newest snapshot of each.
+#[doc(alias("scrubbing", "bit rot"))]
 #[derive(Debug)]
 pub struct Scrubber {
     map: Arc<Mutex<Map>>,

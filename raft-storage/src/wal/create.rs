@@ -80,6 +80,7 @@ impl Wal {
     ///
     /// # Errors
     /// See [`CreateError`].
+    #[doc(alias = "bootstrap")]
     pub fn create(
         dir: &Path,
         identity: Identity,

@@ -55,6 +55,7 @@ pub fn inspect_on(disk: &dyn Disk, dir: &Path) -> Result<Report, OpenError> {
 ///
 /// # Errors
 /// See [`inspect`].
+#[doc(alias = "fsck")]
 pub fn verify(dir: &Path) -> Result<Report, OpenError> {
     verify_on(&*witnessed(Arc::new(RealDisk), dir), dir)
 }

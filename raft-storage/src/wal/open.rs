@@ -29,6 +29,7 @@ impl Wal {
     ///
     /// # Errors
     /// See [`OpenError`].
+    #[doc(alias("crash recovery", "replay"))]
     pub fn open(
         dir: &Path,
         owner: Owner,

@@ -156,6 +156,7 @@ pub enum Verdict {
     Clean,
     /// The last batch is incomplete and was never acknowledged. Opening the log removes it. If a
     /// process has the log open, it may just be writing this batch.
+    #[doc(alias = "torn write")]
     TornTail {
         /// The segment.
         file: String,
