@@ -1,4 +1,5 @@
-//! Membership changes and leadership transfers. A follower forwards them to the leader.
+//! Request forwarding for membership changes and leadership transfers: a follower sends the request
+//! to the leader, and the leader reports the outcome back.
 use crate::node::Node;
 use crate::{
     ChangeSet, Effect, Index, Message, NodeId, Outcome, Refusal, RequestId, Requests, Term,
@@ -25,7 +26,7 @@ pub enum AdminOutcome {
     Changed(Index),
     /// This node is the new leader.
     Transferred(NodeId),
-    /// The leader stepped down before the end. Another leader may still finish the request.
+    /// The leader stepped down before the request completed. Another leader may still finish it.
     Unknown,
 }
 
@@ -46,7 +47,7 @@ impl Node {
         request: RequestId,
         operation: AdminRequest,
     ) {
-        // One election timeout for each of the two phases of a change, and as much again to notice
+        // Allow one timeout for each of the two phases of a change, and as much again to notice
         // that the leader has failed. Slow disks get longer.
         let usual = self.pace.usual(&self.config).max(self.commit_pace.usual(&self.config));
         let step = crate::pace::patience(usual, &self.config);
@@ -93,8 +94,8 @@ impl Node {
 
     /// Returns whether the leader of `term` has to answer requests that `peer` forwarded.
     ///
-    /// Duplicates are ignored: their sender has an answer already, or reports the outcome as
-    /// unknown. Requests of nodes that are not members are ignored, too.
+    /// Duplicates are ignored: their sender has a reply already, or reports the outcome as unknown.
+    /// Requests of nodes that are not members are ignored, too.
     pub(crate) fn accepts_forwarded(
         &mut self,
         term: Term,

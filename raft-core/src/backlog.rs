@@ -1,22 +1,24 @@
-//! Notices that the state machine is *behind*: committed entries wait long until they are applied.
+//! Apply lag: detects that the state machine is *behind*, which means that committed entries wait
+//! long until they are applied.
 //!
-//! Such a node has the whole log, but would answer late as a leader. So it declines the leadership,
-//! and lets other voters campaign first.
+//! Such a node has the whole log, but would reply late as a leader. So it declines leadership
+//! transfers, and lets other voters campaign first.
 //!
-//! The time is measured in rounds, like that of a learner. A round ends when the entries are applied
-//! that were waiting at its start. A node is behind during a long round, and during the next one.
+//! The lag is measured in rounds, like the catch-up of a learner (thesis §4.2.1). A round ends when
+//! the state machine has applied the entries that were waiting at its start. A node is behind once
+//! a round exceeds [`lag_limit`], and during the round after that one.
 
 use core::time::Duration;
 
 use crate::{Config, Index, Instant};
 
-/// Returns the time after which a round is long. It is also the pause between two refusals of the
-/// leadership, and the delay of an early election.
+/// Returns the duration from which a round counts as long. A node that is behind also declines the
+/// leadership at this interval, and delays its early elections by this time.
 pub(crate) fn patience(config: &Config) -> Duration {
     config.election_timeout / 4
 }
 
-/// The present round. There is none while all entries are applied.
+/// The current round. There is none while all entries are applied.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Backlog(Option<Round>);
 
@@ -33,7 +35,8 @@ impl Backlog {
         self.0.get_or_insert(Round { target: last, began: now, follows_long_one: false });
     }
 
-    /// Notes that the state machine has reached `applied`, of the entries up to `requested`.
+    /// Notes that the state machine has applied the entries up to `applied`. It was given those up
+    /// to `requested`.
     pub(crate) fn on_applied(
         &mut self,
         applied: Index,

@@ -1,5 +1,5 @@
-//! Elections from the candidate's side. A node first asks whether it would win (PreVote, thesis
-//! §9.6), and only then starts an election in a new term (Raft §5.2).
+//! Leader election with PreVote, on the candidate's side. A node first asks whether it would win
+//! (thesis §9.6), and only then starts an election in a new term (Raft §5.2).
 //!
 //! ```text
 //!   Follower ──timeout──▶ PreCandidate ──quorum──▶ Candidate ──quorum──▶ Leader
@@ -38,7 +38,7 @@ impl Votes {
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct PreCandidate {
     votes: Votes,
-    /// Set if this round was given up in favour of another pre-candidate.
+    /// Set if this node has abandoned its PreVote round in favour of another pre-candidate.
     pub(crate) has_withdrawn: bool,
     /// The election of the current term, if this node was a candidate in it.
     pub(crate) candidacy: Option<Candidate>,

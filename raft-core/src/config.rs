@@ -20,10 +20,11 @@ pub struct Config {
     /// Ask the voters before starting an election (PreVote, thesis §9.6). Default on.
     #[doc(alias = "PreVote")]
     pub pre_vote: bool,
-    /// A leader steps down if it hears from no quorum (thesis §6.2), or if its entries make no progress
-    /// for longer than [`disk_stuck_timeout`](Self::disk_stuck_timeout). Voters that hear from a
-    /// leader reject other candidates (thesis §4.2.3). Default on. When off, a leader without a
-    /// quorum leads until it learns of a newer term, and its requests wait until then.
+    /// CheckQuorum: a leader steps down if it hears from no quorum (thesis §6.2), or if its entries
+    /// make no progress for longer than [`disk_stuck_timeout`](Self::disk_stuck_timeout). Voters
+    /// that hear from a leader reject other candidates (leader stickiness, thesis §4.2.3). Default
+    /// on. When off, a leader without a quorum leads until it learns of a newer term, and its
+    /// requests wait until then.
     #[doc(alias("CheckQuorum", "leader stickiness"))]
     pub check_quorum: bool,
     /// The time after which a leader sends a new commit index by itself, unless an append has carried
@@ -41,8 +42,8 @@ pub struct Config {
     /// The maximum size of the appends in flight to one peer. Default 16 MiB.
     pub inflight_bytes_max: usize,
     /// The maximum size of the entries in a leader's log that are not committed, or not yet durable
-    /// on its own disk. Further proposals are refused as overloaded. Entries of earlier leaders
-    /// count if they are in memory. Default 64 MiB.
+    /// on its own disk. This is the leader's backpressure: further proposals are refused as
+    /// overloaded. Entries of earlier leaders count if they are in memory. Default 64 MiB.
     #[doc(alias("backpressure", "MaxUncommittedEntriesSize"))]
     pub uncommitted_bytes_max: usize,
     /// The maximum size of the payload of an entry. Default 8 MiB.
@@ -64,9 +65,9 @@ pub struct Config {
     /// campaign. Default 3 s.
     pub disk_stall_timeout: Duration,
     /// Serve reads under a lease (thesis §6.4.1). Safe only if the clocks of all voters are as
-    /// accurate as [`Lease`] says. A leader has a lease only if it and a majority of the voters have
-    /// this setting. Store the node's [`Knowledge`](crate::Knowledge) if this setting or the election
-    /// timeout may change between its runs. Default off.
+    /// accurate as [`Lease`] says. A leader has a lease only if it and a majority of the voters
+    /// have this setting. Store the node's [`Knowledge`](crate::Knowledge) if this setting or the
+    /// election timeout may change across a restart. Default off.
     pub lease: Option<Lease>,
     /// The identity of this node's disk, which the leader records in the configuration.
     pub incarnation: Option<Incarnation>,

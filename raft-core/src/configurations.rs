@@ -1,5 +1,6 @@
-//! The configurations in the snapshot and in the log. A node always uses the newest one, whether
-//! or not it is committed (Raft §6), and returns to the previous one if the log is truncated.
+//! The history of cluster configurations in the snapshot and in the log (Raft §6). A node always
+//! uses the newest one, whether or not it is committed, and returns to the previous one if the log
+//! is truncated.
 
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -38,8 +39,8 @@ impl Configurations {
         Some((*start, membership))
     }
 
-    /// Returns the entry that has announced the pending promotion or retirement of a member, or `None`
-    /// if a snapshot has replaced that entry.
+    /// Returns the index of the configuration that first marked a member for its pending promotion
+    /// or retirement, or `None` if a snapshot has replaced that entry.
     pub(crate) fn announced_at(&self, id: NodeId) -> Option<Index> {
         let is_settled = |membership: &Membership| {
             let state = membership.member(id).map(|member| member.state);

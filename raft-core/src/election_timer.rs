@@ -1,20 +1,21 @@
-//! The election timer (Raft §5.2). Only this type decides when a node campaigns.
+//! The randomized election timeout (Raft §5.2), with fast failover after the loss of a leader. Only
+//! [`ElectionTimer`] decides when a node campaigns.
 //!
 //! A *random timeout* is between one and two election timeouts. An *early election* waits only for a
 //! fraction of a heartbeat interval, and a node has a few of them after it has lost its leader.
 //!
 //! | [`Input`] | the timer expires |
 //! |---|---|
-//! | the leader is heard | after the [pause](crate::pauses) that is allowed on its link |
-//! | a host vouches for the leader, during [sleep](crate::Raft::vouch) | no sooner than an election timeout later |
+//! | the leader is heard | after the [pause](crate::pauses) that the failure detector allows |
+//! | a host [vouches](crate::Raft::vouch) for the leader of a quiescent group | no sooner than an election timeout later |
 //! | the leader is lost | early |
 //! | the node starts, changes its role, or grants a vote | after a random timeout |
-//! | it starts as the only voter, or as the preferred one | at once |
-//! | it learns of a newer term | as before, so that a candidate that cannot win delays no other |
-//! | a newer term ends its leader's | early, counted from the time at which that leader would be lost |
-//! | as a pre-candidate, it refuses a shorter log | early, because the sender would now vote for it |
-//! | while it is behind, it refuses a pre-candidate only because of a lease | after the next attempt of that node |
-//! | a voter refuses it | early |
+//! | it starts as the only voter, or as the voter with the highest priority | at once |
+//! | it learns of a newer term | unchanged, so that a candidate that cannot win delays no other |
+//! | it learns of a newer term while it follows a leader | early, counted from the time at which that leader would be lost |
+//! | as a pre-candidate, it rejects a pre-vote for a shorter log | early, because the sender would now vote for it |
+//! | while it is behind, it rejects a pre-vote only because of a lease | after the sender's next attempt |
+//! | a voter rejects its vote or pre-vote request | early |
 //! | it grants a pre-vote, or withdraws for another pre-candidate | no sooner than early |
 //!
 //! | while | a campaign is postponed |
@@ -22,7 +23,7 @@
 //! | a leader's lease may rely on this node | until the lease has ended |
 //! | the state machine is [behind](crate::backlog) | if it is early, so that the others try first |
 //! | it has just resigned because it [could not commit](crate::leader::Stall) | until the others have had their election |
-//! | it is on *probation*, for some minutes after that | because it has no early elections |
+//! | it is on *probation*, for some minutes after such a resignation | to the random timeout: it has no early elections |
 //! | the votes of the last election are being synced | see [`ballot`] |
 //! | several elections in a row have failed | by an exponential back-off; see [`ballot`] |
 
@@ -40,13 +41,14 @@ use crate::{Config, Instant, NodeId, Ticket};
 
 /// The maximum number of early elections after the loss of a leader, if all fail.
 const EARLY_ELECTIONS_MAX: u8 = 4;
-/// The election timeouts for which a leader that could not commit does not campaign: one in which the
-/// others notice its loss, and two for their election.
+/// The number of election timeouts for which a leader that could not commit does not campaign: one
+/// for the other voters to notice its loss, and two for their election.
 const SIT_OUT_TIMEOUTS: u32 = 3;
 /// Each further resignation doubles that time, because the others may have longer timeouts.
 const SIT_OUT_DOUBLINGS_MAX: u32 = 4;
-/// The length of its probation, in [stuck timeouts](Config::disk_stuck_timeout). If its fault lasts and
-/// its priority keeps bringing the leadership back, the group still works for nine tenths of the time.
+/// The length of the probation after a resignation, in
+/// [stuck timeouts](Config::disk_stuck_timeout). If the node's fault lasts and its priority keeps
+/// bringing the leadership back, the group is still available for nine tenths of the time.
 const PROBATION_TIMEOUTS: u32 = 10;
 
 /// The time of a node's next campaign. A leader does not use it.
@@ -88,7 +90,7 @@ pub(crate) enum Input {
     RivalEarly,
     /// This follower has granted a pre-vote.
     PreVoteGranted,
-    /// This pre-candidate gives its round up for another one.
+    /// This pre-candidate abandons its PreVote round in favour of another pre-candidate.
     Withdrawn,
     /// This write stores a new vote.
     VoteCast(Ticket),
@@ -101,7 +103,7 @@ pub(crate) enum Input {
     Expired,
 }
 
-/// The state of a node before it learned of a newer term.
+/// The role of a node before it learned of a newer term. `Waiting` is any node without a leader.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Previously {
     Leading,
@@ -109,7 +111,7 @@ pub(crate) enum Previously {
     Waiting,
 }
 
-/// The state of the node at an input.
+/// The parts of the node's state that the timer reads when it handles an input.
 #[derive(Clone, Copy)]
 pub(crate) struct Situation<'a> {
     pub(crate) now: Instant,
@@ -186,12 +188,14 @@ impl ElectionTimer {
             Input::Reset => self.reset(situation),
             Input::OnlyVoter => self.election_at = now,
             Input::PreferredVoter => {
-                // A voter that has started a moment later still refuses, because of leases.
+                // A voter that has started a moment later still rejects the request, because of its
+                // lease promise. The early elections are the retries.
                 self.early_elections = EARLY_ELECTIONS_MAX;
                 self.election_at = situation.promised_until.max(now);
             }
             Input::NewerTerm(previously) => self.on_newer_term(previously, situation),
-            // The rival knows nothing of the lease, and may have spent its early elections.
+            // The other pre-candidate does not know of the lease, and may have used up its early
+            // elections. Wait for its random timeout.
             Input::RivalEarly if situation.backlog.is_behind(now, config) => {
                 self.delay_until(now + config.election_timeout * 2 + config.heartbeat_interval);
             }

@@ -1,4 +1,4 @@
-//! The interface of the state machine: [`Event`]s go in, [`Effect`]s come out.
+//! The sans-I/O interface of the core: [`Event`]s go in, [`Effect`]s come out.
 
 use alloc::boxed::Box;
 use alloc::sync::Arc;
@@ -79,7 +79,7 @@ pub enum Event {
         /// The description of the snapshot.
         snapshot: Snapshot,
     },
-    /// A transfer ended that [`Effect::SendSnapshot`] had requested.
+    /// A snapshot transfer that [`Effect::SendSnapshot`] requested has ended.
     SnapshotSent {
         /// The peer.
         peer: NodeId,
@@ -304,7 +304,7 @@ pub enum RoleKind {
 #[inline(always)]
 pub(crate) fn emit(effects: &mut Vec<Effect>, effect: Effect) {
     let effect = ManuallyDrop::new(effect);
-    // The loop's condition proves to the compiler that `push` has room.
+    // The loop's condition proves to the compiler that `push` needs no allocation.
     while effects.len() == effects.capacity() {
         effects.reserve(1);
     }

@@ -1,4 +1,5 @@
-//! The follower: accepts the leader's entries and heartbeats, and forwards requests to it.
+//! The follower role: handles AppendEntries, heartbeats and InstallSnapshot (Raft §5.3, §7), and
+//! forwards proposals and ReadIndex requests to the leader.
 
 use alloc::boxed::Box;
 
@@ -143,15 +144,16 @@ impl Follower {
         times.into_iter().flatten().fold(node.election_timer.deadline(), Instant::min)
     }
 
-    /// Returns when to tell the leader that this node is behind. That has a timer of its own, because
-    /// a leader that sleeps sends no heartbeats.
+    /// Returns when to tell the leader that this node's state machine is behind. This needs a timer
+    /// of its own, because the leader of a quiescent group sends no heartbeats.
     fn decline_at(&self, node: &Node) -> Option<Instant> {
         let behind_from = node.backlog.behind_from(&node.config)?;
         self.leader.map(|_| behind_from.max(self.decline_after.0))
     }
 
-    /// Declines the leadership while this node is behind, and refuses reads to which the leader has
-    /// not replied in time.
+    /// Declines leadership transfers while the state machine is [behind](backlog), by sending
+    /// TimeoutNow to the leader. Also refuses the reads to which the leader has not replied in
+    /// time.
     pub(crate) fn on_timer(&mut self, node: &mut Node) {
         if let Some(leader) = self.leader
             && self.decline_at(node).is_some_and(|at| at <= node.now.0)
@@ -233,7 +235,7 @@ fn above(entries: Entries, commit: Index) -> Entries {
 }
 
 /// Returns a committed entry of this node that the sender of the append cannot have. Every leader
-/// has all committed entries (Raft §5.4), unless a voter's disk went back in time.
+/// has all committed entries (Raft §5.4), unless a voter's disk was rolled back.
 #[inline(always)]
 pub(crate) fn contradicted_by(node: &Node, append: &Append) -> Option<LogPosition> {
     let (previous, commit) = (append.previous, node.commit);

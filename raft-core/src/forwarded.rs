@@ -1,4 +1,4 @@
-//! The forwarded proposals that the leader of a term has received, to detect duplicates.
+//! Deduplicates the proposals that followers forward to the leader of a term.
 //!
 //! The record outlives the leadership. A former leader never appends anything in that term again,
 //! so it can refuse the proposals which it has not seen: they are certainly not executed.
@@ -11,7 +11,8 @@ use crate::{NodeId, RequestId, Requests, Term};
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct Forwarded {
     term: Term,
-    /// The request id after the newest request, for each peer and each of its runs.
+    /// The request id after the newest request, for each peer and session. A peer gets a new
+    /// session at each restart.
     newest: BTreeMap<(NodeId, u64), RequestId>,
 }
 
@@ -23,7 +24,8 @@ impl Forwarded {
     }
 
     /// Records these requests, which were sent to the leader of `term`. Returns whether they are
-    /// new: this node led that term, and received neither them nor later ones from the same run.
+    /// new: this node led that term, and received neither them nor later ones from the same
+    /// session.
     pub(crate) fn is_new(
         &mut self,
         term: Term,

@@ -1,4 +1,4 @@
-//! The types with which a *host* runs many groups on one log and one transport.
+//! Multi-Raft: the types with which a *host* runs many groups on one log and one transport.
 //!
 //! A host is a node of the group [`GroupId::ROOT`], whose members are the hosts. It has at most one
 //! *replica* of each other group. The member id of a replica is the id of its host, with a
@@ -69,7 +69,7 @@ pub struct ReplicaId {
     pub member: NodeId,
 }
 
-/// The arguments with which a group was created. They never change.
+/// The arguments with which a group was bootstrapped (*founded*). They never change.
 #[doc(alias = "bootstrap")]
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Founding {

@@ -1,4 +1,5 @@
-//! The invariants that must hold after every event, of a single state and of two successive ones.
+//! Runtime checks of Raft's safety properties (Raft, figure 3) and of the node's own invariants.
+//! They cover the state after each event, and the step from the previous state.
 //!
 //! [`Config::check_invariants`](crate::Config::check_invariants) enables the checks: by default in
 //! debug builds, and in simulations.

@@ -1,6 +1,8 @@
-//! Facts about the group's past that a node stores beside its log. They protect the group from a
-//! disk that went back in time; `raft/reports.rs` has the rules. One further fact protects leases; see
-//! `lease.rs`.
+//! Durable metadata beside the hard state: facts about the group's history that the log does not
+//! show.
+//!
+//! They protect the group from a disk that was rolled back to an older copy; `raft/reports.rs` has
+//! the rules. One further field keeps a lease promise across a restart; see `lease.rs`.
 
 use alloc::vec::Vec;
 use core::fmt;
@@ -40,7 +42,7 @@ pub struct Knowledge {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Leadership {
     pub(crate) term: Term,
-    /// The random number of the leader's run.
+    /// The random number that the leader drew when it started.
     pub(crate) session: u64,
 }
 
@@ -152,7 +154,7 @@ impl Knowledge {
 pub(crate) struct Writer(pub(crate) Vec<u8>);
 
 impl Default for Writer {
-    /// Leaves room for the report of a usual group.
+    /// Reserves enough memory for the report of a typical group.
     fn default() -> Self {
         Self(Vec::with_capacity(256))
     }

@@ -1,5 +1,8 @@
-//! The leader: appends entries, replicates them, advances the commit index, and steps down when it
-//! has lost its quorum.
+//! The leader role: log replication and the commit index (Raft §5.3, §5.4.2), CheckQuorum
+//! (thesis §6.2), and ReadIndex and lease reads (thesis §6.4).
+//!
+//! The submodules add membership changes, leadership transfers, and the rules by which a leader
+//! resigns.
 
 mod disks;
 mod membership;
@@ -35,15 +38,15 @@ use crate::{
 };
 
 /// Invariants: `peers` contains every other member, and removed members that may not know of their
-/// removal yet. A lease that was given up is not used again in this term.
+/// removal yet. A lease that was revoked is not used again in this term.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Leader {
     pub(crate) peers: Peers,
-    /// The time of the next periodic heartbeats and duties. Rounds of reads do not postpone it.
+    /// The time of the next heartbeats and periodic checks. ReadIndex rounds do not postpone it.
     pub(crate) heartbeat_at: Untracked<Instant>,
     /// When to send a new commit index to followers that have not received it with an append.
     commit_notice_at: Option<Untracked<Instant>>,
-    /// The end of the election timeout within which a quorum has answered.
+    /// The CheckQuorum deadline: one election timeout after a quorum was last heard.
     pub(crate) quorum_until: Untracked<Instant>,
     /// The last time at which the commit index or the log of a peer has advanced.
     advanced_at: Untracked<Instant>,
@@ -87,8 +90,9 @@ impl LagThreshold {
 }
 
 impl Leader {
-    /// Becomes the leader, and appends an empty entry. Once that entry is committed, all earlier
-    /// ones are too (Raft §5.4.2, §8). The first leader of a group records the disks before it.
+    /// Becomes the leader, and appends an empty (no-op) entry. Once that entry is committed, all
+    /// earlier ones are too (Raft §5.4.2, §8). The first leader of a group precedes it with a
+    /// configuration that records the members' disks; see `node/disks.rs`.
     pub(crate) fn new(node: &mut Node) -> Self {
         let (last, now) = (node.log.last_index(), node.now.0);
         let inherited = node.log.bytes_after(node.commit.min(node.log.durable()));
@@ -328,7 +332,8 @@ impl Leader {
         let may_commit_record = node.needs_records && node.configurations.newest().0 > node.commit;
         node.commit_up_to(held);
         if may_commit_record {
-            // A disk that counts from now on may have further entries.
+            // If this has committed the record of a disk, that voter counts from now on, and may
+            // complete a quorum for further entries.
             node.commit_up_to(self.held_by_quorum(node));
         }
         self.advanced_at = node.now;
@@ -366,8 +371,8 @@ impl Leader {
         }
     }
 
-    /// Stops counting entries that are committed and durable on this node. Only these can be
-    /// removed from memory.
+    /// Removes the entries that are committed and durable on this node from the backpressure count.
+    /// Only those entries can be evicted from memory.
     fn release(&mut self, node: &Node) {
         let done = node.commit.min(node.log.durable());
         while let Some((_, bytes)) = self.uncommitted.pop_front_if(|(last, _)| *last <= done) {
@@ -382,7 +387,7 @@ impl Leader {
         (round, sent_at): (Round, Instant),
     ) {
         let Some(progress) = self.peers.get_mut(peer) else { return };
-        // `heard_at` would not show an absence during sleep.
+        // Use `answered`, because a host advances `heard_at` while the group is quiescent.
         progress.pace.on_heard(progress.answered.0, node.now.0, &node.config);
         progress.heard_at = node.now;
         let (sent_at, promise_ms) = lease::decode_promise(sent_at, &node.config);
@@ -517,7 +522,7 @@ impl Leader {
         self.peers.values().filter_map(kept).min()
     }
 
-    /// Ends the leadership. Open reads are refused, and the outcome of open proposals becomes
+    /// Ends the leadership. Pending reads are refused, and the outcome of pending proposals becomes
     /// uncertain.
     pub(crate) fn on_leave(&mut self, node: &mut Node) {
         if self.peers.values().any(|progress| matches!(progress.state, ProgressState::Snapshot)) {

@@ -1,5 +1,5 @@
-//! Leader leases (thesis §6.4.1). **A lease is what a majority has promised**, whatever the settings and
-//! releases of the followers are.
+//! Leader leases for reads without a round trip (thesis §6.4.1). **A lease rests only on explicit
+//! promises of a majority**, so it is safe whatever the settings and releases of the followers are.
 //!
 //! - A node with [`Config::lease`] promises to elect no other leader for its own election timeout, unless
 //!   the leader itself asks for that. Each of its heartbeat replies states the duration.
@@ -8,10 +8,11 @@
 //! - A node stores the duration in its [`Knowledge`](crate::Knowledge) before it states it. After a
 //!   restart, it keeps that promise once more, even if its settings have changed.
 //!
-//! A message cannot get a new field, because programs match on it, and carry it in their own transports.
-//! A leader with leases thus rounds `sent_at` down to a millisecond, and the reply subtracts one nanosecond
-//! for each millisecond that it promises. A follower of an earlier release returns the time unchanged, and
-//! so promises nothing. A leader of an earlier release merely sees a slightly older heartbeat.
+//! The promise is encoded in the `sent_at` of a heartbeat reply. A message cannot get a new field,
+//! because programs match on it, and carry it in their own transports. A leader with leases rounds
+//! `sent_at` down to a millisecond, and the reply subtracts one nanosecond for each millisecond
+//! that it promises. A follower of an earlier release returns the time unchanged, and so promises
+//! nothing. A leader of an earlier release merely sees a slightly older heartbeat.
 
 use core::time::Duration;
 
@@ -48,7 +49,7 @@ pub(crate) fn reliable_until(start: Instant, promise_ms: u32, config: &Config) -
     start + config.lease.map_or(Duration::ZERO, |lease| lease.length(promise))
 }
 
-/// The promises that this node makes, and those that bind it.
+/// The lease promise that this node states in its replies, and the end of those that it has made.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct LeasePromises {
     /// The time until which a leader may rely on this node.
@@ -56,14 +57,15 @@ pub(crate) struct LeasePromises {
     started: Instant,
     /// The promise that the settings ask for.
     wanted_ms: u32,
-    /// The part of it that was stored before this run.
+    /// The part of `wanted_ms` that was already stored when this node started.
     stored_ms: u32,
     /// A write whose completion proves that the whole promise is stored.
     proof: Option<Ticket>,
 }
 
 impl LeasePromises {
-    /// Assumes that all runs have the same settings, until [`restore`](Self::restore) is called.
+    /// Assumes that the node had the same settings before its restart, until
+    /// [`restore`](Self::restore) is called.
     pub(crate) fn new(now: Instant, config: &Config) -> Self {
         let wanted_ms = config.lease.map_or(0, |_| config.election_timeout.as_millis());
         let wanted_ms = wanted_ms.min(PROMISE_MS_MAX.into()) as u32;
@@ -73,7 +75,7 @@ impl LeasePromises {
         promises
     }
 
-    /// Takes over the longest promise that an earlier run may have made.
+    /// Honours the longest promise that this node may have made before its restart.
     pub(crate) fn restore(&mut self, stored_ms: u32) {
         self.extend(self.started + millis(stored_ms));
         self.stored_ms = stored_ms.min(self.wanted_ms);
@@ -101,8 +103,8 @@ impl LeasePromises {
         if is_stored { self.wanted_ms } else { self.stored_ms }
     }
 
-    /// Returns a promise to store in place of `stored_ms`, before the write `next` completes. A shorter
-    /// one has to wait until the promises of the earlier runs have ended.
+    /// Returns the promise that must replace `stored_ms` in storage before the write `next`
+    /// completes. A shorter promise is stored only after those from before the restart have ended.
     pub(crate) fn take_update(
         &mut self,
         stored_ms: u32,

@@ -16,19 +16,19 @@
 //! | Votes and acknowledgements are durable before they are sent | `node/outbox.rs` |
 //! | AppendEntries on the follower (§5.3) | `follower.rs`, `log.rs` |
 //! | Replication and the commit index (§5.3, §5.4.2) | `leader.rs`, `leader/replication.rs` |
-//! | Linearizable reads (§8, thesis §6.4) | `reads.rs`, `leader.rs` |
+//! | Linearizable reads: ReadIndex (§8, thesis §6.4) | `reads.rs`, `leader.rs` |
 //! | Leases (thesis §6.4.1) | `lease.rs` |
-//! | Membership changes (§6, thesis §4) | `leader/membership.rs`, `membership/change.rs` |
+//! | Membership changes: joint consensus (§6, thesis §4) | `leader/membership.rs`, `membership/change.rs` |
 //! | Leadership transfer (thesis §3.10) | `leader/transfer.rs` |
-//! | Transfers by priority | `leader/priority.rs`, `straw_poll.rs` |
+//! | Leader priorities | `leader/priority.rs`, `straw_poll.rs` |
 //! | Snapshots and log compaction (§7) | `node/history.rs` |
-//! | Offering, resuming and publishing a snapshot | `transfer.rs` |
-//! | Detecting a disk that was restored from an older copy | `raft/reports.rs` |
-//! | Pausing the heartbeats of idle groups | `raft/sleep.rs`, `leader/quiet.rs` |
+//! | InstallSnapshot: resumable transfer in chunks | `transfer.rs` |
+//! | Rollback protection: a disk that was restored from an older copy | `raft/reports.rs` |
+//! | Quiescence: idle groups send no heartbeats | `raft/sleep.rs`, `leader/quiet.rs` |
 //! | Outcomes of proposals | `proposals.rs`, `forwarded.rs` |
 //! | A state machine that lags behind the commit index | `backlog.rs` |
 //! | Slow and stalled disks | `pace.rs`, `election_timer/ballot.rs`, `leader/disks.rs` |
-//! | A leader that is heard, but cannot commit | `leader/stall.rs` |
+//! | CheckQuorum (thesis §6.2), and a leader that is heard but cannot commit | `leader.rs`, `leader/stall.rs` |
 //! | Invariants, checked after each event | `invariants.rs` |
 // The `inline`, `cold` and `repr` attributes in this crate keep the path of a write short. Measure
 // changes to them with `benches/pump.rs`.

@@ -1,5 +1,6 @@
-//! The log in memory: the term of every index, and the recent entries. Older entries are in
-//! storage, which the core never reads itself; it requests them with [`Effect::Load`].
+//! The Raft log in memory: the term of every index, and a cache of the recent entries. Older
+//! entries are in storage, which the core never reads itself; it requests them with
+//! [`Effect::Load`].
 //!
 //! ```text
 //!        base                    recent                    durable        last
@@ -19,7 +20,7 @@ use crate::{Entries, Entry, Index, Instant, LogPosition, Term, TermRuns, Ticket}
 /// The size of the recent entries that stay in memory although nothing waits for them. A new leader
 /// sends them without reading storage.
 const UNNEEDED_BYTES_MAX: usize = 2 << 20;
-/// The same size on a host, whose busy replicas would otherwise crowd out the processor's cache.
+/// The same size on a host, whose busy replicas would otherwise overflow the processor's cache.
 const UNNEEDED_BYTES_ON_HOST_MAX: usize = 16 << 10;
 /// The number of entries from which a chunk is passed on as it is, rather than copied into a larger one.
 const CHUNK_ENTRIES_MIN: usize = 128;
@@ -73,7 +74,7 @@ impl Log {
         Self { terms, recent, recent_bytes: 0, unneeded_bytes_max, durable, writing }
     }
 
-    /// Keeps the last entries of a restored log in memory, unless they are not its last ones.
+    /// Caches entries of a restored log. Ignores them unless they end where the log ends.
     pub(crate) fn remember(&mut self, entries: Entries) {
         if self.recent.is_empty() && entries.last().map(Entry::position) == Some(self.last()) {
             self.recent_bytes = entries.size_bytes();

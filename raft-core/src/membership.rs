@@ -1,4 +1,4 @@
-//! The members of a group, the voters among them, and their majorities (Raft §6).
+//! The cluster configuration: members, voters and quorums under joint consensus (Raft §6).
 //!
 //! ```text
 //!                 add              enter joint           leave joint
@@ -9,9 +9,9 @@
 //!                                                         enter joint
 //! ```
 //!
-//! While a member is `Joining` or `Leaving`, the old and the new configuration are both in force,
-//! and every decision needs a majority of each (Raft §6, joint consensus; thesis §4.3). Voters
-//! change in no other way.
+//! While a member is `Joining` or `Leaving`, the configuration is joint (C-old,new in the paper).
+//! During this *joint phase*, every decision needs a majority of the old voters and a majority of
+//! the new ones (thesis §4.3). Voters change in no other way.
 
 use alloc::borrow::ToOwned;
 use alloc::collections::BTreeSet;
@@ -110,7 +110,8 @@ impl Membership {
         Self::founded(voters.into_iter().map(|id| (id, "")))
     }
 
-    /// Returns a group with these voters and their addresses, or `None` if there are none.
+    /// Returns the configuration that bootstraps (*founds*) a group with these voters and their
+    /// addresses, or `None` if there are none.
     #[doc(alias = "bootstrap")]
     pub fn founded<'a>(voters: impl IntoIterator<Item = (NodeId, &'a str)>) -> Option<Self> {
         let member = |(id, address): (NodeId, &str)| Member {
@@ -181,8 +182,9 @@ impl Membership {
         self
     }
 
-    /// Returns a group whose only voter is `survivor`. Its earlier generations count as removed, so that
-    /// the id in its settings still leads to it. All other ids are free again.
+    /// Returns the configuration after a disaster recovery, whose only voter is `survivor`. The
+    /// earlier generations of its id count as removed, so that the id in its settings still
+    /// resolves to it. All other ids are free again.
     #[doc(hidden)]
     pub fn recovered_by(&self, survivor: NodeId) -> Option<Self> {
         let address = self.member(survivor).map_or("", |member| member.address.as_str());
@@ -221,7 +223,8 @@ impl Membership {
         self.outgoing.iter().copied()
     }
 
-    /// Returns whether the group is in a joint phase, with two configurations in force (Raft §6).
+    /// Returns whether this is a joint configuration, which needs majorities of both the old and
+    /// the new voters (Raft §6).
     #[doc(alias = "joint consensus")]
     pub fn is_joint(&self) -> bool {
         !self.outgoing.is_empty()

@@ -1,4 +1,7 @@
-//! The messages between nodes.
+//! The Raft RPCs as one-way messages: RequestVote, PreVote, AppendEntries, heartbeats, TimeoutNow,
+//! ReadIndex and forwarded requests, each with its reply if it has one.
+//!
+//! InstallSnapshot uses a separate stream; see `transfer.rs`.
 
 use crate::{
     AdminOutcome, AdminRequest, Entries, Index, Instant, LogPosition, NodeId, Refusal, RequestId,
@@ -29,8 +32,8 @@ pub enum Message {
     /// Asks whether the receiver would vote for the sender in the next term (thesis §9.6). Changes
     /// no state.
     ///
-    /// Before a transfer by priority, the leader and its successor send this with an empty log, to find out
-    /// whether the successor reaches a majority.
+    /// Before a leadership transfer by priority, the leader and the target send this with an empty
+    /// log, to find out whether the target reaches a majority.
     #[doc(alias = "MsgPreVote")]
     PreVote {
         /// The last entry of the sender's log.
@@ -111,7 +114,7 @@ pub enum Message {
     /// Forwards a proposal to the leader.
     #[doc(alias = "MsgProp")]
     Propose {
-        /// A number that differs in every run of the follower. Together with `requests`, it
+        /// A number that changes with every restart of the follower. Together with `requests`, it
         /// identifies duplicates of this message.
         session: u64,
         /// The follower's numbers for the requests, one for each entry.

@@ -56,14 +56,16 @@ pub(crate) struct Node {
     pub(crate) election_timer: Untracked<ElectionTimer>,
     pub(crate) log: Log,
     pub(crate) pace: Untracked<OwnPace>,
-    /// The time until entries are committed, which shows a follower the disks of the others.
+    /// The commit latency, from which a follower estimates the disks of the other members.
     pub(crate) commit_pace: Untracked<PeerPace>,
     retention: Untracked<Retention>,
-    /// The entries up to this index are not retained.
+    /// The entries up to this index are exempt from log retention; see
+    /// [`Raft::release_log`](crate::Raft::release_log).
     pub(crate) released: Untracked<Index>,
     /// Peers get a snapshot instead of the entries up to this index, once a snapshot covers them.
     pub(crate) withheld: Untracked<Index>,
-    /// While this is set, no entry expires by its age, and none after this index by the size of the log.
+    /// While this is set, compaction ignores the age of entries, and keeps all entries after this
+    /// index whatever the size of the log.
     pub(crate) history_after: Untracked<Option<Index>>,
     pub(crate) commit: Index,
     /// The applied index of the state machine at the start. These entries are committed, even if a
@@ -78,7 +80,8 @@ pub(crate) struct Node {
     pub(crate) snapshot: LogPosition,
     /// Set if the log is damaged, until it is repaired; see [`RepairTarget`].
     pub(crate) repair_target: Option<RepairTarget>,
-    /// Facts that the log does not show. `repair_target` and `inquiry` override their copies in it.
+    /// Facts that the log does not show. `repair_target` and `report_collector` override their
+    /// copies in it.
     pub(crate) knowledge: Box<Knowledge>,
     /// True if the knowledge has changed since it was last taken for storage.
     pub(crate) is_knowledge_new: bool,
@@ -95,10 +98,10 @@ pub(crate) struct Node {
     /// True if the messages of other groups may be queued before those of this node.
     pub(crate) shares_links: bool,
     pub(crate) lease_promises: Untracked<LeasePromises>,
-    /// Whether storage has failed, or contradicts a leader. No vote or acknowledgement is sent
-    /// afterwards.
+    /// Whether storage has failed, or the log contradicts a leader's. No vote or acknowledgement is
+    /// sent afterwards.
     pub(crate) failed: bool,
-    /// A random number that distinguishes this run from earlier ones.
+    /// A random number, drawn at each start, that tells this process from the node's earlier ones.
     pub(crate) session: Untracked<u64>,
     /// The number of the last read request to a leader.
     pub(crate) last_read_request: Untracked<u64>,
@@ -120,7 +123,7 @@ pub(crate) struct Node {
     /// The write of a term that this node started itself. Until it is durable, or the term has a
     /// leader, no message of the term is sent. A node whose disk hangs therefore deposes no leader.
     term_ticket: Ticket,
-    /// Promises, each with the write that it waits for.
+    /// The messages that wait for a write to become durable, each with that write.
     outbox: VecDeque<Deferred>,
     /// The number of promises at the end of `outbox` that the current event added. Their write is
     /// known only at the end of the event.
@@ -237,7 +240,8 @@ impl Node {
         self.log.writing_since().map_or(Duration::ZERO, |since| self.now.since(since))
     }
 
-    /// Returns the time for a step that needs disks like this node's: at least an election timeout.
+    /// Returns the timeout of a step that needs disks as fast as this node's. It is at least an
+    /// election timeout.
     pub(crate) fn patience(&self) -> Duration {
         pace::patience(self.pace.usual(&self.config), &self.config)
     }
@@ -294,14 +298,15 @@ impl Node {
         }
     }
 
-    /// Returns when a request ends as unknown after its leader was lost.
+    /// Returns the deadline of a pending request whose leader is lost now. Its outcome is then
+    /// reported as unknown.
     pub(crate) fn unknown_at(&self) -> Instant {
         self.now.0 + self.config.election_timeout
     }
 
     /// Returns the offset between the callers' request ids and those in forwarded requests. Request
-    /// ids start again in every run. The offset keeps replies to an earlier run from matching this
-    /// one.
+    /// ids start again after a restart. The offset keeps replies to requests from before the
+    /// restart from matching new ones.
     pub(crate) fn forwarded_id_offset(&self) -> u64 {
         self.session.0 >> 1
     }

@@ -1,10 +1,11 @@
-//! Measures how long a disk takes for a write, so that the waits for it grow with that time.
+//! Adaptive timeouts: measures the write latency of a disk (its *pace*), so that the timeouts that
+//! depend on the disk grow with it.
 
 use core::time::Duration;
 
 use crate::{Config, Index, Instant};
 
-/// The longest write to which waits adapt, in election timeouts.
+/// The highest write latency to which timeouts adapt, in election timeouts.
 const USUAL_TIMEOUTS_MAX: u32 = 10;
 /// The number of writes in a row that a transfer or a step of a membership change may need.
 const WRITES_PER_STEP: u32 = 6;
@@ -17,7 +18,8 @@ pub(crate) fn on_slow_link(bytes: usize) -> Duration {
     Duration::from_secs(bytes as u64 / SLOW_BYTES_PER_SECOND)
 }
 
-/// Returns the time for a step that needs the disks, if their writes take `usual`.
+/// Returns the timeout of one step of a leadership transfer or a membership change, on disks whose
+/// write latency is `usual`.
 pub(crate) fn patience(usual: Duration, config: &Config) -> Duration {
     config.election_timeout.max(usual * WRITES_PER_STEP)
 }
@@ -35,14 +37,15 @@ impl Times {
         *self = Self { before: self.last, last: Some(now.since(began)), ended: now };
     }
 
-    /// Returns the shorter duration, so that a single stall lengthens no wait.
+    /// Returns the typical latency: the shorter of the two, so that a single stall lengthens no
+    /// timeout.
     fn usual(&self, config: &Config) -> Duration {
         let shorter = self.before.into_iter().chain(self.last).min().unwrap_or_default();
         shorter.min(config.election_timeout * USUAL_TIMEOUTS_MAX)
     }
 }
 
-/// The times of this node's last writes, without their waits for earlier writes.
+/// The latency of this node's last writes, without the time that they queued behind earlier writes.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct OwnPace {
     times: Times,
@@ -61,8 +64,8 @@ impl OwnPace {
     }
 }
 
-/// The times from an append to its acknowledgement by a peer, or by a quorum. One append is timed at
-/// a time.
+/// The latency from an append to its acknowledgement by a peer, or by a quorum. One append is timed
+/// at a time.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct PeerPace {
     times: Times,
@@ -79,7 +82,8 @@ impl PeerPace {
         self.timed = None;
     }
 
-    /// Handles the first heartbeat reply since `before`. A peer that was away has missed the append.
+    /// Handles the first heartbeat reply since `before`. Discards the measurement if the peer was
+    /// unreachable for an election timeout, because it has missed the append.
     pub(crate) fn on_heard(&mut self, before: Instant, now: Instant, config: &Config) {
         self.timed.take_if(|(_, sent)| now.since(before.max(*sent)) >= config.election_timeout);
     }
@@ -90,7 +94,8 @@ impl PeerPace {
         }
     }
 
-    /// A single measurement may be a stall, so it counts for at most an election timeout.
+    /// Returns the typical latency. A single measurement may be a stall, so it counts for at most
+    /// an election timeout.
     pub(crate) fn usual(&self, config: &Config) -> Duration {
         self.times.usual(config).min(self.times.before.unwrap_or(config.election_timeout))
     }

@@ -1,4 +1,4 @@
-//! Decides when a leader that has fallen silent counts as lost.
+//! An adaptive failure detector: decides when a silent leader counts as lost.
 //!
 //! A leader sends heartbeats at a fixed interval, so each follower learns how long the pauses between
 //! its messages are on this link. A pause that is several times longer means that the leader or the

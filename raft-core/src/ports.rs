@@ -1,5 +1,6 @@
-//! The interfaces that an engine needs: log store, snapshot store and transport. The core itself
-//! never calls them. They are defined here so that implementations depend on this crate only.
+//! The storage and network traits of an engine: log store, snapshot store and transport. The core
+//! itself never calls them. They are defined here so that implementations depend on this crate
+//! only.
 
 use alloc::boxed::Box;
 use alloc::sync::Arc;
@@ -17,7 +18,8 @@ pub trait LogStore: Send + 'static {
     /// The type of the concurrent readers.
     type Reader: LogReader<Error = Self::Error>;
 
-    /// Writes `writes` in order and makes them durable with one sync. Each write is atomic.
+    /// Writes `writes` in order and makes them durable with one sync (group commit). Each write is
+    /// atomic.
     ///
     /// After an error, every later call must fail. Entries before the base of a
     /// [`SnapshotMark`](crate::SnapshotMark) may be removed only once the mark is durable.
@@ -31,15 +33,15 @@ pub trait LogStore: Send + 'static {
         false
     }
 
-    /// Makes `knowledge` durable, in place of the previous one. The default implementation forgets
-    /// it, so a node that was restored from an old copy is protected only until its next start, and
-    /// the settings for [leases](crate::Config::lease) must not change from one run to the next.
+    /// Makes `knowledge` durable, and replaces the previous one. The default implementation
+    /// discards it. A node that was restored from an old copy is then protected only until its next
+    /// start, and the settings for [leases](crate::Config::lease) must not change across a restart.
     fn remember(&mut self, knowledge: &Knowledge) -> Result<(), Self::Error> {
         let _ = knowledge;
         Ok(())
     }
 
-    /// Returns the knowledge that was last [remembered](Self::remember), also in an earlier run.
+    /// Returns the knowledge that was last [remembered](Self::remember), also before a restart.
     fn knowledge(&self) -> Knowledge {
         Knowledge::default()
     }
@@ -50,8 +52,9 @@ pub trait LogStore: Send + 'static {
         Ok(())
     }
 
-    /// Called at most once in each run, when every member runs this release of Kontiki or a later one.
-    /// The log may then write a format that earlier releases cannot read. Does nothing by default.
+    /// Called at most once after each start, when every member runs this release of Kontiki or a
+    /// later one. The log may then write a format that earlier releases cannot read. Does nothing
+    /// by default.
     fn on_members_upgraded(&mut self) {}
 
     /// Returns a reader of the durable entries.
@@ -154,10 +157,10 @@ pub trait SnapshotStore: Send + Sync + 'static {
         self.retain(last)
     }
 
-    /// Returns the free space on the disk of the log, in bytes. A leader keeps all new entries during a
-    /// transfer, and gives the transfer up before they fill that space.
+    /// Returns the free space on the disk of the log, in bytes. A leader keeps all new entries
+    /// during a snapshot transfer, and aborts the transfer before they fill that space.
     ///
-    /// Returns `None` by default, so that transfers never give way.
+    /// Returns `None` by default, so that no transfer is aborted for lack of space.
     fn free_bytes(&self) -> Option<u64> {
         None
     }

@@ -1,4 +1,5 @@
-//! The leader's view of one peer: how far its log matches, and what may be sent to it (Raft §5.3).
+//! Replication progress and flow control for one peer: `matchIndex`, `nextIndex` (Raft §5.3), and
+//! the window of appends in flight.
 //!
 //! ```text
 //!            accepted
@@ -45,7 +46,8 @@ pub(crate) struct Progress {
     pub(crate) promised_until: Untracked<Instant>,
     /// The time until which the peer declines the leadership, because its state machine is behind.
     pub(crate) declines_until: Untracked<Instant>,
-    /// The time until which other successors are preferred, because the peer has failed a straw poll.
+    /// The time until which leadership transfers prefer other voters, because the peer has failed a
+    /// straw poll.
     pub(crate) passed_over_until: Untracked<Instant>,
     pub(crate) pace: Untracked<PeerPace>,
     pub(crate) stall: Untracked<Option<Stall>>,
@@ -231,7 +233,8 @@ impl Progress {
 
     /// Handles the end of a snapshot transfer. `last` is the last index of the snapshot that the
     /// peer now has, or `None` if the transfer failed. A failed one is retried after the peer's
-    /// next reply. A transfer can also be given up while the peer catches up after it.
+    /// next reply. A transfer can also be aborted later, while the peer catches up after the
+    /// snapshot.
     pub(crate) fn on_snapshot_sent(&mut self, last: Option<Index>, log: &Log, now: Instant) {
         if matches!(self.state, ProgressState::Snapshot) {
             let (held, end) = (last.unwrap_or(Index::ZERO), log.last_index());

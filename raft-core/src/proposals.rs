@@ -1,5 +1,5 @@
-//! The open proposals of this node's callers. Each ends exactly once: as committed, superseded,
-//! unknown or refused.
+//! Tracks the pending proposals of this node's callers. Each completes exactly once: as committed,
+//! superseded, unknown or refused.
 //!
 //! ```text
 //!   on the leader ───────────────▶ appended ───────▶ committed | superseded

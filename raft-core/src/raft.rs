@@ -1,4 +1,4 @@
-//! The state machine: dispatches events to the current role.
+//! [`Raft`], the entry point of the core: dispatches each event to the current role.
 
 mod receive;
 mod reports;
@@ -110,8 +110,8 @@ impl From<ConfigError> for RestoreError {
 }
 
 impl Raft {
-    /// Creates a node from the state that storage recovered. `seed` must differ between the runs of
-    /// a node in production. The same seed leads to the same behaviour.
+    /// Creates a node from the state that storage recovered. In production, `seed` must differ at
+    /// each start of a node. The same seed leads to the same behaviour.
     ///
     /// # Errors
     /// Returns an error if the settings are invalid, or if the log has lost committed entries.
@@ -141,9 +141,10 @@ impl Raft {
         Ok(Self { node, role: Role::Follower(follower), reported_role })
     }
 
-    /// Lets a node that was just restored count a voter only once the group has recorded its disk, apart
-    /// from the first election. Otherwise a founder that starts late can acknowledge entries, lose its
-    /// disk, and elect a stale node that has never heard of that disk.
+    /// Makes a voter count towards quorums only once the group has recorded its disk, apart from
+    /// the first election. Call it right after [`restore`](Self::restore). Otherwise an initial
+    /// member that starts late can acknowledge entries, lose its disk, and elect a stale node that
+    /// has never heard of that disk.
     ///
     /// Set [`Config::incarnation`], report every peer with [`Event::Identified`], and refuse a peer whose
     /// disk differs from that in the newest configuration.
@@ -171,7 +172,8 @@ impl Raft {
         );
     }
 
-    /// Makes a change as one event.
+    /// Runs `change` as one event: advances the clock, collects the effects, and checks the
+    /// invariants.
     #[inline(always)]
     fn step(&mut self, now: Instant, effects: &mut Vec<Effect>, change: impl FnOnce(&mut Self)) {
         let before = self.node.config.check_invariants.then(|| Box::new(Summary::of(self)));
@@ -197,8 +199,8 @@ impl Raft {
         self.node.withheld.0 = index;
     }
 
-    /// Lets snapshots keep all entries after an index, and the earlier ones within the limit in bytes, whatever
-    /// their age. `None` returns to the usual retention.
+    /// Makes compaction keep all entries after an index, and the earlier ones within the limit in
+    /// bytes, whatever their age. `None` returns to the usual retention.
     #[doc(hidden)]
     pub fn keep_history_after(&mut self, index: Option<Index>) {
         self.node.history_after.0 = index;
@@ -378,7 +380,8 @@ impl Raft {
         }
     }
 
-    /// A follower frees entries here, and a leader after its writes, because no caller waits then.
+    /// Records the applied index. A follower also evicts cached entries here. A leader does that
+    /// after its writes instead, when no caller is waiting.
     fn on_applied(&mut self, index: Index, now: Instant) {
         self.node.on_applied(index, now);
         if !matches!(self.role, Role::Leader(_)) {

@@ -1,4 +1,4 @@
-//! The report that members exchange about their logs; `raft/reports.rs` has the rules.
+//! The log summary that members exchange for rollback protection; `raft/reports.rs` has the rules.
 
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -6,8 +6,8 @@ use alloc::vec::Vec;
 use crate::knowledge::{Leadership, Reader, Writer};
 use crate::{LogPosition, Membership, NodeId, Term};
 
-/// The state of a node, for a peer that may have lost a part of its own. A report is both the
-/// question and the answer of an exchange; see [`Raft::report`](crate::Raft::report).
+/// A summary of a node's log, for a peer that may have lost a part of its own. A report is both the
+/// request and the reply of an exchange; see [`Raft::report`](crate::Raft::report).
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct PeerReport {
     pub(crate) from: NodeId,

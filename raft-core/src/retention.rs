@@ -1,5 +1,5 @@
-//! The part of the log that stays although a snapshot covers it: the entries that are recent, up to
-//! a total size. Followers that were away for a short time then need no snapshot.
+//! Log retention: keeps recent entries after a snapshot, up to an age and a total size. Followers
+//! that were unavailable for a short time then need no snapshot.
 //!
 //! The log is divided into stretches of known age and size. Entries from before the start of the
 //! node count as written at its start, with the average size of the entries written since.

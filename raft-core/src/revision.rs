@@ -1,7 +1,9 @@
-//! The revision of the peer protocol, which says what the release of a peer can do.
+//! Feature negotiation for rolling upgrades: the revision of the peer protocol says what the
+//! release of a peer can do.
 //!
-//! A transport of the user's own has no handshake. So the questions that it also carries, about the time,
-//! the format of an `App` and the state for a repair, show in their answers what the peer can do.
+//! A custom transport has no handshake, and so no revision. The RPCs that it also carries (for the
+//! time, the format of an `App` and the state for a repair) therefore show in their replies what
+//! the peer can do.
 
 /// The revision that a node states in its handshake. Nodes of all revisions work together.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -13,9 +15,9 @@ pub struct Revision(pub u32);
 pub enum Feature {
     /// The leader takes membership changes and leadership transfers from followers.
     ForwardedAdmin,
-    /// The node answers questions.
+    /// The node serves RPCs outside the log.
     Questions,
-    /// Questions share a stream, instead of one request each.
+    /// RPCs share a stream, instead of one gRPC request each.
     CallStreams,
     /// A rejected handshake shows whether the node has the disk that the caller has named.
     DiskProof,
@@ -27,7 +29,7 @@ pub enum Feature {
     SnapshotStreams,
     /// One request admits a new node, a new disk or a new address, and its refusal has a type.
     Admission,
-    /// The node begins a stream of questions with their size limit.
+    /// The node begins a stream of RPCs with their size limit.
     CallLimit,
     /// The node also takes replies to appends on the control lane.
     Detour,

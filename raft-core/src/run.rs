@@ -1,5 +1,5 @@
-//! The compact encoding of a *run*: consecutive commands, as the log stores them and the transport sends
-//! them.
+//! Prefix compression for a *run*: consecutive commands that the log stores and the transport sends
+//! as one record.
 //!
 //! ```text
 //!   length u16 │ shared u8 │ position u8 │ byte u8 │ own bytes │ length u16 │ …
@@ -7,8 +7,9 @@
 //!   shared    the number of bytes before those, which are taken from the previous command; at most 129
 //!   position  the one place among the shared bytes that has `byte` instead; unused if none are shared
 //! ```
-//! The commands of a batch begin with the same bytes of their session, apart from their number. Those
-//! bytes are so stored once.
+//!
+//! The commands of a batch begin with the same session header, apart from their sequence number.
+//! The encoding stores that header once.
 //!
 //! # Examples
 //! ```

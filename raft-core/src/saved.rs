@@ -1,4 +1,5 @@
-//! The state that storage returns when a node starts.
+//! Raft's persistent state (Raft, figure 2): the hard state, snapshot metadata and the terms of the
+//! log, as storage returns them when a node starts.
 
 use alloc::sync::Arc;
 use alloc::vec;
@@ -19,7 +20,7 @@ pub struct HardState {
     pub commit: Index,
 }
 
-/// The description of a snapshot: the state after the entry at `last` (Raft §7).
+/// The metadata of a snapshot, which holds the state after the entry at `last` (Raft §7).
 #[doc(alias("SnapshotMeta", "SnapshotMetadata"))]
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
@@ -75,8 +76,8 @@ pub struct Saved {
 }
 
 impl Saved {
-    /// Returns the initial state of a node in a new group with this `membership`. For a node that
-    /// joins an existing group, use [`Membership::unknown`].
+    /// Returns the initial state of a node that bootstraps a new group with this `membership`. For
+    /// a node that joins an existing group, use [`Membership::unknown`].
     #[doc(alias = "bootstrap")]
     pub fn first_start(membership: Membership) -> Self {
         Self {
@@ -90,7 +91,7 @@ impl Saved {
     }
 }
 
-/// The term of every index in a log, stored as runs of equal terms.
+/// The term of every index in a log, run-length encoded.
 ///
 /// Invariants: the runs ascend in first index and in term; the first run starts at
 /// `base.index + 1`, and the last one contains `last`. An empty log has no runs, and ends at `base`.

@@ -1,4 +1,5 @@
-//! A straw poll shows whether a follower could win an election, before its leader hands over to it.
+//! PreVote before a leadership transfer: a *straw poll* shows whether the target reaches a quorum,
+//! before its leader steps down for it.
 //!
 //! ```text
 //!   leader ──poll──▶ target ──poll──▶ the other voters

@@ -1,4 +1,5 @@
-//! The cluster id of a group that succeeds a lost one, after a restore or a recovery.
+//! Cluster ids after disaster recovery: a group that is restored or recovered from a lost one is
+//! its *successor*, and gets an id that is derived from the old one.
 
 /// The bits that a successor keeps of a cluster id.
 const KEPT: u64 = 0xffff_ffff;

@@ -1,5 +1,6 @@
-//! The sender and the receiver of a snapshot, for the transport, the hosts and the simulators. They only
-//! carry the messages. This is not a stable API.
+//! InstallSnapshot (Raft §7) as a resumable transfer in chunks: the state machines of the sender
+//! and the receiver. The transport, the hosts and the simulators share them, and only carry their
+//! messages. This is not a stable API.
 //!
 //! ```text
 //!   Sender                     Receiver
@@ -8,8 +9,7 @@
 //!     │ chunks from n on ───────▶ │  writes them; the last one publishes the snapshot
 //!     │ ◀──────────── received: m │
 //!     │ ◀────────────── delivered │
-//! ```
-//! After a loss, the sender repeats its offer.
+//! After a connection is lost, the sender repeats its offer.
 //!
 //! The offer of a file states its length and its checksum. A [stream](Extent::Stream) has neither: each
 //! of its chunks travels with a checksum, and an empty chunk ends it.
@@ -29,7 +29,7 @@ pub enum Extent {
     Stream,
 }
 
-/// The receiver's answer to an offer or a chunk.
+/// The receiver's reply to an offer or a chunk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Receipt {
     /// The receiver has this many bytes, and needs a further chunk, which may be empty.
@@ -40,7 +40,7 @@ pub enum Receipt {
     Failed,
     /// The receiver does not want the snapshot.
     Refused,
-    /// The host of the receiver has no free place.
+    /// The host of the receiver has no free slot for a transfer.
     Busy,
 }
 

@@ -1,4 +1,4 @@
-//! State that does not distinguish two nodes: times, randomness, scratch memory.
+//! State that the model checker ignores when it compares nodes: times, randomness, scratch memory.
 
 use core::fmt;
 use core::hash::{Hash, Hasher};

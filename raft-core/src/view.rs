@@ -139,7 +139,8 @@ impl Raft {
         self.node.is_stuck()
     }
 
-    /// Returns how often this node has resigned in this run because its entries reached no majority.
+    /// Returns how often this node has resigned since its start because its entries reached no
+    /// majority.
     #[doc(hidden)]
     pub fn resignations(&self) -> u32 {
         self.node.election_timer.resignations()

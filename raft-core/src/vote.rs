@@ -1,4 +1,5 @@
-//! The voter's side of an election. Votes are granted only here.
+//! RequestVote and PreVote on the voter's side (Raft §5.2, §5.4.1; thesis §9.6). Votes are granted
+//! only here.
 
 use crate::node::{Node, Promise};
 use crate::{LogPosition, Message, NodeId, Term};

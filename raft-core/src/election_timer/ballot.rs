@@ -1,11 +1,13 @@
-//! Gives an election the time that its syncs take.
+//! Election back-off for slow disks: delays the next election while the votes of the last one are
+//! being synced. A *ballot* here is this node's last vote, not a Paxos round.
 //!
-//! **A node does not help to end an election while its own vote is being synced.** It neither campaigns
-//! nor grants a pre-vote, and a late vote still counts. So a slow voter that the majority needs holds the
-//! next election back, one that is not needed delays nothing, and a stall that has ended delays nothing.
+//! **A node does not help to start another election while its own vote is being synced.** It
+//! neither campaigns nor grants a pre-vote, and a late vote still counts. A slow voter thus delays
+//! the next election only if the majority needs it, and only until its write completes.
 //!
-//! Without pre-votes, a node cannot ask the others, so it waits for two more of its own usual writes.
-//! Voters of earlier releases keep neither rule, so a node also backs off after several elections.
+//! Without PreVote, a node cannot ask the other voters, so it waits for the time of two more of its
+//! own writes. Voters of earlier releases follow neither rule, so a node also backs off
+//! exponentially after several failed elections.
 
 use core::time::Duration;
 
@@ -53,7 +55,8 @@ impl Ballot {
         self.write.is_some()
     }
 
-    /// Returns the time until which the last election is given to succeed.
+    /// Returns the time until which the last election may still succeed. The node does not campaign
+    /// before it.
     pub(super) fn ends_at(&self, config: &Config) -> Instant {
         let doublings = self.count.checked_sub(PROMPT_ELECTIONS + 1);
         let timeouts = doublings.map_or(0, |count| 1 << count.min(DOUBLINGS_MAX));

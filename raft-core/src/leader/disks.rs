@@ -1,8 +1,9 @@
-//! Compares the leader's disk with those of its peers.
+//! Slow-disk detection: decides whether a leader steps down for a peer with a faster disk, and
+//! scales the leader's timeouts with the write latency of the members.
 //!
-//! **A leader with a stalled disk resigns only for a better voter**, and only if the others can elect
-//! one without that disk. Otherwise an election would add its syncs, and the group would be as slow
-//! as before.
+//! **A leader with a stalled disk resigns only for a voter with a better disk**, and only if the
+//! other voters form a quorum without it. Otherwise the election would add its syncs, and the group
+//! would be as slow as before.
 
 use core::time::Duration;
 
@@ -14,8 +15,8 @@ use crate::{NodeId, pace};
 /// A disk is better if it is this many times as fast. Equal disks differ by less, although a write
 /// may wait for several syncs, for example at the start of a segment.
 const BETTER_FACTOR: u32 = 10;
-/// The time for which a slow append speaks against a peer, in election timeouts. An idle group does not
-/// learn that the disk has recovered.
+/// The time for which one slow append marks a peer's disk as slow, in election timeouts. The mark
+/// must expire, because an idle group does not learn that the disk has recovered.
 const MEMORY_TIMEOUTS: u32 = 10;
 
 impl Leader {
@@ -35,12 +36,13 @@ impl Leader {
             }
         };
         let is_live = |id| self.peers[id].is_live(now, node.config.election_timeout);
-        // A successor may reach voters that this node does not. With a stuck disk, that is worth a try.
+        // The next leader may reach voters that this node does not. With a stuck disk, resign even
+        // if no live quorum is known.
         node.has_quorum(|id| id != node.id() && (is_live(id) || node.is_stuck()))
             && node.other_voters().into_iter().any(|id| is_live(id) && is_better(&self.peers[id]))
     }
 
-    /// Returns whether the peer has just been so slow that it would give the leadership back.
+    /// Returns whether the peer's disk was recently so slow that the peer would resign as a leader.
     pub(super) fn has_worse_disk(&self, node: &Node, peer: NodeId) -> bool {
         let pace = &self.peers[peer].pace;
         let usual = pace.usual(&node.config);
@@ -48,7 +50,7 @@ impl Leader {
             && pace.age(node.now.0) < node.config.election_timeout * MEMORY_TIMEOUTS
     }
 
-    /// Returns the time for a step that needs the disks of this node and of a live quorum.
+    /// Returns the timeout of a step that needs the disks of this node and of a live quorum.
     pub(super) fn quorum_patience(&self, node: &Node) -> Duration {
         let own = node.patience();
         let is_live = |peer: &Progress| peer.is_live(node.now.0, node.config.election_timeout);
@@ -63,13 +65,13 @@ impl Leader {
         times.filter(|time| node.has_quorum(|id| is_within(id, *time))).min().unwrap_or(own)
     }
 
-    /// Returns the time for a step that may need the disk of any member.
+    /// Returns the timeout of a step that may need the disk of any member.
     pub(super) fn longest_patience(&self, node: &Node) -> Duration {
         self.peers.values().map(|peer| patience_with(node, peer)).fold(node.patience(), Ord::max)
     }
 }
 
-/// Returns the time for a step that needs the disks of this node and of the peer.
+/// Returns the timeout of a step that needs the disks of this node and of the peer.
 pub(super) fn patience_with(node: &Node, peer: &Progress) -> Duration {
     pace::patience(peer.pace.usual(&node.config), &node.config).max(node.patience())
 }

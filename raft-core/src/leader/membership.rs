@@ -57,7 +57,8 @@ enum ChangeMode {
 }
 
 impl OpenChange {
-    /// Reports the outcome of a change that is committed.
+    /// Reports the outcome of a change that is committed. `in_force` is the index of the current
+    /// configuration.
     fn end(self, node: &mut Node, in_force: Index) {
         match self.mode {
             ChangeMode::Reverted => {
@@ -170,7 +171,7 @@ impl Leader {
         after.has_quorum(|id| self.works(node, id))
     }
 
-    /// Returns whether a voter is live, and its disk counts and works.
+    /// Returns whether a voter is live, counts towards quorums, and makes entries durable in time.
     fn works(&self, node: &Node, id: NodeId) -> bool {
         if !node.counts(id) {
             return false;
@@ -298,8 +299,8 @@ impl Leader {
         if in_force > node.commit {
             return;
         }
-        // The change is complete outside a joint phase, unless one is still to come. A transfer may
-        // delay the end of the joint phase.
+        // The change is complete once its entry is committed and the configuration is no longer
+        // joint. A leadership transfer may delay the end of the joint phase.
         let is_over = |it: &mut OpenChange| it.index <= node.commit && !node.membership.is_joint();
         if let Some(open_change) = self.open_change.take_if(is_over) {
             open_change.end(node, in_force);

@@ -1,8 +1,9 @@
-//! Moves the leadership to a voter with a higher priority.
+//! Leader priorities: transfers the leadership (thesis §3.10) to a voter with a higher priority.
 //!
-//! **The target must be able to win.** Otherwise each attempt would depose a working leader. So the target
-//! first takes a [straw poll](crate::straw_poll), and writes continue meanwhile. A target that does not
-//! reply in time is passed over for a while, in favour of the next best voter.
+//! **The target must be able to win.** Otherwise each attempt would depose a working leader. So the
+//! target first checks with a [straw poll](crate::straw_poll) that it reaches a quorum, and writes
+//! continue meanwhile. A target that does not reply in time is skipped for a while, in favour of
+//! the next best voter.
 
 use super::Leader;
 use crate::node::Node;

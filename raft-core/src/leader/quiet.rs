@@ -1,4 +1,4 @@
-//! Decides whether a leader may stop sending heartbeats; see `raft/sleep.rs`.
+//! Quiescence on the leader: decides whether it may stop sending heartbeats; see `raft/sleep.rs`.
 
 use super::Leader;
 use crate::NodeId;
@@ -7,13 +7,15 @@ use crate::node::Node;
 use crate::progress::Progress;
 
 impl Leader {
-    /// Returns whether every live peer knows all that this leader knows, and no work is open or due.
+    /// Returns whether every live peer has the whole log and the commit index, and no request or
+    /// periodic task is pending.
     pub(crate) fn is_quiet(&self, node: &Node, is_live: impl Fn(NodeId) -> bool) -> bool {
         let last = node.log.last_index();
         // Only the reply to a heartbeat proves that the peer has received the commit index.
         let is_informed =
             |peer: &Progress| peer.matched == last && peer.answered.0 > self.advanced_at.0;
-        // A live host is no proof of a follower: the whole group may have moved on.
+        // A live host does not prove that its replica still follows this leader: the group may be
+        // in a later term.
         let has_answered = |id| {
             let is_recent =
                 |peer: &Progress| node.now.since(peer.answered.0) < node.config.election_timeout;

@@ -1,5 +1,5 @@
-//! The messages with which a leader replicates its log to one peer: appends within the peer's
-//! window (Raft §5.3), commit indexes, and a snapshot if the log was compacted too far (Raft §7).
+//! Log replication to one peer: pipelined AppendEntries within the peer's flow-control window
+//! (Raft §5.3), commit notices, and InstallSnapshot if the log was compacted too far (Raft §7).
 
 use crate::node::Node;
 use crate::progress::{Progress, ProgressState};
@@ -131,7 +131,7 @@ pub(super) fn send_append(
     node.send(peer, Message::Append(append));
 }
 
-/// Handles a rejected append: the peer's log differs at `rejected.previous` (Raft §5.3). Goes back
+/// Handles a rejected append: the peer's log differs at `rejected.previous` (Raft §5.3). Backtracks
 /// to the last position at which the logs may agree. A peer that has lost entries receives them
 /// again, although it had acknowledged them.
 pub(super) fn on_reject(

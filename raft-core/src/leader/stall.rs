@@ -1,18 +1,22 @@
-//! **A leader must be able to commit.** Heartbeats pass neither a disk nor the stream of entries, so they
-//! can keep a leader in place whose entries are lost, or whose only quorum has a hung disk. A leader
-//! therefore resigns when its entries have made no progress toward a majority for a long time. It names
-//! no successor, because the voter that has its entries may share its fault.
+//! CheckQuorum for replication: a leader steps down if it is heard but cannot commit.
 //!
-//! Slow is not dead, so a peer has the sum of these times to acknowledge any further entry:
+//! Heartbeats use neither a disk nor the stream of entries. They can therefore keep a leader in
+//! power whose appends are lost, or whose only quorum has a hung disk. So a leader resigns when its
+//! entries have made no progress toward a majority for a long time. It does not transfer the
+//! leadership, because the voter that has its entries may share its fault.
+//!
+//! A slow peer must not count as failed. Its timeout for acknowledging any further entry is the sum
+//! of:
 //!
 //! - the time after which a disk counts as [stuck](crate::Config::disk_stuck_timeout);
 //! - several of the usual writes of its disk, or of the leader's;
-//! - the time of its oldest append on the slowest supported link, shared by all peers. The core cannot see
-//!   a part of a message arrive, so this time doubles with each resignation of the node. The groups of a
-//!   host share their links, and get the longest time from the start.
+//! - the time that its oldest append takes on the slowest supported link, which all peers share.
+//!   The core cannot see a part of a message arrive, so this time doubles with each resignation of
+//!   the node. The groups of a host share their links, and get the longest time from the start.
 //!
-//! The transport does see the bytes of a snapshot, and fails a transfer that stalls. So a peer is not
-//! judged during a transfer. All of this runs with the heartbeats, and costs a write nothing.
+//! The timeout does not expire during a snapshot transfer: the transport sees those bytes arrive,
+//! and fails a transfer that stalls. The checks run with the heartbeats, so they add no cost to a
+//! write.
 
 use core::time::Duration;
 
@@ -33,8 +37,9 @@ pub(crate) struct Stall {
     began: Instant,
     /// The last time at which the peer was not being sent a snapshot.
     judged: Instant,
-    /// The size of the first append for which the peer waits. It outlasts the probe after a broken
-    /// connection. A repeated append carries later entries too, so steady writes would outrun the clock.
+    /// The size of the first append that the peer has not acknowledged. It is kept when the leader
+    /// probes after a broken connection. A resent append also carries later entries, so under
+    /// steady writes a timeout based on its size would grow faster than time passes.
     bytes: Option<usize>,
 }
 
@@ -46,8 +51,8 @@ impl Leader {
         }
     }
 
-    /// Returns whether every majority has a stalled member, although the other voters could do without
-    /// this leader.
+    /// Returns whether every majority contains a stalled member, and the other voters could form a
+    /// quorum without this leader.
     pub(super) fn cannot_commit(&self, node: &Node) -> bool {
         let advances = |id| match self.peers.get(id) {
             Some(peer) => peer.stall.is_none_or(|stall| {
@@ -71,7 +76,8 @@ impl Leader {
     }
 }
 
-/// Ends the stall of a peer that has received a snapshot, or judges the peer after a failed transfer.
+/// Ends the stall of a peer that has received a snapshot. After a failed transfer, the timeout of
+/// the stall applies again.
 pub(super) fn on_transfer_ended(peer: &mut Progress, node: &Node, received: Option<Index>) {
     match received {
         Some(_) => peer.stall.0 = None,

@@ -73,7 +73,8 @@ impl Leader {
         }
     }
 
-    /// Handles a follower that declines the leadership. It repeats that for as long as it is behind.
+    /// Handles a follower that declines leadership transfers. The follower repeats its message for
+    /// as long as its state machine is behind.
     pub(crate) fn on_declined(&mut self, node: &Node, peer: NodeId) {
         if let Some(progress) = self.peers.get_mut(peer) {
             progress.declines_until.0 = node.now.0 + node.config.election_timeout;
@@ -111,8 +112,8 @@ impl Leader {
     }
 
     /// Tells a voter to campaign. It may become the leader at any later time, even if the transfer
-    /// seems to fail, because the message may be delayed. The lease is therefore given up (thesis
-    /// §6.4.1).
+    /// seems to fail, because the message may be delayed. The lease is therefore revoked
+    /// (thesis §6.4.1).
     fn send_timeout_now(&mut self, node: &mut Node, to: NodeId) {
         self.is_lease_revoked = true;
         node.send(to, Message::TimeoutNow);
@@ -162,8 +163,9 @@ impl Leader {
         node.now.0 < self.peers[peer].declines_until.0
     }
 
-    /// Returns whether the peer is behind, while this leader or another able voter is not. A load
-    /// that is too much for all members therefore prevents no transfer.
+    /// Returns whether the peer's state machine is behind, while that of this leader or of another
+    /// eligible voter is not. A load that is too much for all members therefore prevents no
+    /// transfer.
     pub(super) fn is_slower_than_others(&self, node: &Node, peer: NodeId) -> bool {
         let has_better = || self.best_successor(node).is_some_and(|id| !self.declines(node, id));
         self.declines(node, peer) && (!node.is_behind() || has_better())

@@ -1,5 +1,5 @@
-//! Computes the configuration that results from a change. The leader decides when a change may be
-//! made; see `leader/membership.rs`.
+//! Membership changes: validates a set of changes, and computes the resulting configuration. The
+//! leader decides when a change may be made; see `leader/membership.rs`.
 
 use alloc::borrow::ToOwned;
 use alloc::string::String;
@@ -267,8 +267,8 @@ impl Membership {
         !self.members.iter().any(stays)
     }
 
-    /// Lets the voters leave that `changes` remove or demote. Voters that retire because of an
-    /// earlier change continue to wait.
+    /// Moves the voters that `changes` remove or demote to `Leaving`. Voters that retire because of
+    /// an earlier change continue to wait for their replacements.
     fn retire_now(&mut self, changes: &[Change]) {
         for member in &mut self.members {
             let MemberState::Voter { retiring: Some(next) } = member.state else { continue };

@@ -1,11 +1,13 @@
-//! Decides which retiring voter leaves for which learner.
+//! Voter replacement: pairs each retiring voter with the learner that replaces it, its *successor*.
+//! The voter leaves in the joint phase that promotes the learner.
 //!
 //! **Each retiring voter has its own successor**, so replacements do not wait for each other, and the
 //! removal of a successor keeps its voter. The successor is
 //!
-//! 1. the learner that is a later generation of the voter's id, or else
-//! 2. a learner that was announced in the same entry, or else
-//! 3. any other learner that is to be promoted. Silent voters then leave first.
+//! 1. the learner that is a later generation of the voter's id (the same node with a new disk), or
+//!    else
+//! 2. a learner that was *announced* together with the retirement, in the same entry, or else
+//! 3. any other learner that is to be promoted. Voters that are not live then leave first.
 //!
 //! A snapshot does not keep the entries of the second rule. The third rule leads to the same voters in
 //! the end, but they may leave in another order.
@@ -35,7 +37,8 @@ impl<'a> Circumstances<'a> {
         (self.announced_at)(one).is_some_and(|index| (self.announced_at)(other) == Some(index))
     }
 
-    /// Takes the voter that `learner` replaces out of `voters`. The voters of other `learners` come last.
+    /// Removes the voter that `learner` replaces from `voters`, and returns it. Voters that were
+    /// announced with one of the other `learners` are chosen last.
     fn take_voter_of(
         &self,
         learner: NodeId,
@@ -134,7 +137,8 @@ impl Membership {
         }
     }
 
-    /// Gives a voter the address of its removed successor, unless the same set has other plans for either.
+    /// Gives a voter back the address of its removed successor, unless the same set of changes has
+    /// given that address to a member, or another address to the voter.
     fn return_address(&mut self, voter: NodeId, address: &str) {
         let is_free = self.members.iter().all(|member| member.address != address);
         let voter = self.members.iter_mut().find(|member| member.id == voter);

@@ -1,14 +1,16 @@
-//! Decides which voters count for a majority, in a group that records their disks.
+//! Quorums that survive the loss of a disk: decides which voters count for a majority, in a group
+//! whose configuration records the identity of each member's disk.
 //!
-//! **A disk counts only after it is recorded.** Raft's majorities overlap in a member, which helps only
-//! if that member has the same disk in both. The transport refuses a disk other than the recorded one, so
-//! every majority needs a node that has the record:
+//! **A disk counts only after it is recorded.** Any two majorities share a member, but that
+//! protects a vote or an entry only if the member has the same disk in both. The transport rejects
+//! a disk other than the recorded one, so every majority must contain a node that has the record:
 //!
 //! 1. Only the disks in the committed configuration count. So the record of a late disk is committed by a
 //!    majority without that disk, and a stale candidate counts neither the disk nor its replacement.
 //! 2. Until those disks form a majority, the disks in the newest configuration count. The first entry of
 //!    the first leader is such a configuration, so every log with an entry names a majority of disks.
-//! 3. Without that either, every identified disk counts. This is the first election.
+//! 3. Without such a configuration, every identified disk counts. This is the first election, which
+//!    bootstraps the group.
 
 use alloc::vec::Vec;
 
@@ -29,7 +31,7 @@ impl Node {
         self.membership.has_quorum(|id| agrees(id) && self.counts(id))
     }
 
-    /// Returns the configuration with which a leader begins after the first election.
+    /// Returns the configuration that the first leader of a group appends, to record the disks.
     pub(crate) fn first_record(&self) -> Option<Membership> {
         let is_first = self.needs_records
             && !self.has_recorded_quorum(&self.membership)

@@ -1,4 +1,5 @@
-//! Changes of the log, together with the configurations and the snapshot that belong to it.
+//! Log compaction and snapshot installation (Raft §7), and the configuration changes that follow
+//! from appending or truncating entries (Raft §6).
 
 use alloc::boxed::Box;
 use alloc::sync::Arc;
@@ -29,7 +30,7 @@ impl Node {
         self.change = Some(change);
     }
 
-    /// Puts the newest configuration into force (Raft §6).
+    /// Switches to the newest configuration (Raft §6).
     #[inline(always)]
     fn reconfigure(&mut self) {
         let (index, newest) = self.configurations.newest();

@@ -1,12 +1,13 @@
-//! Entries that this node lacks although it may have acknowledged them, and committed entries that
-//! another log lacks.
+//! Protocol-aware recovery in the core: the election restriction (Raft §5.4.1) for a log that has
+//! lost acknowledged entries, and the check that another log has this node's committed entries.
 
 use super::Node;
 use crate::{LogPosition, RepairTarget};
 
 impl Node {
-    /// Returns the position with which voters compare a candidate's log (Raft §5.4.1). A damaged
-    /// log counts with its former end, and every log with the entries known to be committed.
+    /// Returns the position that a candidate's log must reach for this node's vote (Raft §5.4.1).
+    /// It is the latest of the end of this log, its end before any damage, and the last entry known
+    /// to be committed.
     pub(crate) fn required_log_end(&self) -> LogPosition {
         let own = self.log.last().max(self.knowledge.committed);
         self.repair_target.map_or(own, |target| target.last.max(own))

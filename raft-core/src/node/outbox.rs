@@ -1,8 +1,8 @@
-//! Sends messages, at once or after the writes that they depend on.
+//! Persist before send: holds messages back until the writes that they depend on are durable.
 //!
-//! **Durable before sent.** Votes, vote requests and append acknowledgements must not be lost in a
-//! crash after they were sent (Raft, figure 2). They wait in the outbox until the writes that they
-//! depend on are durable, and so does a candidate's vote for itself.
+//! **Votes, vote requests and append acknowledgements are promises.** The state behind them must
+//! not be lost in a crash after they were sent (Raft, figure 2). They wait in the outbox until that
+//! state is durable, and so does a candidate's vote for itself.
 //!
 //! **Appends are answered in their order.** A rejection waits behind earlier acknowledgements. The
 //! leader ignores old rejections until its probe is accepted. If an older acknowledgement arrived among
@@ -21,7 +21,8 @@ pub(crate) enum Promise {
     Vote,
     /// This node's log matches the leader's up to `matched`.
     Accept { matched: Index },
-    /// The logs differ at `previous`. This needs no write, and only keeps its place among the replies.
+    /// The logs differ at `previous`. This needs no write, and is queued only to keep the order of
+    /// the replies.
     Reject { previous: Index, hint: LogPosition, repairing: bool },
 }
 

@@ -1,4 +1,4 @@
-//! Connects the [promises for leases](crate::lease) with the node's writes.
+//! Persists the node's [lease promise](crate::lease), so that it holds across a restart.
 
 use super::Node;
 
@@ -23,7 +23,8 @@ impl Node {
         }
     }
 
-    /// Requests the write that shows when the promise is stored. An idle group would make none.
+    /// Requests a write whose completion proves that the promise is stored. An idle group would
+    /// otherwise make no write.
     pub(crate) fn confirm_stored_promise(&mut self) {
         if self.lease_promises.needs_write(self.newest_ticket) {
             self.write();

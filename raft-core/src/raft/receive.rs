@@ -1,4 +1,5 @@
-//! Handles messages: first their term (Raft §5.1), then their content in the current role.
+//! Receives Raft RPCs: applies the term rules (Raft §5.1) and leader stickiness (thesis §4.2.3),
+//! then passes the message to the current role.
 
 use super::{Raft, Role};
 use crate::admin::Caller;
@@ -262,14 +263,16 @@ impl Raft {
             Role::Follower(role) if is_poll && role.leader == Some(from) => {
                 role.poll.get_or_insert_default().on_asked(node, from);
             }
-            // A voter in a later term could not vote, and must not depose the leader either.
+            // Ignore the reply of a voter in a later term: it could not vote, and its term must not
+            // depose the leader.
             Role::Follower(Follower { leader: Some(leader), poll: Some(poll), .. }) if is_reply => {
                 if envelope.term <= node.term {
                     poll.on_reply(node, *leader, from);
                 }
             }
             Role::Leader(role) if is_reply && is_current => role.on_poll_reply(node, from),
-            // In the first election, all logs are empty.
+            // A node whose disk hangs does not reply to a poll. In the first election all logs are
+            // empty, so the same message is then an ordinary pre-vote.
             _ if envelope.message == POLL
                 && node.log.last() > LogPosition::ZERO
                 && !straw_poll::could_vote(node) => {}
@@ -301,7 +304,7 @@ impl Raft {
             if role.wins(&self.node) {
                 self.become_candidate(CampaignReason::Timeout);
             } else if !granted {
-                // The voter has not noticed the end of the leader yet, or has a longer log.
+                // The voter has not noticed the loss of the leader yet, or has a longer log.
                 self.node.tell_timer(Input::Refused);
             }
         }

@@ -1,27 +1,32 @@
-//! Protects the group from a disk that went back in time.
+//! Rollback protection: keeps a node whose disk was restored from an older copy from breaking
+//! Raft's safety.
 //!
 //! A node that was restored from an old copy of its disk has the right identity, an old vote and a
 //! short log. It cannot tell this from a restart. With a stale node, it can elect a leader that
 //! lacks committed entries. Members therefore exchange [`PeerReport`]s, and keep these rules:
 //!
-//! 1. **A committed entry binds every node that hears of it.** The node does not campaign, and
-//!    votes for no candidate, without that entry. This costs no availability, because such a
-//!    candidate cannot win while all disks are honest (Raft §5.4.1). So the rule applies always,
-//!    and no node needs to know whether it was restored or is merely behind.
-//! 2. **A term with entries has had its election.** The node enters the term, and does not vote in
-//!    it: it may have done so before.
+//! 1. **A node that hears of a committed entry requires it in elections.** The node does not
+//!    campaign without that entry, and votes for no candidate that lacks it. This costs no
+//!    availability, because such a candidate cannot win while no disk is rolled back (Raft §5.4.1).
+//!    So the rule always applies, and no node needs to know whether it was restored or is merely
+//!    behind.
+//! 2. **A node does not vote in a term that already has entries.** It enters that term and
+//!    abstains, because it may have voted in it before the rollback.
 //! 3. **A node that is known to be restored waits for all other voters.** It ignores every message
 //!    until they have reported. It then abstains in the newest of their terms, and takes the
-//!    longest of their logs as its repair target. Each of its lost promises was made to one of
-//!    them. A leader's report alone does not suffice: a silent voter may be a candidate of a later
-//!    term that holds this node's lost vote. A sole voter has no one to ask, although its group may
-//!    have grown since the copy. On a host, it waits for *witnesses*: the members on other hosts.
-//!    If they know no other voter either, its lost entries are lost for good, and an operator has to
-//!    accept that.
+//!    longest of their logs as its repair target, because each vote or acknowledgement that it has
+//!    lost went to one of them. A leader's report alone does not suffice: a silent voter may be a
+//!    candidate of a later term that holds this node's lost vote.
+//!
+//!    A sole voter has no one to ask, although its group may have grown since the copy. On a host,
+//!    it waits for *witnesses*: the group's members on other hosts. (They are not the voters
+//!    without data that other Raft systems call witnesses.) If they know no other voter either, the
+//!    entries are permanently lost, and an operator has to accept that.
 //! 4. **A node whose history contradicts a leader's stops**, permanently. This happens if a
 //!    restored node and a stale one formed a majority before either heard of the lost entries.
 //!
-//! `follower.rs` adds the two cases that a leader's ordinary messages reveal.
+//! `follower.rs` detects two further cases from a leader's ordinary messages: a commit index beyond
+//! the end of the log, and an append that contradicts a committed entry.
 
 use alloc::boxed::Box;
 use alloc::collections::BTreeSet;
@@ -64,9 +69,10 @@ impl Inquiry {
     }
 }
 
-/// Protection against a disk that went back in time. `kontiki-driver` calls these methods.
+/// Protection against a disk that was rolled back. `kontiki-driver` calls these methods.
 impl Raft {
-    /// Gives a node that was just restored the knowledge that its earlier runs have stored.
+    /// Passes the knowledge that the node stored before its restart. Call it right after
+    /// [`restore`](Self::restore).
     #[must_use]
     pub fn with_knowledge(self, knowledge: Knowledge) -> Self {
         let mut raft = self.with_knowledge_on_host(knowledge);
@@ -103,8 +109,8 @@ impl Raft {
         self
     }
 
-    /// Lets a restored node that turns out to be the only voter wait for
-    /// [`accept_loss`](Self::accept_loss).
+    /// Makes a node with a restored disk wait for [`accept_loss`](Self::accept_loss) if it turns
+    /// out to be the only voter.
     #[must_use]
     pub fn refusing_loss(mut self) -> Self {
         if let Some(inquiry) = &mut self.node.inquiry {
@@ -181,7 +187,8 @@ impl Raft {
         }
     }
 
-    /// Handles the report with which a peer asks for this node's [`report`](Self::report).
+    /// Handles the request of a report exchange, with which a peer asks for this node's
+    /// [`report`](Self::report).
     pub fn handle_question(
         &mut self,
         now: Instant,
@@ -193,7 +200,8 @@ impl Raft {
         });
     }
 
-    /// Handles the report with which a peer answers a question of this run of the node.
+    /// Handles the reply of a report exchange. The request must have been sent since this node
+    /// started.
     pub fn handle_answer(&mut self, now: Instant, report: &PeerReport, effects: &mut Vec<Effect>) {
         self.step(now, effects, |raft| {
             if raft.on_report(report) {
@@ -233,7 +241,8 @@ impl Raft {
             return false;
         }
         if let Some(entry) = self.contradicted_by(report) {
-            // Otherwise the other node stops, once it hears from a leader.
+            // Only a leader's report stops this node. Any other sender stops by itself, once it
+            // hears from a leader.
             if report.leads {
                 self.stop_for(Contradiction { leader: report.from, entry });
             }
@@ -249,7 +258,8 @@ impl Raft {
         if report.committed > node.log.last().max(node.knowledge.committed) {
             node.knowledge.committed = report.committed;
             node.is_knowledge_new = true;
-            // The only voter cannot merely be behind, and no election will follow. Show the loss.
+            // The only voter cannot merely be behind, and no election will follow. A repair target
+            // makes the loss visible.
             if node.other_voters().is_empty() && node.membership.is_voter(node.id()) {
                 node.require_repair(report.committed);
             }
@@ -297,7 +307,8 @@ impl Raft {
             self.enter_term(term);
         }
         if term == self.node.term {
-            // A vote for a node that does not campaign in this term counts for no one.
+            // Record a vote for this node itself. It does not campaign in this term, so the vote
+            // elects no one.
             self.node.vote.get_or_insert(self.node.config.id);
         }
     }

@@ -1,7 +1,7 @@
-//! Lets an idle group sleep: its nodes get no timers, and send no heartbeats.
+//! Quiescence: an idle group *sleeps*, so that its nodes get no timers and send no heartbeats.
 //!
-//! The hosts of the nodes watch each other instead, once for all of their groups. A host
-//! [vouches](Raft::vouch) for the peers on a live host, as if it had heard from them.
+//! The hosts of the nodes exchange heartbeats instead, once for all of their groups. A host
+//! [vouches](Raft::vouch) for the peers on a live host: the node then counts them as heard.
 //!
 //! **Safety does not depend on the host.** Sleep delays timers, and vouching makes a node refuse
 //! votes; Raft tolerates both. Neither changes a term, a commit index or a read round. Neither
@@ -12,9 +12,10 @@ use crate::election_timer::Input;
 use crate::node::Node;
 use crate::{Entries, Instant, NodeId};
 
-/// Sleep. The host in `kontiki-driver` calls these methods.
+/// Quiescence. The host in `kontiki-driver` calls these methods.
 impl Raft {
-    /// Returns whether timers have nothing to do, until there is an event or `is_live` changes.
+    /// Returns whether the node may sleep: its timers have nothing to do until there is an event or
+    /// `is_live` changes.
     #[doc(alias("quiescence", "hibernate"))]
     pub fn is_quiet(&self, is_live: impl Fn(NodeId) -> bool) -> bool {
         let node = &self.node;
@@ -36,8 +37,9 @@ impl Raft {
     /// and before any event after sleep. Otherwise a leader steps down for lack of a quorum, and a
     /// follower campaigns.
     ///
-    /// A follower that waits for entries, or for their commit, must hear from the leader itself. A
-    /// leader that has forgotten it then learns of it from its campaign.
+    /// A follower that waits for entries, or for their commit, must hear from the leader itself. If
+    /// the leader no longer tracks that follower, the follower campaigns, and the leader notices
+    /// it.
     pub fn vouch(&mut self, heard: impl Fn(NodeId) -> Option<Instant>) {
         match &mut self.role {
             Role::Leader(role) => {
@@ -71,8 +73,9 @@ impl Raft {
         node.tell_timer(if is_preferred { Input::PreferredVoter } else { Input::Reset });
     }
 
-    /// Lets the node keep only a few of the entries that are applied and replicated, because it is one
-    /// of many in its process. As a leader, it also allows for the traffic of the others on its links.
+    /// Configures the node as one of many in its process. It caches only a few of the entries that
+    /// are applied and replicated. As a leader, its timeouts also allow for the traffic of other
+    /// groups on its links.
     #[must_use]
     pub fn sharing_memory(mut self) -> Self {
         self.node.log.share_memory();

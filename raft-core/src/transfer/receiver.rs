@@ -1,4 +1,4 @@
-//! The receiver of the snapshots of one replica. Its methods write to the disk.
+//! The receiving side of InstallSnapshot, for one replica. Its methods write to the disk.
 
 use alloc::boxed::Box;
 use alloc::string::{String, ToString};
@@ -20,11 +20,11 @@ pub struct Receiver {
 /// The result of an offer or a chunk.
 #[derive(Debug, Default)]
 pub struct Handled {
-    /// The answer, unless the input had no effect.
+    /// The reply, unless the input had no effect.
     pub receipt: Option<Receipt>,
     /// The snapshot that has just become durable, and the term of its sender.
     pub published: Option<(Term, Snapshot)>,
-    /// The departure from the usual course, if any.
+    /// The unusual event that occurred, if any.
     pub incident: Option<Incident>,
 }
 
@@ -142,7 +142,8 @@ impl Receiver {
         self.current.as_ref().filter(|(current, _)| **current == *offer).map(|(_, extent)| *extent)
     }
 
-    /// Keeps the snapshots of an old and a new leader apart.
+    /// Returns the reason to reject an offer: the current transfer is from a newer term, or from
+    /// another leader of the same term.
     fn objection_to(&self, offer: &SnapshotOffer) -> Option<Incident> {
         let (current, _) = self.current.as_ref()?;
         if current.term > offer.term {

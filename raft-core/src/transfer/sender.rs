@@ -1,4 +1,4 @@
-//! The sender of a snapshot. Its times count from the beginning of the transfer.
+//! The sending side of InstallSnapshot. Its times count from the beginning of the transfer.
 
 use alloc::string::{String, ToString};
 use alloc::sync::Arc;
@@ -41,8 +41,8 @@ pub enum Step {
 }
 
 impl Sender {
-    /// Begins a transfer. Its random number tells it from all others. It is resumed after each loss,
-    /// until it has made no progress for `patience`.
+    /// Begins a transfer. `transfer` is a random number that tells it from all others. The transfer
+    /// is resumed after each lost connection, until it has made no progress for `progress_timeout`.
     pub fn new(
         from: NodeId,
         term: Term,
@@ -89,12 +89,13 @@ impl Sender {
         Arc::make_mut(&mut self.offer).transfer = transfer;
     }
 
-    /// Handles an answer of the receiver.
+    /// Handles a reply of the receiver.
     pub fn on_receipt(&mut self, now: Duration, receipt: Receipt) -> Step {
         match receipt {
             Receipt::Received(offset) => self.on_received(now, offset),
             Receipt::Delivered => Step::End(Some(self.offer.snapshot.last)),
-            // A stream holds a view, which keeps its database from reusing pages.
+            // A stream holds a read view, which keeps its database from reusing pages. So its
+            // deadline also runs while the receiver is busy.
             Receipt::Busy if self.extent() == Extent::Stream => match self.on_loss(now) {
                 Step::Offer => Step::Wait,
                 end => end,
