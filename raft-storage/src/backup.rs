@@ -1,5 +1,6 @@
-//! Backups: snapshot files outside of a log's directory, from which [`Wal::restore`](crate::Wal)
-//! founds a new group. This layer also has the other way to succeed a lost cluster: [`recover`].
+//! Backups and disaster recovery. A backup is a snapshot file outside of a log's directory, from
+//! which [`Wal::restore`](crate::Wal) bootstraps (*founds*) a new group. [`recover`] instead
+//! creates the new group from the log of one surviving member.
 //!
 //! A backup has the format of a snapshot file, with zero as its cluster id. It is written under a
 //! temporary name, synced and renamed, so its path has either the former file or a complete backup.
@@ -27,7 +28,8 @@ use crate::snapshots::format::{
 
 /// The number of blocks written between syncs. A sync of a log on the same disk waits for them.
 const SYNC_BLOCKS: u64 = 16;
-/// The start of the magic of the store's backups, and its distance from the end of the file.
+/// The start of the magic of the key-value store's backups, and its distance from the end of the
+/// file.
 const STORE_MAGIC: &[u8; 7] = b"KONTIKI";
 const STORE_TRAILER_BYTES: u64 = 48;
 

@@ -1,5 +1,5 @@
-//! The file operations that a log needs, as a trait. Tests use a simulated disk that loses, tears
-//! and reorders unsynced writes.
+//! The file system abstraction of the log: its file operations as a trait. Tests use a simulated
+//! disk that loses, tears and reorders unsynced writes.
 //!
 //! An implementation guarantees:
 //! - The effect of `write_at` is visible to `read_at` at once, but durable only after `sync_data`
@@ -65,8 +65,8 @@ pub trait DiskFile: Debug + Send + Sync {
     /// Reads into `buffer` from `offset`. Returns the number of bytes read, which is zero at the
     /// end of the file.
     fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<usize>;
-    /// Works like [`read_at`](Self::read_at), but bypasses the cache of the operating system where that is
-    /// possible, so that it meets the damage on the device. The default uses the cache.
+    /// Works like [`read_at`](Self::read_at), but bypasses the page cache where that is possible,
+    /// so that it detects damage on the device. The default uses the cache.
     fn read_from_device(&self, buffer: &mut [u8], offset: u64) -> io::Result<usize> {
         self.read_at(buffer, offset)
     }

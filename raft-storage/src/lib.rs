@@ -1,4 +1,4 @@
-//! The write-ahead log and the snapshot files of a Kontiki node.
+//! The write-ahead log (WAL) and the snapshot files of a Kontiki node.
 //!
 //! [`Wal`] implements [`LogStore`](kontiki_core::LogStore) of `kontiki-core` with blocking file
 //! I/O. The crate does not use tokio, the network or the wall clock, and does not depend on the
@@ -37,7 +37,8 @@
 //! valid CRC-32C.
 //!
 //! - A write acknowledged by [`persist`](kontiki_core::LogStore::persist) survives any crash. Each
-//!   call costs one write and one `fdatasync`, no matter how many writes it is given.
+//!   call costs one write and one `fdatasync`, no matter how many writes it is given (group
+//!   commit).
 //! - A call that was not acknowledged is recovered completely or not at all. Truncated entries
 //!   never reappear: replay processes all records in the order in which they were written.
 //! - `{term, vote, commit}` is one record, so a vote is never recovered without its term.
@@ -172,11 +173,12 @@
 //!
 //! # Damage
 //!
-//! A log that is damaged before its end is repaired when it is opened; see [`Wal::open`]. The
-//! module comment of `repair.rs` explains why a repair forgets no vote and loses no acknowledged
-//! entry. [`Wal::scrubber`] finds damage early, while other members still have the data. When a
-//! majority of a cluster is permanently lost, [`force_new_cluster`] starts a new cluster from one
-//! member's log. When all members are lost, [`Wal::restore`] starts a new cluster from a [`Backup`].
+//! A log that is damaged before its end is repaired when it is opened, and gets the lost entries
+//! from its peers (protocol-aware recovery); see [`Wal::open`]. The module comment of `repair.rs`
+//! explains why a repair forgets no vote and loses no acknowledged entry. [`Wal::scrubber`] finds
+//! damage early, while other members still have the data. When a majority of a cluster is
+//! permanently lost, [`force_new_cluster`] starts a new cluster from one member's log. When all
+//! members are lost, [`Wal::restore`] starts a new cluster from a [`Backup`].
 
 mod backup;
 mod disk;

@@ -1,13 +1,13 @@
-//! Replays the files of a log when it is opened, repairs them if they are damaged, and looks for damage
-//! while the log is in use.
+//! Crash recovery and protocol-aware recovery: replays the files of a log when it is opened,
+//! repairs damage so that peers can replicate the lost entries again, and scrubs the log while it
+//! is in use.
 //!
 //! # Why a repair is safe
 //!
 //! The damaged part may contain acknowledged entries, so truncating the log is not enough: the node
 //! could then vote for a candidate that lacks them, and committed entries would be lost. If the
 //! *end* of the log is intact, three facts are known that make a safe repair possible:
-//! - The newest term and vote (the *promise*). Each commit frame and each segment header repeats
-//!   them.
+//! - The newest term and vote. Each commit frame and each segment header repeats them.
 //! - The last entry, which becomes the *repair target*. Until the log reaches it again, the node
 //!   does not campaign, and votes only for candidates whose log reaches it. The node thus behaves
 //!   as if it still had all acknowledged entries, while its peers replicate them again.
@@ -15,7 +15,7 @@
 //!
 //! If the end of the log is damaged, the newest vote may be lost, and the log cannot be repaired.
 //!
-//! A repair can be undone until it is complete, because a read error may pass (`undo.rs`).
+//! A repair can be undone until it is complete, because a read error may be transient (`undo.rs`).
 
 pub(crate) mod scrub;
 pub(crate) mod shared;

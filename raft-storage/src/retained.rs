@@ -1,4 +1,5 @@
-//! Reads the entries and the snapshots that a data directory or a backup retains.
+//! Read-only access for debugging tools: reads the entries and the snapshots that a data directory
+//! or a backup retains.
 //!
 //! The reader takes no lock and writes nothing, so a node may run meanwhile. The files stay open, so their
 //! entries stay readable after that node has compacted them.
@@ -76,7 +77,7 @@ pub enum RetainedError {
     Disk(#[from] DiskError),
 }
 
-/// One reading of a log.
+/// The result of one attempt to read a log.
 struct Attempt {
     groups: RetainedGroups,
     batch: u64,
@@ -267,7 +268,7 @@ impl Attempt {
 impl From<OpenError> for RetainedError {
     fn from(error: OpenError) -> Self {
         match error {
-            // Their own advice is for a node that starts.
+            // Drop the advice of these errors, which is meant for a node that starts.
             OpenError::Corrupt(damage) | OpenError::VoteLost(damage) => Self::Damaged(damage),
             other => Self::Log(other),
         }

@@ -1,5 +1,5 @@
-//! The snapshot files of a log, in the directory of the log. The newest snapshot mark in the log
-//! names the current one.
+//! The snapshot store (Raft §7): checksummed snapshot files in the directory of the log. The newest
+//! snapshot mark in the log names the current one.
 //!
 //! ```text
 //!   00000000000003e8-0000000000000002.snap        up to index 1000, term 2 (hexadecimal)
@@ -120,7 +120,8 @@ impl Snapshots {
         Ok(self.rename(&usable, &aside)?)
     }
 
-    /// Sets the snapshots after `last` aside. A log that is being repaired may need one of them again.
+    /// Quarantines the snapshots after `last` instead of removing them. A log that is being
+    /// repaired may need one of them again.
     pub(crate) fn set_aside_after(&self, last: LogPosition) -> Result<(), DiskError> {
         let later = self.directory.complete()?.into_iter().filter(|other| other.index > last.index);
         later
@@ -135,7 +136,7 @@ impl Snapshots {
         Ok(self.rename(&aside, &usable)?)
     }
 
-    /// Returns the path of a snapshot, and its path when it is set aside.
+    /// Returns the path of a snapshot, and its path in quarantine.
     fn paths(&self, last: LogPosition) -> [PathBuf; 2] {
         ["", ".damaged"].map(|suffix| self.directory.dir.join(Name::Complete(last).file() + suffix))
     }
@@ -169,7 +170,8 @@ impl Snapshots {
     }
 
     /// Removes all snapshots except the one marked at `last`, and all unfinished ones except
-    /// incoming snapshots that are newer. The past of the marked file stays, from the log's `base` on.
+    /// incoming snapshots that are newer. Earlier snapshots from the log's `base` on stay as
+    /// `*.past` files, if the marked file exists.
     pub(crate) fn keep_only(&self, last: LogPosition, base: Index) -> Result<(), DiskError> {
         let past = self.resume_past(last, base)?;
         self.directory.remove(|name| match name {
@@ -181,8 +183,9 @@ impl Snapshots {
     }
 }
 
-/// Opens the snapshots of a log that is stored elsewhere, and whose newest mark is at `marked`. Creates the
-/// directory if it is missing. Later snapshots are set aside, because the log may end before them.
+/// Opens the snapshots of a log that is stored elsewhere, and whose newest mark is at `marked`.
+/// Creates the directory if it is missing. Later snapshots are quarantined, because the log may end
+/// before them.
 ///
 /// # Errors
 /// Returns an error if the disk fails.

@@ -1,4 +1,5 @@
-//! The public handle of a log, which has one of two formats: [`SingleLog`] or [`SharedLog`].
+//! [`Wal`], the public handle of the write-ahead log. It passes each call to the writer of the
+//! log's format: [`SingleLog`] or [`SharedLog`].
 
 pub(crate) mod create;
 pub(crate) mod groups;
@@ -112,8 +113,8 @@ impl Wal {
     }
 
     /// Writes the writes of the root and those of the other groups, in order, as one batch with one
-    /// sync. After a crash, the log contains either all or none of them. Changes of a removed
-    /// replica are ignored.
+    /// sync (group commit). After a crash, the log contains either all or none of them. Changes of
+    /// a removed replica are ignored.
     ///
     /// The first write of another group converts the directory, which copies the entries of the
     /// root. A call that leaves more than half of the log unused also copies entries, until the log

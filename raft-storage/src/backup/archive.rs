@@ -1,6 +1,7 @@
-//! Archives: backups of the root and of all other groups of the hosts, in format 1.
+//! Multi-Raft backups: an *archive* holds the states of the root group and of all other groups of
+//! the hosts, in format 1.
 //!
-//! An archive is a backup with the description of the root, and this in place of a state:
+//! An archive is a backup file with the snapshot metadata of the root. Its data has this layout:
 //!
 //! ```text
 //!   MAGIC │ format u32 │ the states, the root's first │ cluster id u64 │ a record for each state │
@@ -8,8 +9,8 @@
 //!
 //!   a record: group, term, index, length of the state, its CRC-32C, length of the founding, length
 //!   of the members, all u64 │ the founding, empty for the root │ the members
-//! ```
-//! Numbers are little-endian. An `App` of an earlier release takes the magic for a later format.
+//! Numbers are little-endian. An `App` of an earlier release reads the magic as a later format of
+//! its own state.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -164,7 +165,7 @@ pub struct ArchiveWriter {
 }
 
 impl ArchiveWriter {
-    /// Begins an archive in a backup that has the description of the root.
+    /// Begins an archive in a backup that has the snapshot metadata of the root.
     pub fn new(mut writer: BackupWriter, cluster: u64) -> Result<Self, BackupError> {
         writer.write(&MAGIC)?;
         writer.write(&FORMAT.to_le_bytes())?;

@@ -91,7 +91,8 @@ pub fn recover_once(
     now: Duration,
     options: &Options,
 ) -> Result<Option<Forced>, RecoverError> {
-    // The log has this id between the first and the last step.
+    // The log has this intermediate cluster id between the first and the last step, so that an
+    // interrupted recovery is recognized.
     let pending = successor_id(lost.cluster_id, crc(&lost.cluster_id.to_le_bytes()));
     let is_due = |found: Identity| [lost.cluster_id, pending].contains(&found.cluster_id);
     let copies = Copies::read(&*options.disk, dir).map_err(OpenError::Disk)?;

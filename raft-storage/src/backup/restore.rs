@@ -1,8 +1,10 @@
-//! Creates the log of a founder of a new group from a backup.
+//! Restore from a backup: creates the log of a *founder*, one of the members that bootstrap the new
+//! group.
 //!
-//! The founders restore independently, and must agree without talking. Their logs begin after the
-//! last entry of the backup, and their cluster id is derived from the backup and the members. Only
-//! their first terms differ, with their clocks; the highest one prevails in the first election.
+//! The founders restore independently, and must agree without communicating. Their logs begin after
+//! the last entry of the backup, and their cluster id is derived from the backup and the members.
+//! Only their first terms differ, because those depend on their clocks; the highest one prevails in
+//! the first election.
 //!
 //! The snapshot is durable before the log exists, and the first segment already names it. After a
 //! crash, the directory therefore has either no log or the complete one.

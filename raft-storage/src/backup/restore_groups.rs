@@ -1,7 +1,9 @@
-//! Fills the log of a founder from an [`Archive`].
+//! Restore of a multi-Raft backup: creates the replicas of one founder (an initial host) from an
+//! [`Archive`].
 //!
-//! The founders agree on the members of each group without talking. A voter stays on its host if that
-//! is a founder, and otherwise goes to the founder with the fewest replicas so far.
+//! The founders compute the same members for each group without communicating. A voter stays on its
+//! host if that host is a founder, and otherwise goes to the founder with the fewest replicas so
+//! far.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -71,7 +73,8 @@ impl Archive {
                     snapshot: Some(Box::new(SnapshotMark { snapshot, base })),
                     ..write_of(Entries::default())
                 };
-                // With a backup in its founding, no later replica begins as a founder.
+                // The backup in the founding keeps a later, empty replica from bootstrapping the
+                // group again.
                 let create = GroupChange::Create(founding.clone().with_backup(self.check()));
                 writes.extend(
                     [create, GroupChange::Write(first)]
@@ -85,7 +88,7 @@ impl Archive {
     }
 }
 
-/// Publishes the state of `from` in a store, with another description.
+/// Copies the state of `from` into a store, and publishes it with the metadata `snapshot`.
 pub fn copy_snapshot(
     from: &dyn SnapshotSource,
     store: &dyn SnapshotStore,

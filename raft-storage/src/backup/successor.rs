@@ -1,5 +1,5 @@
-//! The cluster id and the first term of a group that succeeds a lost one, after a restore or a
-//! recovery.
+//! Fencing after disaster recovery: the cluster id and the first term of a *successor*, a group
+//! that is restored or recovered from a lost one.
 
 use std::time::Duration;
 
@@ -27,8 +27,9 @@ pub fn is_successor(found: u64, first: u64) -> bool {
 /// Returns the first term of the successor of a group that has reached `known`, or `None` if no
 /// term is left. `now` is the time since 1970.
 ///
-/// Terms are fencing tokens. The fixed jump passes the terms that the lost group reached later. The
-/// time passes those of an earlier successor of the same state.
+/// Terms are fencing tokens. The fixed jump exceeds the terms that the lost group reached after
+/// `known`. The part that grows with the time exceeds the terms of an earlier successor of the same
+/// state.
 pub(crate) fn first_term(known: Term, now: Duration) -> Option<Term> {
     let ticks = u64::try_from(now.saturating_sub(EPOCH).as_millis() / TICK.as_millis()).ok()?;
     let term = known.0.checked_add(TERM_JUMP_MIN)?.checked_add(ticks)?;

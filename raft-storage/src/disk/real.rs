@@ -1,4 +1,4 @@
-//! The file system of the operating system.
+//! [`RealDisk`]: the [`Disk`] trait on the file system of the operating system.
 
 #[cfg_attr(unix, path = "real/unix.rs")]
 #[cfg_attr(windows, path = "real/windows.rs")]
@@ -50,7 +50,7 @@ impl Disk for RealDisk {
     }
 
     fn list(&self, dir: &Path) -> io::Result<Vec<String>> {
-        // A missing volume must not pass for an empty disk.
+        // A dangling link to an unmounted volume must not look like an empty directory.
         dir.ancestors().take_while(|it| !it.exists()).try_for_each(check_not_link)?;
         let names = fs::read_dir(dir)?.map(|entry| Ok(entry?.file_name()));
         // Kontiki only creates files with UTF-8 names, so skip all others.
@@ -116,7 +116,7 @@ fn check_not_link(dir: &Path) -> io::Result<()> {
 #[derive(Debug)]
 struct RealFile {
     file: File,
-    /// Kept, because the log asks for its presence after each sync.
+    /// Cached, because the log checks after each sync that its path still leads to this file.
     #[cfg(target_os = "linux")]
     inode: std::sync::OnceLock<Option<os::Inode>>,
 }

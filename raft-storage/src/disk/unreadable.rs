@@ -1,8 +1,10 @@
-//! Presents bytes that the disk cannot read as the damage that they are.
+//! Latent sector errors: turns a page that the disk cannot read into bytes that fail their
+//! checksum.
 //!
-//! A bad sector fails with `EIO`, and so does a wrong checksum in btrfs or ZFS. Every format has checksums
-//! of its own, and a repair for bytes that fail them. So an unreadable page is read as such bytes.
-//! An outage of the whole disk arrives here as another error (`files/witness.rs`).
+//! A bad sector fails with `EIO`, and so does a wrong checksum in btrfs or ZFS. Every file format
+//! has checksums of its own, and a repair for bytes that fail them, so the same repair then covers
+//! an unreadable page. An outage of the whole disk arrives here as another error
+//! (`files/outage.rs`).
 
 use std::io;
 use std::iter::successors;
@@ -12,13 +14,14 @@ use super::{DiskFile, read_full};
 
 /// The unit in which a file system fails to read.
 const PAGE_BYTES: u64 = 4096;
-/// Zeros would pass for a sector that was never written.
+/// The content of an unreadable page. Zeros would look like a sector that was never written.
 const FILLING: u8 = 0xa5;
 
 /// Reads like [`read_full`], but fills the pages that are unreadable with bytes that fail their checksum.
 ///
 /// # Errors
-/// The disk has failed in another way, or only once.
+/// Returns an error if the disk fails in another way, or if the read error does not recur page by
+/// page.
 pub fn read_stored(file: &dyn DiskFile, buffer: &mut [u8], offset: u64) -> io::Result<usize> {
     let error = match read_full(file, buffer, offset) {
         Err(error) if is_unreadable(&error) => error,

@@ -1,4 +1,5 @@
-//! Lets a process with large batches reuse the memory of their buffers.
+//! Tunes glibc's dynamic trim threshold, so that a process with large batches reuses the memory of
+//! their buffers.
 //!
 //! glibc returns the free end of a heap to the kernel once it exceeds twice the largest block that was
 //! freed so far. The buffers of a few batches exceed that again and again, so each batch would fault its

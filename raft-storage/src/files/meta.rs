@@ -1,5 +1,5 @@
-//! The meta file: the identity of the log, the sync mark, the state of a repair and the node's
-//! knowledge of its group. There are three copies, each in its own file.
+//! The meta file (a superblock): the identity of the log, the sync mark, the state of a repair and
+//! the node's [`Knowledge`]. There are three copies, each in its own file.
 //!
 //! ```text
 //!     0  preamble, magic "KONTMETA"         88  repair target: index    u64, zeros: none
@@ -28,9 +28,10 @@
 //! The copies are written one after another, each synced before the next, so a power cut damages at
 //! most one. The valid copy with the highest generation is used.
 //!
-//! Each election adds a leadership to the knowledge while callers wait. That change goes to one copy
-//! only, the second and the third in turn, so no write begins with the only newest copy. The next other
-//! change brings all copies up to date.
+//! Each election adds a leadership to the knowledge, and callers wait for that write. To keep it
+//! short, that change goes to one copy only. The second and the third copy alternate, so that a
+//! write never overwrites the only newest copy. The next change of another kind brings all copies
+//! up to date.
 //!
 //! The *sync mark* names a batch up to which the log is known to be durable, and the newest
 //! segment. It is updated when a segment is added, when old segments are removed, and when the log
@@ -252,7 +253,8 @@ impl Meta {
                 write_full(&*file, &bytes, 0).map_err(error("write"))
             };
             match overwrite() {
-                // The system reads a page before it changes a part of it.
+                // A partial write makes the kernel read the page first, which fails on a bad
+                // sector. Truncating the file drops that page.
                 Err(_) if has_unreadable_page(&*file) => {
                     file.set_len(0).map_err(error("resize")).and_then(|()| overwrite())?;
                 }

@@ -25,11 +25,12 @@ use crate::files::segment::{NEXT_NAME, PreallocatedFile};
 use crate::format::sector::SECTOR_BYTES;
 use crate::options::{Options, Preparation};
 
-/// The zeros that are synced at once while the writer waits for them, and while it runs. Its own syncs
-/// queue behind them.
+/// The bytes of zeros for each sync: the first size while the writer waits for the space, the
+/// second while it is writing. The writer's own syncs queue behind them.
 const CHUNK_BYTES: u64 = 1 << 20;
 const GENTLE_CHUNK_BYTES: u64 = 128 << 10;
-/// The mean size of batches from which space is reserved, and the size of such a chunk.
+/// The mean batch size from which space is reserved instead of filled with zeros, and the bytes
+/// that are then reserved at once.
 const LARGE_BATCH_BYTES: u64 = 16 << 10;
 const LARGE_CHUNK_BYTES: u64 = 4 << 20;
 /// The units in which progress on a segment is measured.

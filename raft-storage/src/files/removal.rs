@@ -1,5 +1,5 @@
-//! The queue of files that a log no longer needs. Files left when the process ends are removed the next
-//! time the log is opened.
+//! Deferred deletion of the segments and snapshots that a log no longer needs. Files left when the
+//! process ends are removed the next time the log is opened.
 
 use std::collections::VecDeque;
 use std::io;

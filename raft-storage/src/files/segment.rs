@@ -1,5 +1,5 @@
-//! A segment, one file of the log. It consists of a header with the state of the log before the
-//! segment, the batches, and zeros up to the end of the file.
+//! A segment, one file of the write-ahead log. It consists of a header with the state of the log
+//! before the segment, the batches, and zeros up to the end of the file.
 //!
 //! ```text
 //!   byte   the header, one sector or more

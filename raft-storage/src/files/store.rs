@@ -1,4 +1,5 @@
-//! The files that both formats of a log use alike: the lock, the meta files and the newest segment.
+//! The open directory of a log of either format: its lock, its meta files, and the newest segment,
+//! to which each batch is appended with one write and one sync.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -20,9 +21,9 @@ const LOCK_NAME: &str = "LOCK";
 /// The growth factor from one segment to the next, until segments reach their full size. Until then,
 /// the log writes this many bytes of zeros for each byte of a small batch.
 const GROWTH: u64 = 2;
-/// The steps in which a log with large batches leaves the page cache. The next writes then get memory
-/// that was just used, which takes a third of the CPU time. The core has the entries that it expects
-/// to need.
+/// A log with large batches evicts its synced bytes from the page cache in steps of this size. The
+/// next writes then get memory that was just used, which takes a third of the CPU time. The core
+/// caches the entries that it expects to need.
 const CACHED_BYTES: u64 = 2 << 20;
 
 /// The open directory of a log.

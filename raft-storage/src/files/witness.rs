@@ -1,11 +1,13 @@
-//! Tells a bad sector from a disk that fails all reads for a while, such as a network volume. Both return
-//! `EIO`, but only a bad sector is damage.
+//! Outage detection: tells a bad sector from a disk that fails all reads for a while, such as a
+//! network volume. Both return `EIO`, but only a bad sector is damage.
 //!
-//! After an `EIO`, a meta file is read from the device as a *witness*, and then the failed read is repeated.
-//! The caller gets `EIO` only if the same bytes fail before and after a read that succeeds. No single outage
-//! can cause that, whatever its length. If the witness fails too, the caller gets an [`Outage`].
+//! After an `EIO`, a *control read* fetches a meta file from the device, and then the failed read
+//! is retried. The caller gets `EIO` only if the same bytes fail before and after a read that
+//! succeeds. No single outage can cause that, whatever its length. If the control read fails too,
+//! the caller gets an [`Outage`].
 //!
-//! The errors of single pages can pass as well, so repairs are also reversible (`repair/undo.rs`).
+//! The error of a single page can be transient as well, so repairs are also reversible
+//! (`repair/undo.rs`).
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -16,13 +18,14 @@ use crate::disk::{Access, Disk, DiskFile, DiskLock, is_unreadable};
 use crate::files::meta::NAMES;
 use crate::options::Options;
 
-/// Returns a disk whose read errors are checked against the meta files of the log in `dir`.
+/// Returns a disk that tells bad sectors from an outage, by control reads of the meta files of the
+/// log in `dir`.
 pub fn witnessed(disk: Arc<dyn Disk>, dir: &Path) -> Arc<dyn Disk> {
     Arc::new(WitnessedDisk::new(disk, dir))
 }
 
 impl Options {
-    /// Returns these options with a [`witnessed`] disk.
+    /// Returns these options with a disk that tells bad sectors from an outage.
     pub(crate) fn witnessed(&self, dir: &Path) -> Self {
         Self { disk: witnessed(Arc::clone(&self.disk), dir), ..self.clone() }
     }

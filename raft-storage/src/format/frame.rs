@@ -1,4 +1,5 @@
-//! The frames (records) in the stream of a segment.
+//! The record format of the write-ahead log: the frames in the stream of a segment. A *commit*
+//! frame ends a batch, as in a database log; it is unrelated to Raft's commit index.
 //!
 //! ```text
 //!   0        4        8         12     13     14      16      24      32

@@ -1,4 +1,4 @@
-//! The first 16 bytes of every file, identical in all future formats.
+//! Format versioning: the first 16 bytes of every file, identical in all future formats.
 //!
 //! ```text
 //!   0                8        12       16

@@ -1,4 +1,5 @@
-//! The lowest layer of a segment: 512-byte sectors, each with its own checksum.
+//! Torn-write detection, the lowest layer of a segment: 512-byte sectors, each with its own
+//! checksum.
 //!
 //! ```text
 //!   0        4      6       8                                   512

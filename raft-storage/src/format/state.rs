@@ -1,5 +1,6 @@
-//! The state of a log after each batch. The writer and replay apply the same steps: the writer
-//! panics on an invalid step, replay reports it as corruption.
+//! The logical state of a log after each batch: its terms, hard state, snapshot and memberships.
+//! The writer and replay apply the same steps: the writer panics on an invalid step, replay reports
+//! it as corruption.
 
 mod encoding;
 

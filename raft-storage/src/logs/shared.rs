@@ -1,4 +1,5 @@
-//! The shared log: the format of a directory that has other groups than the root.
+//! The multi-Raft write-ahead log: all groups of a host share one log-structured file sequence, and
+//! one sync for each batch. A directory has this format once it has other groups than the root.
 //!
 //! State and entries are separate. The *state* of a group is small: its vote, the range and the terms of
 //! its log, its memberships and its tombstone. The state is always stored at least twice. *Entries*
@@ -16,9 +17,9 @@
 //!   term at this index. Such entries are identical (Raft §5.3), so their order in the files does
 //!   not matter, and the newest copy is used.
 //!
-//! Three properties follow. Collection may copy entries and remove segments in any order, and may
-//! be interrupted anywhere (`collect.rs`). It never moves a vote or a tombstone, so it cannot lose
-//! or reorder one. And damage can only make entries disappear, so a repair has one rule
+//! Three properties follow. Garbage collection may copy entries and remove segments in any order,
+//! and may be interrupted anywhere (`collect.rs`). It never moves a vote or a tombstone, so it
+//! cannot lose or reorder one. And damage can only make entries disappear, so a repair has one rule
 //! (`repair/shared/replica.rs`).
 
 pub(crate) mod catalog;

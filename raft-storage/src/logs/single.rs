@@ -1,4 +1,5 @@
-//! Writes the batches of a log that has only the root.
+//! The write-ahead log of a single group: appends batches, rotates segments, and removes the
+//! segments that compaction has emptied.
 
 mod batch;
 pub(crate) mod map;
@@ -39,7 +40,8 @@ impl SingleLog {
 
     /// Writes one batch.
     pub(crate) fn persist(&mut self, store: &mut Store, writes: &[Write]) -> Result<(), WalError> {
-        // First, because an earlier release would take a run for a torn write while it repairs the log.
+        // Raise the format before the first run is written. An earlier release would take a run for
+        // a torn write while it repairs the log.
         if self.is_upgraded && store.meta.records == Records::Entries {
             store.meta.records = Records::Runs;
             store.write_meta()?;

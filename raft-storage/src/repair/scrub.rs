@@ -1,6 +1,6 @@
-//! Verifies old segments and the newest snapshot in small steps, so that damage is found while
-//! other members still have the data. It reads the device, because the cache of the operating system may
-//! hide damage until the next reboot.
+//! Scrubbing: verifies old segments and the newest snapshot in small steps, so that damage is found
+//! while other members still have the data. It reads the device, because the page cache may hide
+//! damage until the next reboot.
 
 mod snapshots;
 
@@ -95,7 +95,8 @@ impl Scrubber {
                 },
                 Work::Segment { segment, sector, is_past_end } => {
                     let scrubbed = self.segment(Arc::clone(&segment), sector, is_past_end);
-                    // The next start must meet the damage too, or it would not repair it.
+                    // Evict the cached pages, so that the next start sees the damage too, and
+                    // repairs it.
                     scrubbed.inspect_err(|_| segment.file.uncache(segment.bytes()))?
                 }
                 Work::Groups(mut round) => {

@@ -1,4 +1,4 @@
-//! Opens a shared log, and repairs it if necessary.
+//! Crash recovery of a shared log: opens it, and repairs it if necessary.
 //!
 //! Opening verifies the whole log before it changes anything. It then proceeds in this order:
 //! 1. The last batch is rewritten, a torn tail is zeroed, and both are synced (see `tail.rs`).

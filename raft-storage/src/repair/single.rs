@@ -1,4 +1,5 @@
-//! Opens a single log: verifies it, repairs it if necessary, and prepares it for writing.
+//! Crash recovery of a single log: verifies it, repairs it if necessary, and prepares it for
+//! writing.
 //!
 //! Opening verifies the whole log before it changes anything. It then proceeds in this order:
 //! 1. The last batch is rewritten, a torn tail is zeroed, and both are synced (see `tail.rs`).

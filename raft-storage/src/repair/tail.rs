@@ -1,4 +1,6 @@
-//! The end of the newest segment, which is made durable before a log of either format is written again:
+//! Torn-write cleanup: makes the end of the newest segment durable before a log of either format is
+//! written again.
+//!
 //! 1. The last batch is rewritten unchanged. It may never have been synced, and after a failed sync
 //!    the kernel may have dropped its dirty pages but still return their content.
 //! 2. A torn tail is overwritten with zeros.
@@ -62,7 +64,8 @@ fn rewrite_last_batch(last: &ReplayedSegment) -> Result<(), DiskError> {
         if rewrite(segment, &mut chunk, offset)? {
             continue;
         }
-        // An unreadable page is in no cache. It stays as it is, because it may become readable.
+        // An unreadable page is in no cache, so it needs no rewrite. Leave it, because it may
+        // become readable.
         for page in pages(offset, length) {
             let at = offset + page.start as u64;
             rewrite(segment, &mut chunk[page], at)?;

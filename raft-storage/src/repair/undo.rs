@@ -1,8 +1,9 @@
-//! The undo files, which describe the logs that repairs have shortened.
+//! Reversible repairs: an undo file describes the logs as they were before a repair truncated them.
 //!
-//! A repair cannot know that a read error will last. So it overwrites and deletes nothing that the former log
-//! needs, and first writes an undo file. Each later start tries to read the former log again
-//! (`wal/take_back.rs`). The files are deleted once no replica has a repair target.
+//! A repair cannot know whether a read error is permanent. So it overwrites and deletes nothing
+//! that the former log needs, and first writes an undo file. Each later start tries to read the
+//! former log again (`wal/take_back.rs`). The files are deleted once no replica has a repair
+//! target.
 //!
 //! ```text
 //!   {sequence:016x}-{segment:016x}.undo      a shared log keeps its segments up to that one
@@ -32,15 +33,15 @@ const MAGIC: [u8; 8] = *b"KONTUNDO";
 #[derive(Debug)]
 pub(crate) struct FormerLog {
     pub(crate) replica: ReplicaId,
-    /// Set if the log was given up for the lack of its snapshot.
+    /// Set if the log was discarded because its snapshot was unusable.
     pub(crate) needs_snapshot: bool,
     pub(crate) content: Content,
 }
 
-/// The way to the entries of a former log.
+/// The location of the entries of a former log.
 #[derive(Debug)]
 pub(crate) enum Content {
-    /// The repair with this number has set their segments aside.
+    /// The repair with this number has quarantined their segments.
     Single(u64),
     /// They are the entries of any segment that match this state.
     Shared(State),
@@ -112,8 +113,9 @@ impl UndoFile {
 }
 
 impl FormerLog {
-    /// Returns whether the cause of the repair may pass. Wrong bytes in a segment stay wrong. A snapshot may
-    /// have been set aside before the log was opened, for any reason.
+    /// Returns whether the cause of the repair may be transient. A read error may be, but wrong
+    /// bytes in a segment stay wrong. A snapshot may have been quarantined before the log was
+    /// opened, for any reason.
     pub(crate) fn may_return(&self, disk: &WitnessedDisk) -> bool {
         self.needs_snapshot || disk.has_failed()
     }

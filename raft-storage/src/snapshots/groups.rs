@@ -1,5 +1,5 @@
-//! The snapshots of the replicas. Each replica has the directory `groups/{group}-{member}`, both as
-//! 16 hexadecimal digits, with the files of `snapshots.rs`.
+//! The snapshot directories of a shared log. Each replica has the directory
+//! `groups/{group}-{member}`, both as 16 hexadecimal digits, with the files of `snapshots.rs`.
 
 use std::collections::BTreeMap;
 use std::io;

@@ -1,4 +1,5 @@
-//! Keeps replaced snapshots for a replay. They get another name, so that no start, repair or transfer uses them.
+//! Snapshot history: keeps replaced snapshots, from which a debugging tool can replay the log. They
+//! are renamed to `*.past`, so that no start, repair or transfer uses them.
 
 use std::collections::BTreeSet;
 
@@ -11,7 +12,8 @@ use crate::disk::DiskError;
 impl Snapshots {
     /// Opens the snapshots before `last`, oldest first. Leaves out those that cannot be opened.
     pub(crate) fn before(&self, last: Index) -> Result<Vec<SnapshotFile>, DiskError> {
-        // A running node may rename a file meanwhile, so try the names in that order.
+        // A running node may rename a file from `.snap` to `.past` meanwhile, so try the names in
+        // that order.
         let open = |end| {
             let paths = [Name::Complete(end), Name::Past(end)]
                 .map(|name| self.directory.dir.join(name.file()));
@@ -37,8 +39,8 @@ impl Snapshots {
         Ok(kept)
     }
 
-    /// Keeps the snapshots between `base` and the file at `last`, because the node may have ended before it
-    /// chose among them. Returns their last entries.
+    /// Keeps all snapshots between `base` and the file at `last`, because the node may have stopped
+    /// before [`keep_past`](Self::keep_past) chose among them. Returns their last entries.
     pub(super) fn resume_past(
         &self,
         last: LogPosition,

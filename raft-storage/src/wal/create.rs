@@ -1,10 +1,12 @@
-//! Creates a log and detects an existing one.
+//! Creates a log when a node bootstraps or joins a cluster, detects an existing log, and deletes
+//! one.
 //!
 //! A log is created in this order, each step durable before the next: the directory, the first
 //! segment, the copies of the meta file. The log exists once one valid copy does. After an earlier
 //! crash the log can be created again in the same directory.
 //!
-//! A log is deleted in one step, by a marker file. The next creation removes its files, and the marker last.
+//! A log is deleted atomically, by creating a marker file. The next creation removes the log's
+//! files, and the marker last.
 
 use std::io;
 use std::path::Path;

@@ -1,4 +1,5 @@
-//! The saved state of the groups besides the root.
+//! The recovered state of the groups of a shared log, besides the root, and the repair of their
+//! snapshots.
 
 use kontiki_core::{GroupId, ReplicaId, SavedReplica};
 

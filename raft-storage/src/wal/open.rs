@@ -21,8 +21,9 @@ impl Wal {
     /// A damaged log is repaired if its last term and vote are known. The damaged part is renamed
     /// to `*.damaged`, and the log continues from the intact part. [`Recovered::repair_target`]
     /// states how far the log reached. It is kept until the log reaches that entry again. A damaged
-    /// or missing snapshot counts as damage of the log that starts after it. Until the repair is complete,
-    /// each call reads the damaged part again, and takes it back if its read errors have passed.
+    /// or missing snapshot counts as damage of the log that starts after it. Until the repair is
+    /// complete, each call reads the damaged part again, and undoes the repair if the read errors
+    /// were transient.
     ///
     /// In a log [with groups](Self::has_groups), only the groups that have lost entries or their
     /// snapshot are repaired; see [`saved_groups`](Self::saved_groups).

@@ -1,6 +1,7 @@
 //! Moves the log of a removed member into a directory of its own, so that another log can be created.
 //!
-//! A marker file gives the log up in one step. The next creation moves its files, and removes the marker last.
+//! A marker file retires the log atomically. The next creation moves the log's files, and removes
+//! the marker last.
 
 use std::path::Path;
 
@@ -13,13 +14,14 @@ use crate::wal::Wal;
 
 /// The start of the directory's name. The id of the member follows.
 const PREFIX: &str = "kontiki-removed-";
-/// The marker has the name of the directory, and this end.
+/// The marker's name is that of the directory, with this suffix.
 const MARKER_END: &str = ".moving";
 /// An empty file beside the log of a host that had no replica left.
 const WITHOUT_REPLICAS: &str = "without-replicas";
 
-/// Sets a log aside, with the files in its directory that `others` names. Deletes the logs that earlier
-/// members have set aside there, unless they have replicas of other groups, which may be the last ones.
+/// Moves a log into a subdirectory, with the files in its directory that `others` names. Deletes
+/// the logs that earlier members have left there, unless they have replicas of other groups, which
+/// may be the last copies.
 ///
 /// # Errors
 /// Returns an error if the disk fails. The log is then either complete or set aside.

@@ -1,7 +1,9 @@
-//! Takes back the entries and snapshots that repairs have set aside, if they have become readable.
+//! Undoes repairs after a transient read error: restores (*takes back*) the quarantined entries and
+//! snapshots that have become readable again.
 //!
-//! The missing part of the former log is appended by ordinary writes, so the term and the vote stay, and a
-//! crash can interrupt it anywhere. That is safe under three conditions:
+//! The *former* log is the log before the repair. Its missing part is appended by ordinary writes,
+//! so the term and the vote stay, and a crash can interrupt it anywhere. That is safe under three
+//! conditions:
 //! - The present log is a prefix of the former one, or ends before its snapshot. So the replica keeps every
 //!   entry that it has acknowledged since the repair, or a committed state that replaces it.
 //! - The former log does not end after the repair target, which the replica claims in elections anyway.
@@ -37,8 +39,9 @@ const NO_CHANGE: Write = Write {
 /// Tells whether the state up to this snapshot of a former log exists outside of snapshot files.
 type HasState<'a> = &'a dyn Fn(&FormerLog, LogPosition) -> bool;
 
-/// Takes back the log that the root gave up together with its state, because the state machine has that
-/// state again, up to `applied`. Returns the new content of the log, if it has changed.
+/// Undoes the repair in which the root discarded its log because its state was lost. Call it when
+/// the state machine has that state again, up to `applied`. Returns the new content of the log, if
+/// it has changed.
 ///
 /// # Errors
 /// The disk has failed.
@@ -50,7 +53,7 @@ pub fn take_back_log(wal: &mut Wal, applied: Index) -> Result<Option<Recovered>,
 }
 
 impl Wal {
-    /// Takes back each former log that is readable. Returns a description of each.
+    /// Undoes each repair whose former log is readable. Returns a description of each.
     pub(super) fn take_back(&mut self, has_state: HasState<'_>) -> Result<Vec<String>, OpenError> {
         let disk = &*self.store.disk;
         let mut groups: BTreeMap<GroupId, Vec<FormerLog>> = BTreeMap::new();
@@ -70,7 +73,7 @@ impl Wal {
         Ok(repairs)
     }
 
-    /// Takes back former logs of different groups, with one pass through the shared segments.
+    /// Undoes one repair for each of several groups, with one pass through the shared segments.
     fn take_back_each(
         &mut self,
         logs: &[FormerLog],

@@ -38,8 +38,8 @@ pub(super) fn read_at(file: &File, buffer: &mut [u8], offset: u64) -> io::Result
     file.read_at(buffer, offset)
 }
 
-/// Reads with `O_DIRECT`. Where the file system lacks that, or ignores it as ext4 with `data=journal`
-/// does, the range leaves the cache before it is read.
+/// Reads with `O_DIRECT`. If the file system lacks that, or ignores it as ext4 with `data=journal`
+/// does, the range is evicted from the page cache before it is read.
 #[cfg(target_os = "linux")]
 pub(super) fn read_from_device(file: &File, buffer: &mut [u8], offset: u64) -> io::Result<usize> {
     use std::os::fd::AsRawFd;
@@ -63,7 +63,7 @@ pub(super) fn read_from_device(file: &File, buffer: &mut [u8], offset: u64) -> i
         Ok(Err(error)) if error.kind() != io::ErrorKind::InvalidInput => return Err(error),
         Ok(_) | Err(_) => {
             let len = std::num::NonZeroU64::new(len as u64);
-            // Ignore the error: the cache then answers.
+            // Ignore the error: the read is then served from the cache.
             let _ = rustix::fs::fadvise(file, start, len, rustix::fs::Advice::DontNeed);
             file.read_at(aligned, start)?
         }

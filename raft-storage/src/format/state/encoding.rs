@@ -11,9 +11,9 @@
 //!   48  the snapshot: index  u64             each; the first is the one at the snapshot
 //! ```
 //!
-//! A run is a sequence of entries with the same term. The state contains the runs of the whole log,
-//! including entries in older segments, because a later truncation may remove some of those
-//! entries.
+//! The terms are run-length encoded: a *term run* is a sequence of entries with the same term. The
+//! state contains the term runs of the whole log, including entries in older segments, because a
+//! later truncation may remove some of those entries.
 
 use std::sync::Arc;
 

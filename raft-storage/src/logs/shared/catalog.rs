@@ -1,4 +1,5 @@
-//! The state of all groups, and the rows in which it is stored.
+//! The catalog of a shared log: the state of every group, without its entries. Each batch ends with
+//! *rows*, each of which replaces the state of one group.
 //!
 //! ```text
 //!   a row   0  group          u64
@@ -9,10 +10,11 @@
 //!
 //! # Repetition
 //!
-//! One bad page must not erase the vote of an idle group. The rows of a batch therefore also cover
-//! every batch whose rows reach into the 4 KiB page in which the previous rows begin. The first
-//! rows after any page thus make up for all rows in it. The first rows after a block of 64 KiB or
-//! of 1 MiB do the same for that block, and the catalog files do it for a whole segment.
+//! Rows are stored redundantly, because one bad page must not erase the vote of an idle group. The
+//! rows of a batch also cover every batch whose rows reach into the 4 KiB page in which the
+//! previous rows begin. The first rows after any page thus repeat all changes in that page. The
+//! first rows after a block of 64 KiB or of 1 MiB do the same for that block, and the catalog files
+//! do it for a whole segment.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,11 +1,12 @@
-//! Collection: copies the live entries of the emptiest segments to the end of the log, and removes
-//! segments that have none. An idle or stopped group therefore holds no segment.
+//! Garbage collection of a shared log, as in a log-structured file system: copies the live entries
+//! of the emptiest segments to the end of the log, and removes segments that have none. An idle or
+//! stopped group therefore pins no segment.
 //!
 //! The full segments are limited to twice the live bytes plus one segment. Copying starts well
 //! before that, inside batches that are written anyway. Only if a batch leaves the log above the
 //! limit, as after a large compaction, the copies get batches of their own.
 //!
-//! A segment is removed after the copies are synced. If it returns after a power cut, its entries
+//! A segment is removed after the copies are synced. If it reappears after a power cut, its entries
 //! are duplicates.
 
 use std::path::PathBuf;
@@ -20,7 +21,7 @@ use crate::logs::shared::writer::SharedLog;
 
 /// The bytes that even the smallest batch may copy.
 const STEP_BYTES: u64 = 256 << 10;
-/// The bytes that a batch of its own copies.
+/// The bytes of entries in a batch that consists only of copies.
 pub(crate) const BATCH_BYTES: u64 = 4 << 20;
 
 /// The files that stay while repairs are incomplete, so that a later start can undo them.

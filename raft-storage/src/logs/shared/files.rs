@@ -1,4 +1,5 @@
-//! The handles with which other threads use the files of the groups.
+//! Concurrent access to a shared log: the handles with which other threads read the entries of a
+//! group, and read and write its snapshots.
 
 use std::cmp::Reverse;
 use std::panic::AssertUnwindSafe;

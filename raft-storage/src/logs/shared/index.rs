@@ -1,4 +1,5 @@
-//! The location of every live entry, in 12 bytes each, and the live bytes of every segment.
+//! The in-memory index of a shared log: the location of every live entry, in 12 bytes each, and the
+//! live bytes of every segment, for garbage collection.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::RangeInclusive;

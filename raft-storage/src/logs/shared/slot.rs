@@ -1,4 +1,4 @@
-//! The state of one group, and its encoding, the *image*.
+//! The state of one group in the catalog (its *slot*), and the encoding of that state.
 //!
 //! ```text
 //!    0  tombstone   u64: the removed member of the highest generation, or 0
@@ -10,7 +10,7 @@
 //! ```
 //!
 //! Most writes only append entries of the last term and advance the commit index. They leave the
-//! image unchanged, and a [`Slot`] keeps these two numbers beside it.
+//! encoding unchanged, and a [`Slot`] keeps the last index and the commit index beside it.
 
 use std::sync::Arc;
 
@@ -39,7 +39,8 @@ pub(crate) struct Replica {
     pub(crate) knowledge: Knowledge,
 }
 
-/// The state of a group in memory. The image needs a fraction of the space of a [`Group`].
+/// The state of a group in memory. It stays encoded, which needs a fraction of the space of a
+/// [`Group`].
 #[derive(Clone, Debug)]
 pub(crate) struct Slot {
     pub(super) image: Arc<[u8]>,

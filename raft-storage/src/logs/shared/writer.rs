@@ -1,4 +1,5 @@
-//! Writes the batches of a shared log.
+//! Group commit across Raft groups: collects the writes of all replicas in one batch, syncs it, and
+//! then updates the catalog and the index.
 
 use std::sync::Arc;
 
@@ -116,7 +117,7 @@ impl SharedLog {
         self.pending.changes.get(&group).or_else(|| self.catalog.slots.get(&group))
     }
 
-    /// Changes the image of a group.
+    /// Changes the state of a group, and encodes it again.
     fn update<T>(&mut self, id: GroupId, change: impl FnOnce(&mut Group) -> T) -> T {
         let mut group = self.slot(id).map(Slot::group).unwrap_or_default();
         let result = change(&mut group);
@@ -148,7 +149,8 @@ impl SharedLog {
                 self.update(id.group, |group| group.replica = Some(Replica::new(id, founding)));
                 self.pending.edits.push(Edit::Create(id));
             }
-            // Late work of a removed replica must not reach its successor, or lower the tombstone.
+            // A late write of a removed replica must not reach a later replica of its group, or
+            // lower the tombstone.
             _ if is_removed => {}
             GroupChange::Remove => {
                 self.update(id.group, |group| {
@@ -237,7 +239,7 @@ impl SharedLog {
         }
     }
 
-    /// Starts a segment with room for this many sectors. The earlier segments hold no state from
+    /// Starts a segment with space for this many sectors. The earlier segments hold no state from
     /// then on, because the catalog files are written before the next batch.
     pub(super) fn add_segment(&mut self, store: &mut Store, sectors: u64) -> Result<(), DiskError> {
         let space =

@@ -1,5 +1,5 @@
-//! Encodes writes that are persisted together as one batch of whole sectors, ready for a single
-//! write.
+//! Group commit: encodes the writes that are persisted together as one batch of whole sectors,
+//! ready for a single write and sync.
 
 use std::sync::Arc;
 

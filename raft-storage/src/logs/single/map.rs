@@ -1,9 +1,9 @@
-//! A sparse map from log indexes to positions in segments. It has one anchor for about 64 KiB of
+//! A sparse index from log indexes to positions in segments. It has one anchor for about 64 KiB of
 //! log instead of one for each entry, so 10 GB of log need about 4 MB of memory.
 //!
-//! An anchor gives the position of the frame that begins with one entry. The entries up to the next anchor follow it
-//! contiguously. After a truncation or at the start of a segment, the next entry gets a new anchor,
-//! so a reader that starts at an anchor never encounters truncated entries.
+//! An anchor gives the position of the frame that begins with one entry. The entries up to the next
+//! anchor follow it contiguously. After a truncation or at the start of a segment, the next entry
+//! gets a new anchor, so a reader that starts at an anchor never encounters truncated entries.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -37,15 +37,15 @@ pub(crate) struct Map {
     needs_anchor: bool,
 }
 
-/// A contiguous run of entries in one segment.
+/// The entries from one anchor to the next, which are contiguous in one segment.
 #[derive(Clone, Debug)]
 pub(crate) struct Run {
     pub(crate) segment: Arc<Segment>,
     /// The stream offset of the anchor.
     pub(crate) stream_offset: u64,
-    /// The last index of the run.
+    /// The last index of the span.
     pub(crate) last: Index,
-    /// See [`Map::truncations`]. Runs with the same value belong to the same version of the log.
+    /// See [`Map::truncations`]. Spans with the same value belong to the same version of the log.
     pub(crate) truncations: u64,
 }
 
@@ -133,7 +133,7 @@ impl Map {
         (self.base.next(), self.last)
     }
 
-    /// Returns the run that contains `index`.
+    /// Returns the span that contains `index`.
     pub(crate) fn run(&self, index: Index) -> Option<Run> {
         if index <= self.base || index > self.last {
             return None;

@@ -20,7 +20,7 @@ struct Read<'a> {
     next: Index,
     last: Index,
     bytes_left: usize,
-    /// The payloads of all entries of a run, in one allocation.
+    /// The payloads of all entries of a span, in one allocation.
     payloads: Vec<u8>,
     found: Vec<(LogPosition, Kind, usize)>,
     entries: &'a mut Vec<Entry>,
@@ -70,7 +70,7 @@ impl Read<'_> {
         self.next == self.first || (self.next <= self.last && self.bytes_left > 0)
     }
 
-    /// Reads the requested entries of a run.
+    /// Reads the requested entries of a span.
     fn read_run(&mut self, run: &Run) -> Result<(), WalError> {
         let mut stream = Stream::new(&run.segment, run.stream_offset);
         let last = self.last.min(run.last);
@@ -112,7 +112,8 @@ impl Read<'_> {
             Kind::Run => {
                 let (commands, lengths) = stream.run(&frame)?;
                 let mut end = 0;
-                // A truncation may have cut the run: the frame still has the entries after `last`.
+                // The log may have been truncated within the run: the frame still has the entries
+                // after `last`.
                 for (index, length) in (frame.position.index.0..=last.0).map(Index).zip(lengths) {
                     end += length;
                     if index < self.next {

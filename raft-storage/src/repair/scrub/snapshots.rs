@@ -1,4 +1,5 @@
-//! Verifies the newest snapshot of each replica, block by block.
+//! Scrubbing of the snapshots of a shared log: verifies the newest snapshot of each replica, block
+//! by block.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,5 @@
-//! Keeps and finds the entries that repairs have removed from the replicas of a shared log.
+//! Undo support for a shared log: keeps the segments with entries that a repair has removed from a
+//! replica's log, and finds those entries again. `repair/undo.rs` has the design.
 
 use std::sync::Arc;
 
@@ -36,7 +37,8 @@ impl SharedLog {
         Ok(())
     }
 
-    /// Keeps the log that a replica is about to give up for the lack of its snapshot.
+    /// Writes an undo file for the log that a replica is about to discard because its snapshot is
+    /// unusable.
     pub(super) fn keep_former_log(
         &mut self,
         store: &Store,

@@ -1,4 +1,5 @@
-//! Reads a whole shared log without changing it: first the state, then the entries.
+//! Replays a whole shared log without changing it: first the state of the groups, then their
+//! entries.
 //!
 //! The state is the catalog, plus the rows of the later batches. The last batch is *torn* under the
 //! conditions of `single/replay.rs`. Any other incomplete batch is damaged, and needs later rows that
@@ -26,8 +27,9 @@ use crate::repair::shared::scan::{IntactRecord, Scan};
 use crate::repair::tail::{ReplayedSegment, Tail};
 use crate::snapshots::groups::dir_of;
 
-/// The most entries that are repaired beyond those for which the segments have room. Each takes
-/// memory, so a wrong state must not name any number of them.
+/// The number of entries by which the logs may exceed the capacity of the segments, and still be
+/// repaired. Each entry takes memory in the index, so a corrupt state must not claim arbitrarily
+/// many.
 const LOST_ENTRIES_MAX: u64 = 1 << 24;
 
 /// The content of a shared log.
@@ -199,8 +201,8 @@ impl SharedReplay {
         if is_unused { Ok(None) } else { Err(OpenError::VoteLost(found)) }
     }
 
-    /// Adds every log to the index, without locations. Returns `None` if they have too many entries for
-    /// segments with this much `room`.
+    /// Adds every log to the index, without locations. Returns `None` if the logs have too many
+    /// entries for segments that can hold `capacity` entries.
     fn create_logs(&mut self, room: u64) -> Option<Logs> {
         let mut left = room + LOST_ENTRIES_MAX;
         let mut logs = Logs::new();

@@ -1,4 +1,4 @@
-//! Repairs the replicas of a shared log that have lost entries or their snapshot.
+//! Protocol-aware recovery for one replica of a shared log that has lost entries or its snapshot.
 //!
 //! The state of every replica is known, with its newest vote and the end of its log. The replica
 //! keeps its vote and its entries before the first lost one, and the former end becomes its repair

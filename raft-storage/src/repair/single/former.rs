@@ -1,4 +1,5 @@
-//! Reads a single log as it was before a repair.
+//! Undo support for a single log: reads the log as it was before a repair, from its quarantined
+//! segments. `repair/undo.rs` has the design.
 
 use std::collections::BTreeMap;
 
@@ -12,10 +13,11 @@ use crate::logs::single::map::Map;
 use crate::repair::single::repair::parse_quarantine_name;
 use crate::repair::single::replay::Replay;
 
-/// Replays the segments that this repair has set aside, and the ones before them.
+/// Replays the segments that this repair has quarantined, and the ones before them.
 pub(crate) fn read(store: &Store, repair: u64) -> Result<(State, Map), OpenError> {
     let files = list_dir(&*store.disk, &store.dir)?;
-    // A segment is in the file of the first repair that has replaced it since, or else in its own.
+    // Find the version of each segment at the time of this repair. It is in the quarantine file of
+    // the first repair that has replaced it since, or else still has its own name.
     let mut versions = BTreeMap::new();
     for file in &files {
         let (name, until) = parse_quarantine_name(file).unwrap_or((file, u64::MAX));

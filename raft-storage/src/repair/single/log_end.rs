@@ -1,4 +1,5 @@
-//! Finds the end of a damaged log, by reading what follows the damage.
+//! Finds the end of a damaged log, by reading what follows the damage. A repair needs the newest
+//! term, vote and entry from there; see [`crate::repair`].
 
 use std::path::Path;
 use std::sync::Arc;

@@ -1,5 +1,5 @@
-//! Repairs a single log that is damaged or whose snapshot is damaged. The module comment of
-//! [`crate::repair`] explains why that is safe.
+//! Protocol-aware recovery for a single log that is damaged or whose snapshot is damaged. The
+//! module comment of [`crate::repair`] explains why that is safe.
 //!
 //! ```text
 //!   plan      Write the repair target and the repair to the meta file.
@@ -241,8 +241,9 @@ fn truncate_segment(
     file.sync_data().map_err(error("sync", 0))
 }
 
-/// Leaves a segment at both `path` and `target`. No copy has the unreadable pages after the sector `end`, so
-/// if there are any, the original moves to `target` and the copy takes its place.
+/// Copies a segment, so that it exists at both `path` and `target`. Unreadable pages after the
+/// sector `end` cannot be copied. If there are any, the original moves to `target`, and the copy
+/// replaces it at `path`.
 fn duplicate(
     disk: &dyn Disk,
     dir: &Path,
