@@ -1,4 +1,5 @@
-//! Records that the process has aborted. A process that is stopped or killed leaves no such record.
+//! Crash detection: a SIGABRT handler records in a file that the process has aborted. A process
+//! that is stopped or killed leaves no such record.
 
 use std::fs::File;
 use std::io;
@@ -15,7 +16,8 @@ static WATCH_ENDED: Condvar = Condvar::new();
 /// The actions for SIGABRT, which run in the order of their registration.
 struct Actions {
     record: Option<SigId>,
-    /// Ends the process. It stays, because a signal whose last action was removed is ignored.
+    /// The default action, which ends the process. It stays registered, because a signal whose last
+    /// action was removed is ignored.
     default: Option<SigId>,
 }
 
@@ -24,7 +26,7 @@ struct Actions {
 pub struct AbortWatch(());
 
 impl AbortWatch {
-    /// Waits for the end of any other watch, and begins one.
+    /// Starts watching. Blocks until any other watch of this process is dropped.
     ///
     /// # Errors
     /// The machine is simulated, the file cannot be opened, or the signal cannot be handled.

@@ -1,8 +1,9 @@
-//! Threads for jobs that would delay the engine. In a simulation, each thread is a task, and each job
-//! takes simulated time.
+//! A thread pool for blocking jobs that would delay the engine. In a simulation, each thread is a
+//! task, and each job takes simulated time.
 //!
-//! A job may take long, or wait for a lock. If such jobs occupy all threads, a pool can start a *spare*
-//! one, so that its queue keeps moving. A surplus thread ends when it finds another one idle.
+//! A job may take long, or wait for a lock. If such jobs occupy all threads, a pool can start a
+//! *spare* thread, so that queued jobs still start. A surplus thread exits when it finds another
+//! one idle.
 
 use std::convert::Infallible;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
@@ -15,19 +16,20 @@ use tokio::sync::mpsc::{self as tasks, UnboundedReceiver, UnboundedSender, unbou
 use crate::task::simulate_job;
 use crate::{Platform, Simulated, Work, is_time_paused};
 
-/// The time for which a queue stands still before a spare thread starts.
+/// A spare thread starts when jobs are queued and none has started for this long.
 const STANDSTILL: Duration = Duration::from_millis(20);
 
 type Job = Box<dyn FnOnce() -> Report + Send>;
 type Report = Box<dyn FnOnce() + Send>;
 
-/// The queue of some threads. Jobs begin in the order in which they were added.
+/// The handle that queues jobs for a pool's threads. Jobs start in the order in which they were
+/// added.
 #[derive(Debug)]
 pub struct Pool {
     queue: Queue,
     /// The number of jobs that were added. It may wrap around.
     added: Arc<AtomicUsize>,
-    /// Ends with the last thread, so that the jobs are dropped which no thread will run.
+    /// Weak, so that the queued jobs are dropped when the last thread exits.
     crew: Weak<Crew>,
     /// Wakes the task that starts spare threads.
     bell: Option<tasks::Sender<()>>,
@@ -64,7 +66,7 @@ struct Crew {
     begun: AtomicUsize,
 }
 
-/// The other end of a [`Queue`].
+/// The receiving end of a [`Queue`].
 #[derive(Clone, Debug)]
 enum Jobs {
     Real(Arc<Mutex<mpsc::Receiver<Job>>>),
@@ -105,7 +107,7 @@ impl Pool {
         ))
     }
 
-    /// Lets the pool start up to this many further threads while long jobs hold its queue up.
+    /// Lets the pool start up to this many further threads while long jobs block its queue.
     ///
     /// # Panics
     /// Outside of a tokio runtime.
@@ -212,7 +214,8 @@ impl Crew {
         self.begun.fetch_add(1, Relaxed);
     }
 
-    /// Returns whether the calling thread ends, because the pool has one too many.
+    /// Returns whether the calling thread must exit, because the pool has a spare thread and
+    /// another thread is idle.
     fn retires(&self) -> bool {
         self.idle.load(Relaxed) > 0
             && self.spare.fetch_update(Relaxed, Relaxed, |spare| spare.checked_sub(1)).is_ok()
@@ -220,14 +223,14 @@ impl Crew {
 
     fn start_spare(self: &Arc<Self>, spares_max: usize) {
         let is_needed = self.idle.load(Relaxed) == 0 && self.spare.load(Relaxed) < spares_max;
-        // If no thread can be created, the next standstill tries again.
+        // If no thread can be created, the next stall of the queue retries.
         if is_needed && self.start_thread().is_ok() {
             self.spare.fetch_add(1, Relaxed);
         }
     }
 }
 
-/// Starts a thread whenever the queue stands still, until the pool is dropped.
+/// Starts a spare thread whenever the queue stalls, until the pool is dropped.
 async fn start_spares(
     crew: Weak<Crew>,
     added: Arc<AtomicUsize>,

@@ -1,4 +1,5 @@
-//! The interface of a simulated machine.
+//! The hooks of deterministic simulation: a simulated machine supplies randomness, time,
+//! scheduling, the disk and the network.
 
 use std::fmt::Debug;
 use std::io;
@@ -49,12 +50,12 @@ pub trait Simulated: Debug + Send + Sync {
         Box::pin(std::future::ready(()))
     }
 
-    /// Returns the time until which the code that has just run keeps its thread busy, and forgets it.
+    /// Returns and clears the time until which the code that has just run keeps its thread busy.
     fn take_busy_until(&self) -> Option<Instant> {
         None
     }
 
-    /// Returns the time for which the calling thread stands still at this point, if it does.
+    /// Returns the time for which the calling thread is preempted at this point, if it is.
     fn preemption(&self, _point: Preemption) -> Option<Duration> {
         None
     }
@@ -86,7 +87,8 @@ pub enum Work {
     Background,
 }
 
-/// A point at which a simulated thread can stand still while others run. A real one can do so anywhere.
+/// A point at which a simulated thread can be preempted while others run. A real thread can be
+/// preempted anywhere.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Preemption {
     /// Between two parts of the engine's turn.

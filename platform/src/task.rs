@@ -1,4 +1,5 @@
-//! Spawns tasks that belong to a platform.
+//! Spawns tasks and blocking jobs that inherit a platform: on tokio directly, or under the control
+//! of a simulated process.
 
 use std::future::poll_fn;
 use std::ops::{ControlFlow, Deref, DerefMut};
@@ -93,7 +94,8 @@ pub fn spawn_steps(mut step: impl FnMut() -> ControlFlow<()> + Send + 'static) -
 }
 
 /// Starts a real thread on any platform, for an encoder or a decoder at one end of a pipe. The job
-/// must share nothing but that pipe, whose other end blocks, so that its timing has no effect.
+/// must share nothing but that pipe, and the other end must block. The thread's timing then cannot
+/// affect a simulation.
 ///
 /// # Errors
 /// The operating system cannot create a thread.
