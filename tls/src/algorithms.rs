@@ -1,4 +1,5 @@
-//! The supported keys and signatures, and the reasons why others are refused.
+//! The supported key types and signature algorithms, with checks that explain why a certificate is
+//! not supported.
 
 use std::ops::RangeInclusive;
 
@@ -108,7 +109,7 @@ pub(crate) fn check_signature(certificate: &X509Certificate<'_>) -> Result<(), S
     ))
 }
 
-/// Checks that the other side of a connection can accept the certificate's extensions.
+/// Checks that a peer can accept the certificate's critical extensions and extended key usage.
 pub(crate) fn check_extensions(certificate: &X509Certificate<'_>) -> Result<(), String> {
     // Key usage, names, basic and name constraints, distribution points, and extended key usage.
     const HANDLED: [&str; 6] =
@@ -131,7 +132,7 @@ pub(crate) fn check_extensions(certificate: &X509Certificate<'_>) -> Result<(), 
     }
 }
 
-/// Checks that this side can sign with the key of its own certificate.
+/// Checks that this endpoint can sign with the key of its own certificate.
 pub(crate) fn check_own_key(certificate: &X509Certificate<'_>) -> Result<(), String> {
     check_key(certificate)?;
     match rsa_bits(certificate.public_key()) {

@@ -1,4 +1,5 @@
-//! The names in a certificate, usually the verified one of the other side of a connection.
+//! The identity in an X.509 certificate: its common name, alternative names and key usage. The
+//! certificate is usually the verified one of a connection's peer.
 
 use rustls::client::verify_server_name;
 use rustls::pki_types::{CertificateDer, ServerName};

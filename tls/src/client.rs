@@ -1,4 +1,5 @@
-//! The client's side of TLS.
+//! The TLS client: its settings, and the connector that performs handshakes with reloaded
+//! certificates.
 
 use std::error::Error;
 use std::fmt;
@@ -68,8 +69,8 @@ impl Connector {
         Self::new_if(settings, |_| Ok(()))
     }
 
-    /// Does the same as [`new`](Self::new), but `accepts` checks the own certificate whenever it is
-    /// loaded. Its error is the reason why the certificate cannot be used.
+    /// Does the same as [`new`](Self::new), but `accepts` checks the client's own certificate
+    /// whenever it is loaded. Its error is the reason why the certificate cannot be used.
     ///
     /// # Errors
     /// Fails like [`new`](Self::new), and with the error of `accepts`.

@@ -1,4 +1,5 @@
-//! Lets `webpki` search chains with certificates that are valid from before 1970.
+//! A workaround for `webpki`, so that it builds chains with certificates whose `notBefore` is
+//! before 1970.
 //!
 //! `webpki` cannot parse such a date, and Go accepts it. So `webpki` gets a copy of the certificate that
 //! is valid from the beginning of 1970, which means the same today. When it verifies the signature of the
@@ -21,7 +22,8 @@ pub(crate) struct Copies<'a> {
     pub(crate) copies: Vec<CertificateDer<'a>>,
 }
 
-/// An algorithm that verifies the original of a copy.
+/// A signature algorithm that is given the signed bytes of a copy, and verifies those of its
+/// original.
 #[derive(Debug)]
 pub(crate) struct OfOriginal<'a> {
     algorithm: &'static dyn SignatureVerificationAlgorithm,

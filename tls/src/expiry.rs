@@ -1,4 +1,5 @@
-//! The times at which certificates and revocation lists expire, and warnings before.
+//! Expiry monitoring: the validity periods of certificates and revocation lists (CRLs), and
+//! warnings before they end.
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 

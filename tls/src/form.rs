@@ -1,7 +1,8 @@
-//! Refuses malformed certificates that our parsers tolerate, and that of Go does not.
+//! Strict X.509 parsing: rejects the malformed certificates that our parsers tolerate and Go's
+//! `crypto/x509` rejects.
 //!
-//! The [rules](crate::rules) rely on this: they take an extension that cannot be read for an
-//! absent one.
+//! The chain [rules](crate::rules) rely on this, because they treat an extension that cannot be
+//! parsed as absent.
 
 use std::net::IpAddr;
 
@@ -13,7 +14,7 @@ use x509_parser::prelude::{
 
 use crate::rules::refusal;
 
-/// The last numbers of the extensions under 2.5.29 that Go reads (RFC 5280 §4.2.1).
+/// The last OID components of the extensions under 2.5.29 that Go parses (RFC 5280 §4.2.1).
 const READ: [u8; 12] = [14, 15, 17, 19, 30, 31, 32, 33, 35, 36, 37, 54];
 
 /// Checks the serial number, and the extensions of a certificate.
@@ -55,7 +56,7 @@ pub(crate) fn is_known_kind(name: &GeneralName<'_>) -> bool {
     matches!(name, DNSName(_) | IPAddress(_) | RFC822Name(_) | URI(_))
 }
 
-/// Returns whether a name can be compared with name constraints. Any other one would escape them.
+/// Returns whether a name can be compared with name constraints. Any other name would bypass them.
 pub(crate) fn is_comparable(name: &GeneralName<'_>) -> bool {
     match name {
         GeneralName::DNSName(name) => is_domain(name),

@@ -1,4 +1,5 @@
-//! TLS for servers and clients, from certificate files that are reloaded when they change.
+//! TLS and mutual TLS for servers and clients, from certificate files that are reloaded when they
+//! change.
 //!
 //! [`ServerTls`] and [`ClientTls`] are plain settings. [`Acceptor`] and [`Connector`] load the files
 //! and check them, so that a wrong path or a key that does not match its certificate is reported at

@@ -1,7 +1,8 @@
-//! The certificate and the key of this side.
+//! Certificate rotation: this endpoint's own certificate and key, reloaded when their files change.
 //!
-//! These files are reloaded apart from the authorities. Otherwise an unfinished renewal would keep a
-//! revocation from taking effect, and an invalid revocation list would block a renewal.
+//! These files are reloaded separately from those of the certificate authorities. Otherwise an
+//! unfinished renewal would keep a revocation from taking effect, and an invalid revocation list
+//! would block a renewal.
 
 use std::fmt;
 use std::sync::Arc;

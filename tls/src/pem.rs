@@ -1,4 +1,5 @@
-//! Certificates, keys and revocation lists in PEM format.
+//! Loads certificates, keys, certificate authorities (CAs) and revocation lists (CRLs) in PEM
+//! format.
 
 use std::fmt;
 use std::path::PathBuf;
@@ -150,7 +151,7 @@ impl Identity {
     }
 }
 
-/// The authorities that must have signed the other side's certificate.
+/// The certificate authorities (CAs) that must have signed the peer's certificate.
 #[doc(alias("CA", "trust anchor", "root certificate"))]
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Authority {

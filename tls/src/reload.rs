@@ -1,4 +1,5 @@
-//! A value that is built from files, and built again when they change.
+//! Hot reload: a value that is built from files, and rebuilt when polling shows that they have
+//! changed.
 
 #[cfg(unix)]
 use std::os::unix::fs::MetadataExt;

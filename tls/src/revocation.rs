@@ -1,4 +1,5 @@
-//! Ends open connections whose certificate has been revoked.
+//! Revocation checks for open connections: a connection ends when a reloaded revocation list (CRL)
+//! revokes its peer's certificate.
 
 use std::io;
 use std::sync::Arc;

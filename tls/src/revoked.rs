@@ -1,4 +1,4 @@
-//! Decides which certificates the revocation lists revoke.
+//! Matches certificate revocation lists (CRLs, RFC 5280 §5) against a chain of certificates.
 //!
 //! A list names serial numbers, which are unique only within one authority. Tools encode the name of that
 //! authority in different ways, and an authority may keep its name when it changes its key. So the
@@ -33,7 +33,8 @@ pub(crate) struct Revocations {
 struct List {
     der: Vec<u8>,
     scope: Scope,
-    /// The revoked serial numbers. Without one of them, a handshake verifies no signature of the list.
+    /// The revoked serial numbers. A handshake verifies the signature of the list only if its chain
+    /// has one of them.
     serials: HashSet<Vec<u8>>,
     expiry: Option<Expiry>,
 }
@@ -91,7 +92,8 @@ impl Revocations {
         }
         let is_revoked =
             |certificate| self.lists.iter().any(|list| list.revokes(certificate, &chain));
-        // Only its removal ends the trust in a root. Its serial number may equal one that it has issued.
+        // A root is distrusted only by removing it. Its serial number may equal that of a revoked
+        // certificate that it has issued.
         let is_root = |certificate| may_have_issued(certificate, certificate);
         let mut revoked =
             chain.iter().enumerate().filter(|(_, certificate)| is_revoked(certificate));
@@ -158,7 +160,8 @@ impl List {
     }
 }
 
-/// A certificate with an unknown algorithm may be from any authority with the right name.
+/// Returns whether `issuer` has the right name, and may have signed the certificate. A signature
+/// with an unknown algorithm counts as a match.
 fn may_have_issued(issuer: &X509Certificate<'_>, certificate: &X509Certificate<'_>) -> bool {
     name(issuer.subject()) == name(certificate.issuer())
         && is_signed_by(certificate.as_raw(), issuer) != Some(false)

@@ -1,8 +1,8 @@
-//! The rules for a chain of certificates (RFC 5280 §6.1), as Go's `crypto/x509` applies them.
+//! X.509 path validation (RFC 5280 §6.1), as Go's `crypto/x509` applies it.
 //!
-//! A chain begins with the certificate of the other side, and ends with a trusted one. Unlike in
-//! the RFC, the limits in the trusted certificate count too. Signatures, and the comparison of
-//! names with constraints, are not checked here.
+//! A chain begins with the peer's certificate, and ends with a trusted one. Unlike in the RFC, the
+//! constraints in the trusted certificate count too. Signatures, and the comparison of names with
+//! constraints, are not checked here.
 
 use std::fmt;
 use std::sync::Arc;
@@ -34,7 +34,8 @@ pub(crate) fn check_chain(
 ) -> Result<(), CertificateError> {
     check_use(&chain[0], side, now)?;
     for (at, issuer) in chain.iter().enumerate().skip(1) {
-        // The other side would take the alert `certificate expired` for one about its own.
+        // Wrap the error: the peer would read the alert `certificate expired` as one about its own
+        // certificate.
         let unusable = |error| refusal(issuer, &format!("cannot serve as an authority: {error}"));
         check_use(issuer, side, now).map_err(unusable)?;
         check_issuer(issuer, &chain[..at]).map_err(|reason| refusal(issuer, reason))?;
@@ -44,7 +45,7 @@ pub(crate) fn check_chain(
 
 /// Returns the error for a certificate. `reason` continues a sentence that begins with its name.
 pub(crate) fn refusal(certificate: &X509Certificate<'_>, reason: &str) -> CertificateError {
-    // Any caller can choose the subject, and the error is logged.
+    // Escape and shorten the subject, because any peer can choose it, and the error is logged.
     let subject = certificate.subject().to_string().escape_debug().to_string();
     let text = format!("the certificate {subject:.200} {reason}");
     CertificateError::Other(OtherError(Arc::new(Refusal(text))))
@@ -93,7 +94,7 @@ fn is_understood(extension: &X509Extension<'_>) -> bool {
     }
 }
 
-/// Checks that `issuer` may stand above the certificates `below`.
+/// Checks that `issuer` may act as an authority for the certificates `below` it in the chain.
 fn check_issuer(
     issuer: &X509Certificate<'_>,
     below: &[X509Certificate<'_>],

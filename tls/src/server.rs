@@ -1,4 +1,5 @@
-//! The server's side of TLS.
+//! The TLS server: its settings, and the acceptor that performs handshakes with reloaded
+//! certificates.
 
 use std::fmt;
 use std::io;
@@ -74,8 +75,8 @@ impl Acceptor {
         Self::new_if(settings, |_| Ok(()))
     }
 
-    /// Does the same as [`new`](Self::new), but `accepts` checks the own certificate whenever it is
-    /// loaded. Its error is the reason why the certificate cannot be used.
+    /// Does the same as [`new`](Self::new), but `accepts` checks the server's own certificate
+    /// whenever it is loaded. Its error is the reason why the certificate cannot be used.
     ///
     /// # Errors
     /// Fails like [`new`](Self::new), and with the error of `accepts`.

@@ -1,4 +1,5 @@
-//! Finds a chain from a certificate to a trusted one that keeps the [rules](crate::rules).
+//! X.509 path building: finds a chain from a certificate to a trust anchor that satisfies the
+//! [rules](crate::rules).
 //!
 //! | the certificate | usually made by | its chain |
 //! |---|---|---|
@@ -63,7 +64,7 @@ impl Trusted {
         self.certificates.iter().filter_map(|der| check_key(&parse(der).ok()?).err())
     }
 
-    /// Verifies everything about the certificate of the other side but its names and revocations.
+    /// Verifies the peer's certificate, except for its names and its revocation.
     pub(crate) fn verify(
         &self,
         der: &CertificateDer<'_>,

@@ -1,4 +1,5 @@
-//! Verifies the certificate of the other side, for clients and servers alike.
+//! The rustls certificate verifier, for clients and servers alike: checks the peer's chain, its
+//! revocation, and the signature of the handshake.
 
 use std::sync::Arc;
 
