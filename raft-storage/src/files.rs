@@ -4,9 +4,9 @@
 mod heap;
 pub(crate) mod meta;
 pub(crate) mod meter;
+pub(crate) mod outage;
 pub(crate) mod preallocate;
 pub(crate) mod removal;
 pub(crate) mod segment;
 pub(crate) mod store;
 pub(crate) mod stream;
-pub(crate) mod witness;

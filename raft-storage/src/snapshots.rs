@@ -122,7 +122,7 @@ impl Snapshots {
 
     /// Quarantines the snapshots after `last` instead of removing them. A log that is being
     /// repaired may need one of them again.
-    pub(crate) fn set_aside_after(&self, last: LogPosition) -> Result<(), DiskError> {
+    pub(crate) fn quarantine_after(&self, last: LogPosition) -> Result<(), DiskError> {
         let later = self.directory.complete()?.into_iter().filter(|other| other.index > last.index);
         later
             .map(|other| self.paths(other))
@@ -130,7 +130,7 @@ impl Snapshots {
     }
 
     /// Undoes [`set_aside`](Self::set_aside) if all of the snapshot is intact.
-    pub(crate) fn take_back(&self, last: LogPosition) -> Result<(), SnapshotError> {
+    pub(crate) fn unquarantine(&self, last: LogPosition) -> Result<(), SnapshotError> {
         let [usable, aside] = self.paths(last);
         self.open(&aside, last)?.verify()?;
         Ok(self.rename(&aside, &usable)?)
@@ -197,7 +197,7 @@ pub fn open_snapshots(
 ) -> Result<Snapshots, DiskError> {
     disk.create_dir(dir).map_err(|error| DiskError::new("create", dir, 0, error))?;
     let snapshots = Snapshots::new(disk, dir, cluster_id);
-    snapshots.set_aside_after(marked)?;
+    snapshots.quarantine_after(marked)?;
     Ok(snapshots)
 }
 

@@ -9,7 +9,7 @@
 //!    40  node id                 u64       112  repair: number          u64
 //!    48  disk incarnation        u64       120  repair: segment         u64
 //!    56  first cluster id        u64       128  repair: end, kept index u64 each
-//!    64  synced: batch           u64       144  repair: promise         term, vote: u64 each
+//!    64  synced: batch           u64       144  repair: term, vote      u64 each
 //!    72  synced: segment         u64       160  repair: snapshot        index, term, members'
 //!    80  first segment           u64                                    index: u64 each
 //!                                          184  length of the initial members      u32
@@ -48,7 +48,7 @@ use kontiki_core::{
 use crate::disk::{Access, Disk, DiskError, has_unreadable_page, read_file, sync_dir, write_full};
 use crate::error::OpenError;
 use crate::format::checksum::crc;
-use crate::format::frame::{NUMBER_MAX, Promise, u32_at, u64_at};
+use crate::format::frame::{NUMBER_MAX, TermAndVote, u32_at, u64_at};
 use crate::format::preamble::{self, FORMAT_SHARED, Preamble};
 use crate::format::sector::SECTOR_BYTES;
 use crate::options::Identity;
@@ -114,7 +114,7 @@ pub(crate) struct Repair {
     pub(crate) number: u64,
     pub(crate) kind: RepairKind,
     /// The newest term and vote. They may come from after the damage.
-    pub(crate) promise: Promise,
+    pub(crate) term_and_vote: TermAndVote,
     /// The snapshot to continue from, if it has to be marked again.
     pub(crate) snapshot: Option<Snapshot>,
 }
@@ -327,7 +327,8 @@ impl Repair {
             RepairKind::Truncate { segment, end, keep } => (1, segment, end, keep.0),
             RepairKind::Restart { segment } => (2, segment, 0, 0),
         };
-        let (term, vote) = (self.promise.term.0, self.promise.vote.map_or(0, NodeId::get));
+        let (term, vote) =
+            (self.term_and_vote.term.0, self.term_and_vote.vote.map_or(0, NodeId::get));
         let snapshot = self.snapshot.as_ref().map_or([0; 3], |snapshot| {
             [snapshot.last.index.0, snapshot.last.term.0, snapshot.membership_index.0]
         });
@@ -353,8 +354,8 @@ impl Repair {
                 membership_index: Index(members_index),
             }),
         };
-        let promise = Promise { term: Term(term), vote: NodeId::new(vote) };
-        Some(Some(Self { number, kind, promise, snapshot }))
+        let term_and_vote = TermAndVote { term: Term(term), vote: NodeId::new(vote) };
+        Some(Some(Self { number, kind, term_and_vote, snapshot }))
     }
 }
 
@@ -445,8 +446,8 @@ mod tests {
         let last = LogPosition { index: Index(9), term: Term(10) };
         let snapshot = Snapshot { last, membership: group(voters), membership_index: Index(11) };
         let kind = RepairKind::Truncate { segment: 12, end: 13, keep: Index(14) };
-        let promise = Promise { term: Term(15), vote: NodeId::new(16) };
-        let repair = Repair { number: 17, kind, promise, snapshot: Some(snapshot) };
+        let term_and_vote = TermAndVote { term: Term(15), vote: NodeId::new(16) };
+        let repair = Repair { number: 17, kind, term_and_vote, snapshot: Some(snapshot) };
         let mut meta = Meta { repair: Some(repair), ..meta(voters) };
         meta.repair_target = Some(RepairTarget { last });
         meta.knowledge.committed = last;

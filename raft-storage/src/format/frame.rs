@@ -175,19 +175,19 @@ impl Frame {
 pub(crate) struct Commit {
     pub(crate) batch: u64,
     pub(crate) synced: u64,
-    pub(crate) promise: Promise,
+    pub(crate) term_and_vote: TermAndVote,
     pub(crate) chain: u32,
     pub(crate) frames: u32,
 }
 
 /// The part of a hard state that must never be lost: the current term and the vote in it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Promise {
+pub(crate) struct TermAndVote {
     pub(crate) term: Term,
     pub(crate) vote: Option<NodeId>,
 }
 
-impl Promise {
+impl TermAndVote {
     pub(crate) fn of(hard_state: &HardState) -> Self {
         Self { term: hard_state.term, vote: hard_state.vote }
     }
@@ -195,22 +195,22 @@ impl Promise {
 
 impl Commit {
     /// Creates a commit. `chain` is the chain up to the preceding frame.
-    pub(crate) fn linked(batch: u64, promise: Promise, frames: u32, chain: u32) -> Self {
+    pub(crate) fn linked(batch: u64, term_and_vote: TermAndVote, frames: u32, chain: u32) -> Self {
         // A batch is written only after the previous one is synced.
         let synced = batch - 1;
-        let vote = promise.vote.map_or(0, NodeId::get);
+        let vote = term_and_vote.vote.map_or(0, NodeId::get);
         let halves = |number: u64| [number as u32, (number >> 32) as u32];
-        let numbers = [batch, synced, promise.term.0, vote].map(halves).into_iter().flatten();
+        let numbers = [batch, synced, term_and_vote.term.0, vote].map(halves).into_iter().flatten();
         let chain = numbers.chain([frames]).fold(chain, link);
-        Self { batch, synced, promise, frames, chain }
+        Self { batch, synced, term_and_vote, frames, chain }
     }
 
     pub(crate) fn encode(&self) -> [u8; COMMIT_BYTES] {
         let mut bytes = [0; COMMIT_BYTES];
         bytes[..8].copy_from_slice(&self.batch.to_le_bytes());
         bytes[8..16].copy_from_slice(&self.synced.to_le_bytes());
-        bytes[16..24].copy_from_slice(&self.promise.term.0.to_le_bytes());
-        let vote = self.promise.vote.map_or(0, NodeId::get);
+        bytes[16..24].copy_from_slice(&self.term_and_vote.term.0.to_le_bytes());
+        let vote = self.term_and_vote.vote.map_or(0, NodeId::get);
         bytes[24..32].copy_from_slice(&vote.to_le_bytes());
         bytes[32..36].copy_from_slice(&self.chain.to_le_bytes());
         bytes[36..].copy_from_slice(&self.frames.to_le_bytes());
@@ -221,7 +221,7 @@ impl Commit {
         Self {
             batch: u64_at(bytes, 0),
             synced: u64_at(bytes, 8),
-            promise: Promise {
+            term_and_vote: TermAndVote {
                 term: Term(u64_at(bytes, 16)),
                 vote: NodeId::new(u64_at(bytes, 24)),
             },
@@ -326,7 +326,8 @@ mod tests {
     #[test]
     fn the_chain_covers_all_bits_of_term_and_vote() {
         let linked = |term, vote| {
-            Commit::linked(9, Promise { term: Term(term), vote: NodeId::new(vote) }, 3, 77).chain
+            Commit::linked(9, TermAndVote { term: Term(term), vote: NodeId::new(vote) }, 3, 77)
+                .chain
         };
         assert_ne!(linked(4, 5), linked(4 | 1 << 40, 5));
         assert_ne!(linked(4, 5), linked(4, 5 | 1 << 40));
@@ -334,8 +335,8 @@ mod tests {
 
     #[test]
     fn a_commit_round_trips() {
-        let promise = Promise { term: Term(4), vote: NodeId::new(5) };
-        let commit = Commit::linked(9, promise, 3, 77);
+        let term_and_vote = TermAndVote { term: Term(4), vote: NodeId::new(5) };
+        let commit = Commit::linked(9, term_and_vote, 3, 77);
         assert_eq!(Commit::decode(&commit.encode()), commit);
     }
 }

@@ -95,7 +95,7 @@ impl Sectors {
     }
 
     /// Records in the tag that a record begins at the next byte, unless an earlier one does.
-    pub(crate) fn point_here(&mut self) {
+    pub(crate) fn mark_record_start(&mut self) {
         let offset = DATA_BYTES - self.space();
         let start = self.0.len() - offset - HEAD_BYTES;
         let head = &mut self.0[start..];

@@ -156,7 +156,7 @@ fn seal_batches(stream: &mut [u8], batch: u64, mut chain: u32) -> Vec<u16> {
         let length = u32_at(header, 4) as usize;
         let Some(payload) = rest.get_mut(..length) else { break };
         let commit = commit_of(header, payload);
-        let commit = commit.map(|it| Commit::linked(number, it.promise, frames, chain));
+        let commit = commit.map(|it| Commit::linked(number, it.term_and_vote, frames, chain));
         if let Some(commit) = &commit {
             payload.copy_from_slice(&commit.encode());
         }

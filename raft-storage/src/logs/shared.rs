@@ -1,4 +1,4 @@
-//! The multi-Raft write-ahead log: all groups of a host share one log-structured file sequence, and
+//! The multi-Raft write-ahead log: all groups of a host share one sequence of segments, and
 //! one sync for each batch. A directory has this format once it has other groups than the root.
 //!
 //! State and entries are separate. The *state* of a group is small: its vote, the range and the terms of

@@ -23,11 +23,11 @@ use kontiki_core::{GroupId, LogPosition, ReplicaId};
 use crate::disk::{Access, DiskError, DiskLock, remove_file, sync_dir};
 use crate::error::{Damage, OpenError, WalError};
 use crate::files::meta::Meta;
+use crate::files::outage::OutageAwareDisk;
 use crate::files::preallocate::Preallocator;
 use crate::files::removal::remove_snapshots;
 use crate::files::segment::{self, NEXT_NAME};
 use crate::files::store::Store;
-use crate::files::witness::WitnessedDisk;
 use crate::format::sector::SECTOR_BYTES;
 use crate::format::state::State;
 use crate::logs::shared::collect::BATCH_BYTES;
@@ -38,7 +38,7 @@ use crate::logs::shared::writer::SharedLog;
 use crate::logs::shared::{catalog_file, segments};
 use crate::options::{OnDamage, Options, StateKept};
 use crate::repair::tail::make_tail_durable;
-use crate::repair::undo::{Content, FormerLog, UndoFile};
+use crate::repair::undo::{FormerEntries, FormerLog, UndoFile};
 use crate::repair::{Opened, snapshot_damage};
 use crate::snapshots::groups::{SnapshotDirs, dir_of};
 use replay::SharedReplay;
@@ -46,7 +46,7 @@ use replay::SharedReplay;
 /// Opens a locked directory with a shared log. `repairs` describes the faults of the meta files, and
 /// gets a description of each repair.
 pub(crate) fn open(
-    disk: &WitnessedDisk,
+    disk: &OutageAwareDisk,
     dir: &Path,
     options: &Options,
     chosen: fn(GroupId) -> bool,
@@ -135,7 +135,7 @@ impl SharedLog {
             match self.catalog.replica(id.group).filter(|it| it.member == id.member) {
                 Some(replica) => {
                     if self.kept.targets.iter().any(|(repairing, _)| *repairing == id) {
-                        dirs.of(id).set_aside_after(replica.state.snapshot)?;
+                        dirs.of(id).quarantine_after(replica.state.snapshot)?;
                     }
                     dirs.of(id)
                         .keep_only(replica.state.snapshot, replica.state.log.base().index)?;
@@ -170,7 +170,7 @@ impl SharedReplay {
         lost_snapshots: &BTreeMap<GroupId, Damage>,
         dirs: &SnapshotDirs,
         meta: &mut Meta,
-        disk: &WitnessedDisk,
+        disk: &OutageAwareDisk,
         dir: &Path,
         repairs: &mut Vec<String>,
     ) -> Result<Vec<GroupId>, DiskError> {
@@ -179,12 +179,12 @@ impl SharedReplay {
         };
         let damaged: Vec<_> = self.index.sizes().map(|(id, _)| id).filter(is_damaged).collect();
         let former = |id: &ReplicaId| {
-            let content = Content::Shared(self.catalog.replica(id.group)?.state);
+            let content = FormerEntries::Shared(self.catalog.replica(id.group)?.state);
             let needs_snapshot = lost_snapshots.contains_key(&id.group);
             Some(FormerLog { replica: *id, needs_snapshot, content })
         };
         let logs: Vec<_> =
-            damaged.iter().filter_map(former).filter(|log| log.may_return(disk)).collect();
+            damaged.iter().filter_map(former).filter(|log| log.may_be_transient(disk)).collect();
         if !logs.is_empty() {
             UndoFile::write(disk, dir, meta.identity.incarnation, self.checkpoint.segment, &logs)?;
         }

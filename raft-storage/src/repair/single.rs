@@ -22,17 +22,17 @@ use kontiki_core::{GroupId, ReplicaId};
 use crate::disk::{Access, DiskError, DiskLock, list_dir, remove_file, sync_dir};
 use crate::error::OpenError;
 use crate::files::meta::{Meta, SyncMark};
+use crate::files::outage::OutageAwareDisk;
 use crate::files::preallocate::Preallocator;
 use crate::files::segment::{NEXT_NAME, number_in};
 use crate::files::store::Store;
-use crate::files::witness::WitnessedDisk;
 use crate::format::state::State;
 use crate::logs::shared::convert::remove_leftovers;
 use crate::logs::single::SingleLog;
 use crate::logs::single::map::Map;
 use crate::options::{Options, StateKept};
 use crate::repair::tail::{ReplayedSegment, Tail, make_tail_durable};
-use crate::repair::undo::{Content, FormerLog, UndoFile};
+use crate::repair::undo::{FormerEntries, FormerLog, UndoFile};
 use crate::repair::{Opened, snapshot_damage};
 use crate::snapshots::Snapshots;
 use repair::DamagedLog;
@@ -41,7 +41,7 @@ use replay::{Failure, Replay};
 /// Opens a locked directory with a single log. `repairs` describes the faults of the meta files, and
 /// gets a description of each repair.
 pub(crate) fn open(
-    disk: &WitnessedDisk,
+    disk: &OutageAwareDisk,
     dir: &Path,
     options: &Options,
     mut meta: Meta,
@@ -64,10 +64,10 @@ pub(crate) fn open(
         let former = FormerLog {
             replica: ReplicaId { group: GroupId::ROOT, member: meta.identity.node_id },
             needs_snapshot: damaged.is_log_intact,
-            content: Content::Single(meta.generation),
+            content: FormerEntries::Single(meta.generation),
         };
         repairs.extend(repair::plan(&mut meta, *damaged, dir, options)?);
-        if former.may_return(disk) {
+        if former.may_be_transient(disk) {
             UndoFile::write(disk, dir, meta.identity.incarnation, 0, &[former])?;
         }
         meta.generation += 1;
@@ -91,7 +91,7 @@ pub(crate) fn open(
     log.finish_opening(&mut store)?;
     let snapshots = Snapshots::new(Arc::clone(&options.disk), dir, store.meta.first_cluster_id);
     if store.meta.repair_target.is_some() {
-        snapshots.set_aside_after(log.state.snapshot)?;
+        snapshots.quarantine_after(log.state.snapshot)?;
     } else {
         UndoFile::list(disk, dir)?.iter().try_for_each(|file| remove_file(disk, &file.path))?;
     }
@@ -142,10 +142,10 @@ fn verify(
     let disk = &*options.disk;
     let names = list_dir(disk, dir)?;
     let mut replay = Replay::new(disk, dir, meta, Access::ReadWrite);
-    let run = replay.run(&names);
+    let replayed = replay.run(&names);
     let Replay { state, map, found, .. } = replay;
     let first = map.range().0;
-    let damaged = match run {
+    let damaged = match replayed {
         Ok(tail) => {
             let snapshots = Snapshots::new(Arc::clone(&options.disk), dir, meta.first_cluster_id);
             // A pending repair has already chosen the snapshot to continue from.

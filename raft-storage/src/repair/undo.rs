@@ -20,8 +20,8 @@ use std::path::{Path, PathBuf};
 use kontiki_core::{GroupId, NodeId, ReplicaId};
 
 use crate::disk::{Disk, DiskError, list_dir, read_file, sync_dir, write_full};
+use crate::files::outage::OutageAwareDisk;
 use crate::files::segment::hex_number;
-use crate::files::witness::WitnessedDisk;
 use crate::format::checksum::crc;
 use crate::format::preamble::{self, FORMAT, PREAMBLE_BYTES, Preamble};
 use crate::format::state::State;
@@ -35,12 +35,12 @@ pub(crate) struct FormerLog {
     pub(crate) replica: ReplicaId,
     /// Set if the log was discarded because its snapshot was unusable.
     pub(crate) needs_snapshot: bool,
-    pub(crate) content: Content,
+    pub(crate) content: FormerEntries,
 }
 
 /// The location of the entries of a former log.
 #[derive(Debug)]
-pub(crate) enum Content {
+pub(crate) enum FormerEntries {
     /// The repair with this number has quarantined their segments.
     Single(u64),
     /// They are the entries of any segment that match this state.
@@ -116,18 +116,18 @@ impl FormerLog {
     /// Returns whether the cause of the repair may be transient. A read error may be, but wrong
     /// bytes in a segment stay wrong. A snapshot may have been quarantined before the log was
     /// opened, for any reason.
-    pub(crate) fn may_return(&self, disk: &WitnessedDisk) -> bool {
+    pub(crate) fn may_be_transient(&self, disk: &OutageAwareDisk) -> bool {
         self.needs_snapshot || disk.has_failed()
     }
 
     fn put(&self, bytes: &mut Vec<u8>) {
         let ReplicaId { group, member } = self.replica;
-        let is_shared = matches!(self.content, Content::Shared(_));
+        let is_shared = matches!(self.content, FormerEntries::Shared(_));
         let numbers = [group.0, member.get(), self.needs_snapshot.into(), is_shared.into()];
         bytes.extend(numbers.map(u64::to_le_bytes).as_flattened());
         match &self.content {
-            Content::Single(repair) => bytes.extend(repair.to_le_bytes()),
-            Content::Shared(state) => put_part(&state.encode(), bytes),
+            FormerEntries::Single(repair) => bytes.extend(repair.to_le_bytes()),
+            FormerEntries::Shared(state) => put_part(&state.encode(), bytes),
         }
     }
 
@@ -136,8 +136,8 @@ impl FormerLog {
         let member = NodeId::new(take_number(bytes)?)?;
         let needs_snapshot = take_number(bytes)? != 0;
         let content = match take_number(bytes)? {
-            0 => Content::Single(take_number(bytes)?),
-            _ => Content::Shared(State::decode(take_part(bytes)?)?),
+            0 => FormerEntries::Single(take_number(bytes)?),
+            _ => FormerEntries::Shared(State::decode(take_part(bytes)?)?),
         };
         Some(Self { replica: ReplicaId { group, member }, needs_snapshot, content })
     }

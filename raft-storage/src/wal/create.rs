@@ -46,7 +46,7 @@ impl Wal {
     /// # Errors
     /// Returns an error if the disk fails.
     pub fn exists(dir: &Path, options: &Options) -> Result<bool, DiskError> {
-        let disk = &*options.witnessed(dir).disk;
+        let disk = &*options.outage_aware(dir).disk;
         let copies = Copies::read(disk, dir)?;
         let names = list_dir_or_empty(disk, dir)?;
         if is_deleted(&names) || set_aside::target(&names).is_some() {
@@ -73,7 +73,7 @@ impl Wal {
         if !Self::exists(dir, options)? {
             return Ok(None);
         }
-        let copies = Copies::read(&*options.witnessed(dir).disk, dir)?;
+        let copies = Copies::read(&*options.outage_aware(dir).disk, dir)?;
         Ok(Some(copies.usable(dir)?.identity))
     }
 
@@ -157,7 +157,7 @@ impl<'a> EmptyDir<'a> {
         before: State,
     ) -> Result<(Wal, Recovered), DiskError> {
         let Self { dir, identity, options, lock } = self;
-        let options = &options.witnessed(dir);
+        let options = &options.outage_aware(dir);
         let disk = &options.disk;
         let preallocator = Preallocator::new(dir, options)?;
         let founders = Arc::new(founders.clone());

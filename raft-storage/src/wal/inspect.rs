@@ -13,7 +13,7 @@ use kontiki_core::{Index, LogPosition, Membership, NodeId, SnapshotSource};
 use crate::disk::{Access, Disk, RealDisk, list_dir, list_dir_or_empty};
 use crate::error::{Damage, OpenError, SnapshotError};
 use crate::files::meta::{Copies, Copy, Meta, NAMES};
-use crate::files::witness::witnessed;
+use crate::files::outage::witnessed;
 use crate::format::sector::SECTOR_BYTES;
 use crate::format::state::State;
 use crate::repair::shared::replay::SharedReplay;

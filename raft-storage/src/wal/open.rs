@@ -7,8 +7,8 @@ use kontiki_core::GroupId;
 
 use crate::error::OpenError;
 use crate::files::meta::Copies;
+use crate::files::outage::OutageAwareDisk;
 use crate::files::store::lock_dir;
-use crate::files::witness::WitnessedDisk;
 use crate::options::{Identity, Options, Owner, StateKept};
 use crate::repair::undo::UndoFile;
 use crate::repair::{Opened, shared, single};
@@ -67,7 +67,7 @@ impl Wal {
         if !Self::exists(dir, options)? {
             return Err(OpenError::Absent { dir: dir.to_owned() });
         }
-        let disk = &WitnessedDisk::new(Arc::clone(&options.disk), dir);
+        let disk = &OutageAwareDisk::new(Arc::clone(&options.disk), dir);
         let options = &Options { disk: Arc::new(disk.clone()), ..options.clone() };
         let lock = lock_dir(disk, dir)?.ok_or_else(|| OpenError::Locked { dir: dir.to_owned() })?;
         let copies = Copies::read(disk, dir)?;
@@ -88,7 +88,7 @@ impl Wal {
         if has_earlier_repairs {
             let is_elsewhere = |group| options.state_kept == StateKept::Elsewhere || !chosen(group);
             repairs.extend(
-                wal.take_back(&|log, _| !log.needs_snapshot && is_elsewhere(log.replica.group))?,
+                wal.undo_repairs(&|log, _| !log.needs_snapshot && is_elsewhere(log.replica.group))?,
             );
         }
         let recovered = wal.report_opened(repairs, segments);

@@ -21,7 +21,7 @@ use kontiki_core::{
 use crate::error::{OpenError, SnapshotError, WalError};
 use crate::format::state::State;
 use crate::logs::single::reader;
-use crate::repair::undo::{Content, FormerLog, UndoFile};
+use crate::repair::undo::{FormerEntries, FormerLog, UndoFile};
 use crate::repair::{shared, single};
 use crate::wal::recovered::Recovered;
 use crate::wal::{Wal, Writer};
@@ -46,7 +46,7 @@ type HasState<'a> = &'a dyn Fn(&FormerLog, LogPosition) -> bool;
 /// # Errors
 /// The disk has failed.
 pub fn take_back_log(wal: &mut Wal, applied: Index) -> Result<Option<Recovered>, OpenError> {
-    let repairs = wal.take_back(&|log, snapshot| {
+    let repairs = wal.undo_repairs(&|log, snapshot| {
         log.replica.group == GroupId::ROOT && snapshot.index <= applied
     })?;
     Ok((!repairs.is_empty()).then(|| Recovered::of(wal, repairs)))
@@ -54,7 +54,10 @@ pub fn take_back_log(wal: &mut Wal, applied: Index) -> Result<Option<Recovered>,
 
 impl Wal {
     /// Undoes each repair whose former log is readable. Returns a description of each.
-    pub(super) fn take_back(&mut self, has_state: HasState<'_>) -> Result<Vec<String>, OpenError> {
+    pub(super) fn undo_repairs(
+        &mut self,
+        has_state: HasState<'_>,
+    ) -> Result<Vec<String>, OpenError> {
         let disk = &*self.store.disk;
         let mut groups: BTreeMap<GroupId, Vec<FormerLog>> = BTreeMap::new();
         for file in UndoFile::list(disk, &self.store.dir)? {
@@ -68,13 +71,13 @@ impl Wal {
             let mut round: Vec<_> = groups.values_mut().filter_map(Vec::pop).collect();
             groups.retain(|_, earlier| !earlier.is_empty());
             round.retain(|log| self.repairing(log.replica).is_some());
-            repairs.extend(self.take_back_each(&round, has_state)?);
+            repairs.extend(self.undo_each(&round, has_state)?);
         }
         Ok(repairs)
     }
 
     /// Undoes one repair for each of several groups, with one pass through the shared segments.
-    fn take_back_each(
+    fn undo_each(
         &mut self,
         logs: &[FormerLog],
         has_state: HasState<'_>,
@@ -83,8 +86,8 @@ impl Wal {
         let mut in_shared = Vec::new();
         for log in logs {
             match &log.content {
-                Content::Shared(state) => in_shared.push((log, state)),
-                Content::Single(repair) => match single::former::read(&self.store, *repair) {
+                FormerEntries::Shared(state) => in_shared.push((log, state)),
+                FormerEntries::Single(repair) => match single::former::read(&self.store, *repair) {
                     Ok((state, map)) => {
                         let base = map.range().0.prev();
                         let map = Mutex::new(map);
@@ -164,7 +167,7 @@ impl Wal {
     ) -> Result<bool, WalError> {
         let last = former.snapshot;
         let snapshots = self.files.snapshot_dirs().of(log.replica);
-        match snapshots.take_back(last) {
+        match snapshots.unquarantine(last) {
             Ok(()) => {}
             Err(SnapshotError::Missing { .. }) if has_state(log, last) => {}
             Err(SnapshotError::Disk(error)) => return Err(error.into()),

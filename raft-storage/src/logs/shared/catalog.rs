@@ -5,7 +5,7 @@
 //!   a row   0  group          u64
 //!           8  last index     u64
 //!          16  commit index   u64
-//!          24  length         u32, then the image (slot.rs). Zero: the image has not changed.
+//!          24  length         u32, then the encoding (slot.rs). Zero: the encoding has not changed.
 //! ```
 //!
 //! # Repetition
@@ -94,9 +94,9 @@ impl Catalog {
             let group = GroupId(take_number(&mut rows)?);
             let last = Index(take_number(&mut rows)?);
             let commit = Index(take_number(&mut rows)?);
-            let image = take_part(&mut rows)?;
-            if !image.is_empty() {
-                self.slots.insert(group, Slot::decode(image)?);
+            let encoded = take_part(&mut rows)?;
+            if !encoded.is_empty() {
+                self.slots.insert(group, Slot::decode(encoded)?);
             }
             let slot = self.slots.get_mut(&group)?;
             if last < slot.last.index || last.max(commit).0 > NUMBER_MAX {
@@ -113,5 +113,5 @@ impl Catalog {
 /// Encodes a row for a reader that knows the state before batch `first`.
 fn put_row(group: GroupId, slot: &Slot, first: u64, rows: &mut Vec<u8>) {
     rows.extend([group.0, slot.last.index.0, slot.commit.0].map(u64::to_le_bytes).as_flattened());
-    put_part(if slot.changed >= first { &slot.image } else { &[] }, rows);
+    put_part(if slot.changed >= first { &slot.encoded } else { &[] }, rows);
 }

@@ -26,7 +26,7 @@ pub(crate) const BATCH_BYTES: u64 = 4 << 20;
 
 /// The files that stay while repairs are incomplete, so that a later start can undo them.
 #[derive(Debug, Default)]
-pub(crate) struct Kept {
+pub(crate) struct KeptForUndo {
     /// The newest segment that may have entries which a repair has removed from their log.
     pub(crate) last_segment: u64,
     /// The replicas that are being repaired, with their targets.
@@ -110,19 +110,19 @@ impl SharedLog {
         let mut victims: Vec<_> =
             candidates.map(|(origin, it)| (it.live_bytes, it.segment.bytes(), origin)).collect();
         victims.sort_by_key(|(live_bytes, bytes, _)| live_bytes * 1024 / bytes.max(&1));
-        let mut runs = Vec::new();
+        let mut reads = Vec::new();
         for (live_bytes, bytes, origin) in victims {
             if budget == 0 || excess == 0 {
                 break;
             }
-            runs.push(index.take_live(origin, &mut budget));
+            reads.push(index.take_live(origin, &mut budget));
             excess = excess.saturating_sub(bytes - live_bytes);
         }
         drop(index);
-        for run in &runs {
-            run.read(|replica, entry| self.pending.entry(replica, &entry))?;
+        for read in &reads {
+            read.read(|replica, entry| self.pending.entry(replica, &entry))?;
         }
-        Ok(runs.iter().any(|run| !run.entries.is_empty()))
+        Ok(reads.iter().any(|read| !read.entries.is_empty()))
     }
 }
 

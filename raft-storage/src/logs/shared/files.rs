@@ -143,8 +143,8 @@ impl LogReader for GroupReader {
         bytes_max: usize,
         entries: &mut Vec<Entry>,
     ) -> Result<(), WalError> {
-        let runs = self.files.index().locate(self.replica, first, last, bytes_max)?;
-        runs.iter().try_for_each(|run| run.read(|_, entry| entries.push(entry)))
+        let reads = self.files.index().locate(self.replica, first, last, bytes_max)?;
+        reads.iter().try_for_each(|read| read.read(|_, entry| entries.push(entry)))
     }
 }
 

@@ -50,6 +50,7 @@ pub(crate) struct EntryIndex {
     tombstones: BTreeMap<GroupId, u16>,
 }
 
+/// The locations of the entries of one replica after `base`.
 #[derive(Debug)]
 struct Log {
     member: NodeId,
@@ -70,6 +71,7 @@ pub(crate) struct Space {
     has_unused: bool,
 }
 
+/// The live part of one segment, by which garbage collection chooses its victims.
 #[derive(Debug)]
 pub(crate) struct Usage {
     pub(crate) segment: Arc<Segment>,
@@ -172,7 +174,7 @@ impl EntryIndex {
         if skipped >= log.locations.len() as u64 {
             return Err(absent(log.base, log.locations.len()));
         }
-        let mut runs: Vec<SegmentRead> = Vec::new();
+        let mut reads: Vec<SegmentRead> = Vec::new();
         let locations = log.locations.range(skipped as usize..);
         for (index, location) in (first.0..=last.max(first).0).map(Index).zip(locations) {
             let size = Entry::OVERHEAD_BYTES + location.payload_bytes as usize;
@@ -183,14 +185,14 @@ impl EntryIndex {
             let found = self.space.segments.range(..=location.address).next_back();
             let (origin, Usage { segment, .. }) = found.expect("a live entry has a segment");
             let entry = (replica, index, location.address - origin);
-            match runs.last_mut().filter(|run| run.segment.number == segment.number) {
-                Some(run) => run.entries.push(entry),
+            match reads.last_mut().filter(|read| read.segment.number == segment.number) {
+                Some(read) => read.entries.push(entry),
                 None => {
-                    runs.push(SegmentRead { segment: Arc::clone(segment), entries: vec![entry] })
+                    reads.push(SegmentRead { segment: Arc::clone(segment), entries: vec![entry] })
                 }
             }
         }
-        Ok(runs)
+        Ok(reads)
     }
 
     /// Returns live entries of the segment at `origin`, until they have used up `bytes_left`. The

@@ -111,7 +111,7 @@ fn put(kind: u32, numbers: [u64; 4], payload: &[u8], sectors: &mut Sectors) -> u
     bytes[16..].copy_from_slice(numbers.map(u64::to_le_bytes).as_flattened());
     let check = crc(&bytes[4..]);
     bytes[..4].copy_from_slice(&check.to_le_bytes());
-    sectors.point_here();
+    sectors.mark_record_start();
     sectors.put(&bytes);
     sectors.put(payload);
     length

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!    0  tombstone   u64: the removed member of the highest generation, or 0
-//!    8  member      u64: the replica on this host, or 0. Without one, the image ends here.
+//!    8  member      u64: the replica on this host, or 0. Without one, the encoding ends here.
 //!   16  three parts, each after its length as u32:
 //!         `Founding::encode`; empty for the root
 //!         the state of the log; see format/state/encoding.rs
@@ -19,7 +19,7 @@ use kontiki_core::{
     SavedReplica, Write,
 };
 
-use crate::format::frame::{NUMBER_MAX, Promise, is_within_limit};
+use crate::format::frame::{NUMBER_MAX, TermAndVote, is_within_limit};
 use crate::format::state::{State, Step};
 
 /// The decoded state of a group.
@@ -43,37 +43,37 @@ pub(crate) struct Replica {
 /// [`Group`].
 #[derive(Clone, Debug)]
 pub(crate) struct Slot {
-    pub(super) image: Arc<[u8]>,
+    pub(super) encoded: Arc<[u8]>,
     pub(crate) tombstone: Option<NodeId>,
     pub(crate) member: Option<NodeId>,
-    promise: Promise,
+    term_and_vote: TermAndVote,
     pub(crate) last: LogPosition,
     pub(crate) commit: Index,
     /// The last batch that changed the state.
     pub(super) touched: u64,
-    /// The last batch that changed the image.
+    /// The last batch that changed the encoding.
     pub(super) changed: u64,
 }
 
 impl Slot {
     /// Returns the slot of a group that was changed in `batch`.
     pub(crate) fn new(group: &Group, batch: u64) -> Self {
-        Self::with_image(group, group.encode().into(), batch)
+        Self::with_encoding(group, group.encode().into(), batch)
     }
 
-    /// Returns `None` if the image is malformed.
-    pub(super) fn decode(image: &[u8]) -> Option<Self> {
-        Some(Self::with_image(&Group::decode(image)?, image.into(), 0))
+    /// Returns `None` if the encoding is malformed.
+    pub(super) fn decode(encoded: &[u8]) -> Option<Self> {
+        Some(Self::with_encoding(&Group::decode(encoded)?, encoded.into(), 0))
     }
 
-    fn with_image(group: &Group, image: Arc<[u8]>, batch: u64) -> Self {
+    fn with_encoding(group: &Group, encoded: Arc<[u8]>, batch: u64) -> Self {
         let state = group.replica.as_ref().map(|replica| &replica.state);
         let hard_state = state.map(|state| state.hard_state).unwrap_or_default();
         Self {
-            image,
+            encoded,
             tombstone: group.tombstone,
             member: group.replica.as_ref().map(|replica| replica.member),
-            promise: Promise::of(&hard_state),
+            term_and_vote: TermAndVote::of(&hard_state),
             last: state.map_or(LogPosition::ZERO, |state| state.log.last()),
             commit: hard_state.commit,
             touched: batch,
@@ -82,7 +82,7 @@ impl Slot {
     }
 
     pub(crate) fn group(&self) -> Group {
-        let mut group = Group::decode(&self.image).expect("the image of a slot is valid");
+        let mut group = Group::decode(&self.encoded).expect("the image of a slot is valid");
         if let Some(replica) = &mut group.replica {
             let log = &mut replica.state.log;
             log.push(log.last_index().next(), self.last.index, self.last.term);
@@ -102,7 +102,7 @@ impl Slot {
         let mut last = self.last;
         let is_plain = write.snapshot.is_none()
             && write.truncate.is_none_or(|kept| kept >= last.index)
-            && write.hard_state.is_none_or(|it| Promise::of(&it) == self.promise)
+            && write.hard_state.is_none_or(|it| TermAndVote::of(&it) == self.term_and_vote)
             && write.entries.iter().all(|entry| {
                 last.index = last.index.next();
                 entry.position() == last && !matches!(entry.payload, Payload::Membership(_))

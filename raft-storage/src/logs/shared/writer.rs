@@ -12,7 +12,7 @@ use crate::format::sector::{DATA_BYTES, SECTOR_BYTES, Sectors};
 use crate::format::state::State;
 use crate::logs::shared::catalog::{Catalog, Slots};
 use crate::logs::shared::catalog_file::{self, Checkpoint};
-use crate::logs::shared::collect::Kept;
+use crate::logs::shared::collect::KeptForUndo;
 use crate::logs::shared::files::GroupFiles;
 use crate::logs::shared::index::Location;
 use crate::logs::shared::record::Record;
@@ -30,7 +30,7 @@ pub(crate) struct SharedLog {
     catalog_bytes: u64,
     /// The groups that were repaired when the log was opened.
     pub(crate) damaged: Vec<GroupId>,
-    pub(crate) kept: Kept,
+    pub(crate) kept: KeptForUndo,
     pub(super) pending: PendingBatch,
 }
 
@@ -93,7 +93,7 @@ impl SharedLog {
             generation,
             catalog_bytes: 0,
             damaged: Vec::new(),
-            kept: Kept::default(),
+            kept: KeptForUndo::default(),
             pending,
         }
     }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use kontiki_core::{Entry, HardState, LogPosition, NodeId, Payload, SnapshotMark, Write, run};
 
 use crate::format::checksum::link;
-use crate::format::frame::{Commit, Frame, Kind, Promise, encode_mark, is_within_limit};
+use crate::format::frame::{Commit, Frame, Kind, TermAndVote, encode_mark, is_within_limit};
 use crate::format::sector::{Salt, Sectors};
 use crate::format::state::{State, Step};
 
@@ -146,8 +146,8 @@ impl Batch {
 
     /// Ends the batch with a commit frame. Without this frame, replay ignores the whole batch.
     fn commit(&mut self, state: &mut State) {
-        let promise = Promise::of(&state.hard_state);
-        let commit = Commit::linked(state.batch + 1, promise, self.frames, self.chain);
+        let term_and_vote = TermAndVote::of(&state.hard_state);
+        let commit = Commit::linked(state.batch + 1, term_and_vote, self.frames, self.chain);
         self.frame(Kind::Commit, state.log.last(), &commit.encode());
         self.sectors.pad();
         (state.batch, state.chain) = (commit.batch, commit.chain);

@@ -39,7 +39,7 @@ pub(crate) struct Map {
 
 /// The entries from one anchor to the next, which are contiguous in one segment.
 #[derive(Clone, Debug)]
-pub(crate) struct Run {
+pub(crate) struct EntrySpan {
     pub(crate) segment: Arc<Segment>,
     /// The stream offset of the anchor.
     pub(crate) stream_offset: u64,
@@ -134,7 +134,7 @@ impl Map {
     }
 
     /// Returns the span that contains `index`.
-    pub(crate) fn run(&self, index: Index) -> Option<Run> {
+    pub(crate) fn span(&self, index: Index) -> Option<EntrySpan> {
         if index <= self.base || index > self.last {
             return None;
         }
@@ -142,7 +142,7 @@ impl Map {
         let anchor = self.anchors.get(after.checked_sub(1)?)?;
         let last = self.anchors.get(after).map_or(self.last, |next| next.first.prev());
         let segment = Arc::clone(self.segments.get(&anchor.segment)?);
-        Some(Run {
+        Some(EntrySpan {
             segment,
             stream_offset: anchor.stream_offset,
             last,

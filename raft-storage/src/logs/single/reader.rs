@@ -11,7 +11,7 @@ use crate::error::{Damage, WalError};
 use crate::files::segment::Segment;
 use crate::files::stream::{Stop, Stream};
 use crate::format::frame::Kind;
-use crate::logs::single::map::{Map, Run, lock};
+use crate::logs::single::map::{EntrySpan, Map, lock};
 
 /// The state of one call to [`read`].
 struct Read<'a> {
@@ -45,15 +45,15 @@ pub(crate) fn read(
     };
     let mut truncations = None;
     while read.is_incomplete() {
-        let run = lock(map).run(read.next);
-        let Some(run) = run else {
+        let span = lock(map).span(read.next);
+        let Some(span) = span else {
             // The end of the log is an error only if no entry was read.
             return if read.next == first { missing_entry(map, first) } else { Ok(()) };
         };
-        if *truncations.get_or_insert(run.truncations) != run.truncations {
+        if *truncations.get_or_insert(span.truncations) != span.truncations {
             return Ok(());
         }
-        read.read_run(&run)?;
+        read.read_span(&span)?;
     }
     Ok(())
 }
@@ -71,16 +71,16 @@ impl Read<'_> {
     }
 
     /// Reads the requested entries of a span.
-    fn read_run(&mut self, run: &Run) -> Result<(), WalError> {
-        let mut stream = Stream::new(&run.segment, run.stream_offset);
-        let last = self.last.min(run.last);
+    fn read_span(&mut self, span: &EntrySpan) -> Result<(), WalError> {
+        let mut stream = Stream::new(&span.segment, span.stream_offset);
+        let last = self.last.min(span.last);
         while self.next <= last {
-            if !self.frame(&mut stream, last).map_err(|stop| self.failure(&run.segment, stop))? {
+            if !self.frame(&mut stream, last).map_err(|stop| self.failure(&span.segment, stop))? {
                 self.bytes_left = 0;
                 break;
             }
         }
-        self.deliver(&run.segment)
+        self.deliver(&span.segment)
     }
 
     /// Reads one frame, up to the entry `last`. Returns `false` if an entry exceeds the size limit.
@@ -102,7 +102,7 @@ impl Read<'_> {
                 return Err(Stop::Bad { offset, reason: "the preceding entry is missing" });
             }
             Kind::EmptyEntry | Kind::CommandEntry | Kind::MembershipEntry => {
-                if !self.has_room(frame.payload_bytes as usize) {
+                if !self.fits(frame.payload_bytes as usize) {
                     return Ok(false);
                 }
                 let payloads = &mut self.payloads;
@@ -119,7 +119,7 @@ impl Read<'_> {
                     if index < self.next {
                         continue;
                     }
-                    if !self.has_room(length) {
+                    if !self.fits(length) {
                         return Ok(false);
                     }
                     self.payloads.extend_from_slice(&commands[end - length..end]);
@@ -134,7 +134,7 @@ impl Read<'_> {
         Ok(true)
     }
 
-    fn has_room(&self, payload_bytes: usize) -> bool {
+    fn fits(&self, payload_bytes: usize) -> bool {
         Entry::OVERHEAD_BYTES + payload_bytes <= self.bytes_left || self.next == self.first
     }
 

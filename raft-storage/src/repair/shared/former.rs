@@ -16,7 +16,7 @@ use crate::logs::shared::segments;
 use crate::logs::shared::writer::SharedLog;
 use crate::repair::shared::replay::{Logs, is_live};
 use crate::repair::shared::scan::{IntactRecord, Scan};
-use crate::repair::undo::{Content, FormerLog, UndoFile};
+use crate::repair::undo::{FormerEntries, FormerLog, UndoFile};
 
 impl SharedLog {
     /// Keeps the segments that the undo files need, until each replica has reached its repair target.
@@ -46,7 +46,8 @@ impl SharedLog {
         state: State,
     ) -> Result<(), DiskError> {
         let last = state.log.last();
-        let log = FormerLog { replica, needs_snapshot: true, content: Content::Shared(state) };
+        let log =
+            FormerLog { replica, needs_snapshot: true, content: FormerEntries::Shared(state) };
         let Store { disk, dir, meta, segment, .. } = store;
         let file =
             UndoFile::write(&**disk, dir, meta.identity.incarnation, segment.number, &[log])?;

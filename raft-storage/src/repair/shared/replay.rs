@@ -99,8 +99,8 @@ impl SharedReplay {
         for number in numbers {
             older.extend(segments::open(disk, dir, identity, number, access)?);
         }
-        let room = older.iter().chain(&newest).map(|it| it.bytes() / HEADER_BYTES as u64).sum();
-        let logs = replay.create_logs(room).ok_or_else(|| {
+        let capacity = older.iter().chain(&newest).map(|it| it.bytes() / HEADER_BYTES as u64).sum();
+        let logs = replay.create_logs(capacity).ok_or_else(|| {
             let reason = "the logs of the groups have far more entries than the segments can hold";
             OpenError::VoteLost(Damage::new(dir.join(catalog_file::NAMES[0]), 0, reason))
         })?;
@@ -203,8 +203,8 @@ impl SharedReplay {
 
     /// Adds every log to the index, without locations. Returns `None` if the logs have too many
     /// entries for segments that can hold `capacity` entries.
-    fn create_logs(&mut self, room: u64) -> Option<Logs> {
-        let mut left = room + LOST_ENTRIES_MAX;
+    fn create_logs(&mut self, capacity: u64) -> Option<Logs> {
+        let mut left = capacity + LOST_ENTRIES_MAX;
         let mut logs = Logs::new();
         for (&group, slot) in &self.catalog.slots {
             if let Some(member) = slot.tombstone {

@@ -10,7 +10,7 @@ use crate::disk::{Access, Disk, DiskError};
 use crate::files::meta::Meta;
 use crate::files::segment::{Header, HeaderError, Segment, number_in};
 use crate::files::stream::{Stop, Stream};
-use crate::format::frame::{COMMIT_BYTES, Commit, Kind, Promise};
+use crate::format::frame::{COMMIT_BYTES, Commit, Kind, TermAndVote};
 use crate::format::sector::{DATA_BYTES, SECTOR_BYTES, Salt, SectorState, stamp_of};
 use crate::format::state::{State, Step};
 use crate::repair::single::replay::{Failure, Replay, read_steps};
@@ -20,7 +20,7 @@ use crate::repair::tail::ReplayedSegment;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct LogEnd {
     /// The newest term and vote.
-    pub(crate) promise: Promise,
+    pub(crate) term_and_vote: TermAndVote,
     /// The last entry.
     pub(crate) last: LogPosition,
     /// The last entry of the newest snapshot known to be marked.
@@ -33,7 +33,7 @@ impl LogEnd {
     /// Returns the end of an undamaged log.
     pub(crate) fn of(state: &State) -> Self {
         Self {
-            promise: Promise::of(&state.hard_state),
+            term_and_vote: TermAndVote::of(&state.hard_state),
             last: state.log.last(),
             snapshot: state.snapshot,
             keep: state.log.last_index(),
@@ -136,7 +136,7 @@ fn scan_newest_segment(
         _ => state.hard_state.commit.max(state.snapshot.index).min(state.log.last_index()),
     };
     Ok(Some(LogEnd {
-        promise: newest.commit.promise,
+        term_and_vote: newest.commit.term_and_vote,
         last: newest.last,
         snapshot: scan.snapshot,
         keep: kept,

@@ -7,8 +7,8 @@
 //!                       overwrite everything after the intact batches with zeros.
 //!             Restart:  quarantine all segments; create a new one that starts after the
 //!                       snapshot, or empty.
-//!   complete  Write the promise and the snapshot mark to the log, and remove the repair from the
-//!             meta file.
+//!   complete  Write the term, the vote and the snapshot mark to the log, and remove the repair
+//!             from the meta file.
 //! ```
 //!
 //! Every step is idempotent, so an interrupted repair is simply executed again.
@@ -97,7 +97,7 @@ pub(crate) fn plan(
         meta.repair_target.map_or(ending.last, |repair_target| repair_target.last.max(ending.last));
     let description = describe(&damage, kind, repair_target, snapshot.as_ref().map(|it| it.last));
     meta.repair_target = Some(RepairTarget { last: repair_target });
-    meta.repair = Some(Repair { number, kind, promise: ending.promise, snapshot });
+    meta.repair = Some(Repair { number, kind, term_and_vote: ending.term_and_vote, snapshot });
     Ok(vec![description])
 }
 
@@ -297,7 +297,8 @@ fn restart(
         before.memberships = vec![members];
     }
     let commit = before.snapshot.index;
-    before.hard_state = HardState { term: repair.promise.term, vote: repair.promise.vote, commit };
+    before.hard_state =
+        HardState { term: repair.term_and_vote.term, vote: repair.term_and_vote.vote, commit };
     let space =
         Preallocator::new(dir, options)?.take(header_bytes(&before), options.first_bytes())?;
     let header = Header { identity: meta.first_identity(), number, bytes: space.bytes, before };
@@ -319,7 +320,8 @@ impl SingleLog {
         let RepairKind::Truncate { keep, .. } = repair.kind else { return Ok(()) };
         let old = self.state.hard_state;
         // Keep the old commit index. A later one may refer to entries that this log does not have.
-        let hard_state = HardState { term: repair.promise.term, vote: repair.promise.vote, ..old };
+        let hard_state =
+            HardState { term: repair.term_and_vote.term, vote: repair.term_and_vote.vote, ..old };
         // The first available entry may be later than the base in the log's state.
         let base = lock(&self.map).range().0.prev();
         let base = self.state.log.term_at(base).map(|term| LogPosition { term, index: base });

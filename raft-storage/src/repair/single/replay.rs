@@ -41,7 +41,7 @@ use crate::files::segment::{Header, HeaderError, Segment, number_in};
 use crate::files::stream::{Stop, Stream};
 use crate::format::checksum::link;
 use crate::format::frame::{
-    COMMIT_BYTES, Commit, Frame, Kind, Promise, VOTE_BYTES, decode_mark, u64_at,
+    COMMIT_BYTES, Commit, Frame, Kind, TermAndVote, VOTE_BYTES, decode_mark, u64_at,
 };
 use crate::format::preamble::FORMAT;
 use crate::format::sector::{DATA_BYTES, SECTOR_BYTES, Salt, SectorState, stamp_of};
@@ -194,7 +194,7 @@ impl<'a> Replay<'a> {
             let (frame, check) = stream.frame()?;
             if frame.kind == Kind::Commit {
                 let commit = Commit::decode(&stream.fixed::<COMMIT_BYTES>(&frame)?);
-                if commit != Commit::linked(number, commit.promise, frames, chain) {
+                if commit != Commit::linked(number, commit.term_and_vote, frames, chain) {
                     let reason = "the commit record does not match the preceding records";
                     return Err(Stop::Bad { offset, reason });
                 }
@@ -222,7 +222,7 @@ impl<'a> Replay<'a> {
             }
         }
         if self.state.log.last() != frame.position
-            || Promise::of(&self.state.hard_state) != commit.promise
+            || TermAndVote::of(&self.state.hard_state) != commit.term_and_vote
         {
             return Err(Stop::Bad { offset, reason });
         }

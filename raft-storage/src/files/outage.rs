@@ -21,34 +21,36 @@ use crate::options::Options;
 /// Returns a disk that tells bad sectors from an outage, by control reads of the meta files of the
 /// log in `dir`.
 pub fn witnessed(disk: Arc<dyn Disk>, dir: &Path) -> Arc<dyn Disk> {
-    Arc::new(WitnessedDisk::new(disk, dir))
+    Arc::new(OutageAwareDisk::new(disk, dir))
 }
 
 impl Options {
     /// Returns these options with a disk that tells bad sectors from an outage.
-    pub(crate) fn witnessed(&self, dir: &Path) -> Self {
+    pub(crate) fn outage_aware(&self, dir: &Path) -> Self {
         Self { disk: witnessed(Arc::clone(&self.disk), dir), ..self.clone() }
     }
 }
 
+/// The error of a read whose control read has failed too.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}; the disk fails other reads too, so keep the files, and start again when it works")]
 struct Outage(io::Error);
 
+/// A disk that follows each `EIO` of a read with a control read.
 #[derive(Clone, Debug)]
-pub(crate) struct WitnessedDisk {
+pub(crate) struct OutageAwareDisk {
     disk: Arc<dyn Disk>,
     dir: Arc<Path>,
     has_failed: Arc<AtomicBool>,
 }
 
 #[derive(Debug)]
-struct WitnessedFile {
+struct OutageAwareFile {
     file: Arc<dyn DiskFile>,
-    disk: WitnessedDisk,
+    disk: OutageAwareDisk,
 }
 
-impl WitnessedDisk {
+impl OutageAwareDisk {
     pub(crate) fn new(disk: Arc<dyn Disk>, dir: &Path) -> Self {
         Self { disk, dir: dir.into(), has_failed: Arc::default() }
     }
@@ -76,11 +78,11 @@ impl WitnessedDisk {
     }
 
     fn wrap(&self, file: Arc<dyn DiskFile>) -> Arc<dyn DiskFile> {
-        Arc::new(WitnessedFile { file, disk: self.clone() })
+        Arc::new(OutageAwareFile { file, disk: self.clone() })
     }
 }
 
-impl Disk for WitnessedDisk {
+impl Disk for OutageAwareDisk {
     fn open(&self, path: &Path, access: Access) -> io::Result<Arc<dyn DiskFile>> {
         Ok(self.wrap(self.disk.open(path, access)?))
     }
@@ -126,7 +128,7 @@ impl Disk for WitnessedDisk {
     }
 }
 
-impl DiskFile for WitnessedFile {
+impl DiskFile for OutageAwareFile {
     fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<usize> {
         self.disk.read(|| self.file.read_at(buffer, offset))
     }
