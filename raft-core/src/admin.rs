@@ -50,7 +50,7 @@ impl Node {
         // Allow one timeout for each of the two phases of a change, and as much again to notice
         // that the leader has failed. Slow disks get longer.
         let usual = self.pace.usual(&self.config).max(self.commit_pace.usual(&self.config));
-        let step = crate::pace::patience(usual, &self.config);
+        let step = crate::pace::step_timeout(usual, &self.config);
         let unknown_at = self.now.0 + (self.config.election_timeout + step) * 2;
         self.proposals.on_forwarded(Requests::one(request), unknown_at);
         let request = Requests::one(request).shifted(self.forwarded_id_offset()).first;

@@ -14,16 +14,16 @@ use crate::{Config, Index, Instant};
 
 /// Returns the duration from which a round counts as long. A node that is behind also declines the
 /// leadership at this interval, and delays its early elections by this time.
-pub(crate) fn patience(config: &Config) -> Duration {
+pub(crate) fn lag_limit(config: &Config) -> Duration {
     config.election_timeout / 4
 }
 
 /// The current round. There is none while all entries are applied.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Backlog(Option<Round>);
+pub(crate) struct Backlog(Option<ApplyRound>);
 
 #[derive(Clone, Copy, Debug)]
-struct Round {
+struct ApplyRound {
     target: Index,
     began: Instant,
     follows_long_one: bool,
@@ -32,7 +32,7 @@ struct Round {
 impl Backlog {
     /// Notes that the state machine was given the entries up to `last`.
     pub(crate) fn on_requested(&mut self, last: Index, now: Instant) {
-        self.0.get_or_insert(Round { target: last, began: now, follows_long_one: false });
+        self.0.get_or_insert(ApplyRound { target: last, began: now, follows_long_one: false });
     }
 
     /// Notes that the state machine has applied the entries up to `applied`. It was given those up
@@ -46,8 +46,8 @@ impl Backlog {
     ) {
         let Some(ended) = self.0.take_if(|round| round.target <= applied) else { return };
         if applied < requested {
-            let follows_long_one = now.since(ended.began) >= patience(config);
-            self.0 = Some(Round { target: requested, began: now, follows_long_one });
+            let follows_long_one = now.since(ended.began) >= lag_limit(config);
+            self.0 = Some(ApplyRound { target: requested, began: now, follows_long_one });
         }
     }
 
@@ -57,8 +57,8 @@ impl Backlog {
 
     /// Returns the time from which the node is behind, unless it applies further entries.
     pub(crate) fn behind_from(&self, config: &Config) -> Option<Instant> {
-        let Round { began, follows_long_one, .. } = self.0?;
-        Some(if follows_long_one { began } else { began + patience(config) })
+        let ApplyRound { began, follows_long_one, .. } = self.0?;
+        Some(if follows_long_one { began } else { began + lag_limit(config) })
     }
 }
 

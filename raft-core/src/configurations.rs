@@ -51,7 +51,7 @@ impl Configurations {
     }
 
     /// Returns whether any configuration has the member with this disk.
-    pub(crate) fn name_disk(&self, id: NodeId, disk: Option<Incarnation>) -> bool {
+    pub(crate) fn has_member_with_disk(&self, id: NodeId, disk: Option<Incarnation>) -> bool {
         self.0
             .iter()
             .filter_map(|(_, group)| group.member(id))

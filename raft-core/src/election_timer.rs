@@ -58,7 +58,9 @@ pub(crate) struct ElectionTimer {
     election_at: Instant,
     /// The number of elections that may still start early.
     early_elections: u8,
+    /// The failure detector for the leader.
     pauses: Pauses,
+    /// The back-off after this node's last vote.
     ballot: Ballot,
     /// The number of times that this node has resigned because it could not commit, and the last time.
     resigned: Option<(u32, Instant)>,
@@ -76,12 +78,14 @@ pub(crate) enum Input {
     Vouched(Instant),
     /// The leader has been silent for too long since this time.
     LeaderSilent(NodeId, Instant),
+    /// The leader has timed out, or its process has ended.
     LeaderLost,
     /// The node starts, changes its role, or grants a vote.
     Reset,
     OnlyVoter,
+    /// The group expects an election, and this voter has the highest priority.
     PreferredVoter,
-    NewerTerm(Previously),
+    NewerTerm(PreviousRole),
     /// A voter has refused this node its vote or its pre-vote.
     Refused,
     /// This pre-candidate has refused another one, whose log is less up to date.
@@ -105,7 +109,7 @@ pub(crate) enum Input {
 
 /// The role of a node before it learned of a newer term. `Waiting` is any node without a leader.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum Previously {
+pub(crate) enum PreviousRole {
     Leading,
     Following,
     Waiting,
@@ -113,7 +117,7 @@ pub(crate) enum Previously {
 
 /// The parts of the node's state that the timer reads when it handles an input.
 #[derive(Clone, Copy)]
-pub(crate) struct Situation<'a> {
+pub(crate) struct TimerContext<'a> {
     pub(crate) now: Instant,
     pub(crate) config: &'a Config,
     pub(crate) backlog: &'a Backlog,
@@ -161,8 +165,8 @@ impl ElectionTimer {
     }
 
     #[inline(always)] // Each caller passes one kind of input, so one branch remains.
-    pub(crate) fn handle(&mut self, input: Input, situation: Situation) {
-        let Situation { now, config, .. } = situation;
+    pub(crate) fn handle(&mut self, input: Input, context: TimerContext) {
+        let TimerContext { now, config, .. } = context;
         match input {
             Input::Message(from) => self.pauses.on_message(from, now, config),
             Input::LeaderHeard(pause) => {
@@ -176,38 +180,38 @@ impl ElectionTimer {
             Input::Vouched(at) => self.delay_until(at + config.election_timeout),
             Input::LeaderSilent(leader, since) => self.pauses.on_silent(leader, since),
             Input::LeaderLost | Input::RivalBehind if self.is_on_probation(now, config) => {}
-            Input::NewerTerm(Previously::Following) | Input::PreferredVoter
+            Input::NewerTerm(PreviousRole::Following) | Input::PreferredVoter
                 if self.is_on_probation(now, config) =>
             {
-                self.reset(situation)
+                self.reset(context)
             }
             Input::LeaderLost | Input::RivalBehind => {
                 self.early_elections = EARLY_ELECTIONS_MAX;
-                self.hurry(situation);
+                self.start_early_election(context);
             }
-            Input::Reset => self.reset(situation),
+            Input::Reset => self.reset(context),
             Input::OnlyVoter => self.election_at = now,
             Input::PreferredVoter => {
                 // A voter that has started a moment later still rejects the request, because of its
                 // lease promise. The early elections are the retries.
                 self.early_elections = EARLY_ELECTIONS_MAX;
-                self.election_at = situation.promised_until.max(now);
+                self.election_at = context.promised_until.max(now);
             }
-            Input::NewerTerm(previously) => self.on_newer_term(previously, situation),
+            Input::NewerTerm(previous_role) => self.on_newer_term(previous_role, context),
             // The other pre-candidate does not know of the lease, and may have used up its early
             // elections. Wait for its random timeout.
-            Input::RivalEarly if situation.backlog.is_behind(now, config) => {
+            Input::RivalEarly if context.backlog.is_behind(now, config) => {
                 self.delay_until(now + config.election_timeout * 2 + config.heartbeat_interval);
             }
             Input::RivalEarly => {}
-            Input::Refused => self.hurry(situation),
+            Input::Refused => self.start_early_election(context),
             Input::PreVoteGranted => {
-                if let Some(at) = self.take_early_election(situation) {
+                if let Some(at) = self.take_early_election(context) {
                     self.delay_until(at);
                 }
             }
             Input::Withdrawn => {
-                self.election_at = self.take_early_election(situation).unwrap_or(self.election_at);
+                self.election_at = self.take_early_election(context).unwrap_or(self.election_at);
             }
             Input::VoteCast(write) => self.ballot.on_vote(write),
             Input::Persisted(ticket, usual) => self.ballot.on_persisted(ticket, usual, now, config),
@@ -216,55 +220,55 @@ impl ElectionTimer {
                 self.resigned = Some((self.resignations().saturating_add(1), now));
                 self.early_elections = 0;
             }
-            Input::Expired => self.postpone(situation),
+            Input::Expired => self.postpone(context),
         }
     }
 
-    fn reset(&mut self, situation: Situation) {
-        self.election_at = situation.random_timeout(self.jitter());
+    fn reset(&mut self, context: TimerContext) {
+        self.election_at = context.random_timeout(self.jitter());
     }
 
     fn delay_until(&mut self, at: Instant) {
         self.election_at = self.election_at.max(at);
     }
 
-    fn on_newer_term(&mut self, previously: Previously, situation: Situation) {
+    fn on_newer_term(&mut self, previous_role: PreviousRole, context: TimerContext) {
         let jitter = self.jitter();
-        match previously {
-            Previously::Leading => self.election_at = situation.random_timeout(jitter),
+        match previous_role {
+            PreviousRole::Leading => self.election_at = context.random_timeout(jitter),
             // The timers of all followers count from the same heartbeat.
-            Previously::Following => {
+            PreviousRole::Following => {
                 self.early_elections = EARLY_ELECTIONS_MAX;
-                self.election_at = situation.soon_after(self.election_at, jitter);
+                self.election_at = context.soon_after(self.election_at, jitter);
             }
             // Raft §5.2: only a message from the leader or a granted vote resets the timer.
-            Previously::Waiting => {}
+            PreviousRole::Waiting => {}
         }
     }
 
     /// Starts an early election, unless the timer is about to expire anyway.
-    fn hurry(&mut self, situation: Situation) {
-        if self.election_at > situation.now + situation.config.heartbeat_interval
-            && let Some(at) = self.take_early_election(situation)
+    fn start_early_election(&mut self, context: TimerContext) {
+        if self.election_at > context.now + context.config.heartbeat_interval
+            && let Some(at) = self.take_early_election(context)
         {
             self.election_at = at;
         }
     }
 
-    fn take_early_election(&mut self, situation: Situation) -> Option<Instant> {
+    fn take_early_election(&mut self, context: TimerContext) -> Option<Instant> {
         self.early_elections = self.early_elections.checked_sub(1)?;
-        Some(situation.soon_after(situation.now, self.jitter()))
+        Some(context.soon_after(context.now, self.jitter()))
     }
 
     /// Sets the expired timer again, if a lease or another election needs more time.
-    fn postpone(&mut self, situation: Situation) {
-        let Situation { now, config, promised_until, .. } = situation;
+    fn postpone(&mut self, context: TimerContext) {
+        let TimerContext { now, config, promised_until, .. } = context;
         let doublings = self.resignations().saturating_sub(1).min(SIT_OUT_DOUBLINGS_MAX);
         let sits_out_until =
             self.after_resignation(config.election_timeout * (SIT_OUT_TIMEOUTS << doublings));
         let until = self.ballot.ends_at(config).max(sits_out_until);
         if now < promised_until || self.ballot.is_syncing() {
-            self.reset(situation);
+            self.reset(context);
         } else if now < until {
             let spread = until.since(now).min(config.election_timeout);
             self.election_at = until + self.jitter().up_to(spread);
@@ -276,15 +280,18 @@ impl ElectionTimer {
     }
 }
 
-impl Situation<'_> {
+impl TimerContext<'_> {
     /// Returns the time of an early election after a leader was lost at `loss`.
     ///
     /// The other nodes notice the loss at nearly the same time, so one of them should win before the
     /// next one starts: elections take much less than a heartbeat interval.
     fn soon_after(&self, loss: Instant, jitter: Jitter) -> Instant {
         let Self { now, config, backlog, promised_until } = *self;
-        let delay =
-            if backlog.is_behind(now, config) { backlog::patience(config) } else { Duration::ZERO };
+        let delay = if backlog.is_behind(now, config) {
+            backlog::lag_limit(config)
+        } else {
+            Duration::ZERO
+        };
         let shortest = config.heartbeat_interval / 10;
         promised_until.max(loss) + delay + shortest + jitter.up_to(shortest * 2)
     }
@@ -316,11 +323,15 @@ mod tests {
         let config = &Config::new(NodeId::new(1).expect("not zero"));
         let now = Instant(0) + config.election_timeout;
         let wait = |backlog| {
-            let situation =
-                Situation { now, config, backlog, promised_until: now + config.election_timeout };
+            let context = TimerContext {
+                now,
+                config,
+                backlog,
+                promised_until: now + config.election_timeout,
+            };
             let mut timer = ElectionTimer::new(config, Pcg32::new(1, 1));
-            timer.handle(Input::LeaderLost, situation);
-            timer.handle(Input::RivalEarly, situation);
+            timer.handle(Input::LeaderLost, context);
+            timer.handle(Input::RivalEarly, context);
             timer.deadline().since(now)
         };
         let idle = Backlog::default();

@@ -158,7 +158,7 @@ impl Follower {
         if let Some(leader) = self.leader
             && self.decline_at(node).is_some_and(|at| at <= node.now.0)
         {
-            self.decline_after.0 = node.now.0 + backlog::patience(&node.config);
+            self.decline_after.0 = node.now.0 + backlog::lag_limit(&node.config);
             node.send(leader, Message::TimeoutNow);
         }
         if self.reads.expires_at().is_some_and(|at| at <= node.now.0) {

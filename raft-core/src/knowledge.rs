@@ -78,7 +78,7 @@ impl Knowledge {
     ///   committed            index, term
     ///   contradiction        leader, index, term; zeros: none
     ///   leaderships          their number, then term and session of each
-    ///   backup term          absent if zero, or if the leaderships leave no room
+    ///   backup term          absent if zero, or if the leaderships leave no space
     ///   lease promise        u32: milliseconds; absent if zero
     ///
     ///   All numbers are little-endian. A later version may append bytes, if it omits no field.

@@ -20,7 +20,7 @@ use core::time::Duration;
 use self::membership::{OpenChange, PendingJoint};
 use self::priority::Preference;
 use self::replication::{
-    CommitNotice, Rejected, has_room, on_reject, send_append, send_appends, send_commit,
+    CommitNotice, Rejected, can_send_append, on_reject, send_append, send_appends, send_commit,
     send_or_delay_commit,
 };
 pub(crate) use self::stall::Stall;
@@ -66,7 +66,9 @@ pub(crate) struct Leader {
     /// Set once another node was told to campaign. It may win at any time in this term, so the
     /// lease is no longer valid.
     is_lease_revoked: bool,
+    /// The state of the next leadership transfer by priority.
     preference: Untracked<Preference>,
+    /// Scratch memory for quorum computations, like `times`.
     indexes: Untracked<Vec<Index>>,
     times: Untracked<Vec<Instant>>,
 }
@@ -146,7 +148,7 @@ impl Leader {
                 return false;
             }
         }
-        if self.should_give_way(node) {
+        if self.should_resign_for_disk(node) {
             self.resign(node);
             return false;
         }
@@ -160,7 +162,7 @@ impl Leader {
                 return false;
             }
             self.heartbeat_at = Untracked(now + node.config.heartbeat_interval);
-            self.lag_threshold.advance(node.log.last_index(), now, self.quorum_patience(node));
+            self.lag_threshold.advance(node.log.last_index(), now, self.quorum_step_timeout(node));
             self.expire_pending_joint(node);
             self.continue_change(node);
             self.poll_preferred(node);
@@ -280,7 +282,7 @@ impl Leader {
                     node.now.0,
                 );
                 if let Some(catch_up) = &mut progress.catch_up {
-                    let (last, timeout) = (node.log.last_index(), node.patience());
+                    let (last, timeout) = (node.log.last_index(), node.step_timeout());
                     catch_up.on_accept(matched, last, node.now.0, timeout);
                 }
                 send_appends(node, peer, progress);
@@ -495,7 +497,7 @@ impl Leader {
         progress.loading = false;
         let known = |entry: &Entry| node.log.term_at(entry.index) == Some(entry.term);
         let wanted = entries.first().is_some_and(|first| first.index == progress.next);
-        if wanted && entries.iter().all(known) && has_room(node, progress) {
+        if wanted && entries.iter().all(known) && can_send_append(node, progress) {
             send_append(node, peer, progress, entries);
         }
         send_appends(node, peer, progress);

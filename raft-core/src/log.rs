@@ -75,7 +75,7 @@ impl Log {
     }
 
     /// Caches entries of a restored log. Ignores them unless they end where the log ends.
-    pub(crate) fn remember(&mut self, entries: Entries) {
+    pub(crate) fn cache_recent(&mut self, entries: Entries) {
         if self.recent.is_empty() && entries.last().map(Entry::position) == Some(self.last()) {
             self.recent_bytes = entries.size_bytes();
             self.recent.push_back(Chunk::new(entries));
@@ -278,11 +278,11 @@ impl Log {
         }
         let (mut all, mut bytes): (Vec<Entry>, usize) = (chunk.entries[start..].to_vec(), bytes);
         for chunk in self.recent.range(at + 1..) {
-            let room = bytes_max.saturating_sub(bytes);
-            if chunk.entries[0].size_bytes() > room || all.len() == count {
+            let bytes_left = bytes_max.saturating_sub(bytes);
+            if chunk.entries[0].size_bytes() > bytes_left || all.len() == count {
                 break;
             }
-            let (taken, more) = fitting(&chunk.entries, count - all.len(), room);
+            let (taken, more) = fitting(&chunk.entries, count - all.len(), bytes_left);
             all.extend_from_slice(&chunk.entries[..taken]);
             bytes += more;
             if taken < chunk.entries.len() {

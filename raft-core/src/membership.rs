@@ -27,7 +27,7 @@ mod successors;
 
 pub use change::{Change, ChangeError, ChangeSet, NewMember};
 pub use encoding::MembershipDecodeError;
-pub(crate) use successors::Circumstances;
+pub(crate) use successors::MemberFacts;
 
 /// A member of a group.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]

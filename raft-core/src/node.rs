@@ -23,14 +23,14 @@ pub(crate) use self::outbox::Promise;
 use crate::admin::{AdminOutcome, Caller};
 use crate::backlog::Backlog;
 use crate::configurations::Configurations;
-use crate::election_timer::{ElectionTimer, Input, Situation};
+use crate::election_timer::{ElectionTimer, Input, TimerContext};
 use crate::event::emit;
 use crate::forwarded::Forwarded;
 use crate::lease::LeasePromises;
 use crate::log::{Log, LogChange};
 use crate::pace::{self, OwnPace, PeerPace};
 use crate::proposals::Proposals;
-use crate::raft::Inquiry;
+use crate::raft::ReportCollector;
 use crate::retention::Retention;
 use crate::untracked::Untracked;
 use crate::{
@@ -55,6 +55,7 @@ pub(crate) struct Node {
     pub(crate) vote: Option<NodeId>,
     pub(crate) election_timer: Untracked<ElectionTimer>,
     pub(crate) log: Log,
+    /// The write latency of this node's disk.
     pub(crate) pace: Untracked<OwnPace>,
     /// The commit latency, from which a follower estimates the disks of the other members.
     pub(crate) commit_pace: Untracked<PeerPace>,
@@ -75,6 +76,7 @@ pub(crate) struct Node {
     pub(crate) applying: Index,
     /// The last index that the state machine has applied.
     pub(crate) applied: Index,
+    /// The apply lag of the state machine.
     pub(crate) backlog: Untracked<Backlog>,
     /// The last entry of the newest durable snapshot.
     pub(crate) snapshot: LogPosition,
@@ -86,7 +88,7 @@ pub(crate) struct Node {
     /// True if the knowledge has changed since it was last taken for storage.
     pub(crate) is_knowledge_new: bool,
     /// Set while this restored node waits for the reports of the other voters.
-    pub(crate) inquiry: Option<Box<Inquiry>>,
+    pub(crate) report_collector: Option<Box<ReportCollector>>,
     pub(crate) proposals: Proposals,
     pub(crate) forwarded: Forwarded,
     /// A transfer of leadership from this node to another, whose outcome is not known yet.
@@ -175,7 +177,7 @@ impl Node {
             repair_target: saved.repair_target,
             knowledge: Box::default(),
             is_knowledge_new: false,
-            inquiry: None,
+            report_collector: None,
             proposals: Proposals::default(),
             forwarded: Forwarded::default(),
             open_transfer: None,
@@ -242,8 +244,8 @@ impl Node {
 
     /// Returns the timeout of a step that needs disks as fast as this node's. It is at least an
     /// election timeout.
-    pub(crate) fn patience(&self) -> Duration {
-        pace::patience(self.pace.usual(&self.config), &self.config)
+    pub(crate) fn step_timeout(&self) -> Duration {
+        pace::step_timeout(self.pace.usual(&self.config), &self.config)
     }
 
     /// Returns whether committed entries wait long for the state machine.
@@ -278,13 +280,13 @@ impl Node {
     /// Passes an input to the election timer.
     #[inline(always)]
     pub(crate) fn tell_timer(&mut self, input: Input) {
-        let situation = Situation {
+        let context = TimerContext {
             now: self.now.0,
             config: &self.config,
             backlog: &self.backlog,
             promised_until: self.lease_promises.until(),
         };
-        self.election_timer.handle(input, situation);
+        self.election_timer.handle(input, context);
     }
 
     pub(crate) fn has_timed_out(&self) -> bool {

@@ -20,7 +20,7 @@ pub(crate) fn on_slow_link(bytes: usize) -> Duration {
 
 /// Returns the timeout of one step of a leadership transfer or a membership change, on disks whose
 /// write latency is `usual`.
-pub(crate) fn patience(usual: Duration, config: &Config) -> Duration {
+pub(crate) fn step_timeout(usual: Duration, config: &Config) -> Duration {
     config.election_timeout.max(usual * WRITES_PER_STEP)
 }
 

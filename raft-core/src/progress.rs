@@ -49,7 +49,9 @@ pub(crate) struct Progress {
     /// The time until which leadership transfers prefer other voters, because the peer has failed a
     /// straw poll.
     pub(crate) passed_over_until: Untracked<Instant>,
+    /// The latency of appends to the peer, which includes its disk.
     pub(crate) pace: Untracked<PeerPace>,
+    /// Set while the peer lacks uncommitted entries and acknowledges none.
     pub(crate) stall: Untracked<Option<Stall>>,
     /// The catch-up rounds of a learner; `None` for a voter.
     pub(crate) catch_up: Option<CatchUp>,
@@ -116,8 +118,8 @@ impl Rejoin {
             return Some(self);
         }
         let took = now.since(self.began.0);
-        let goes_on = matched < last && took < self.took.0;
-        goes_on.then_some(Self { target: last, began: Untracked(now), took: Untracked(took) })
+        let is_converging = matched < last && took < self.took.0;
+        is_converging.then_some(Self { target: last, began: Untracked(now), took: Untracked(took) })
     }
 }
 
@@ -225,8 +227,8 @@ impl Progress {
         match self.state {
             ProgressState::Snapshot => Some(base),
             ProgressState::Probe { .. } | ProgressState::Replicate(_) => {
-                let comes = self.rejoin.is_some() && self.is_live(now, timeout);
-                comes.then_some(self.matched)
+                let is_catching_up = self.rejoin.is_some() && self.is_live(now, timeout);
+                is_catching_up.then_some(self.matched)
             }
         }
     }
@@ -251,13 +253,13 @@ impl Progress {
     pub(crate) fn keeps_up(&self, now: Instant, timeout: Duration, lag_threshold: Index) -> bool {
         let follows = matches!(self.state, ProgressState::Replicate(_));
         let has_caught_up = self.catch_up.as_ref().is_none_or(|catch_up| catch_up.done);
-        follows && has_caught_up && self.works(now, timeout, lag_threshold)
+        follows && has_caught_up && self.is_healthy(now, timeout, lag_threshold)
     }
 
     /// Returns whether the peer is live and has the log up to `lag_threshold`, which was its end an
     /// election timeout ago. A live peer alone does not prove that its disk works, because
     /// heartbeat replies do not wait for the disk.
-    pub(crate) fn works(&self, now: Instant, timeout: Duration, lag_threshold: Index) -> bool {
+    pub(crate) fn is_healthy(&self, now: Instant, timeout: Duration, lag_threshold: Index) -> bool {
         self.is_live(now, timeout) && self.matched >= lag_threshold
     }
 

@@ -10,7 +10,7 @@ use alloc::vec::Vec;
 use core::fmt;
 use core::mem;
 
-pub(crate) use self::reports::Inquiry;
+pub(crate) use self::reports::ReportCollector;
 use crate::admin::Caller;
 use crate::candidate::{Candidate, PreCandidate};
 use crate::configurations::Configurations;

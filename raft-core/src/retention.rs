@@ -1,50 +1,51 @@
 //! Log retention: keeps recent entries after a snapshot, up to an age and a total size. Followers
 //! that were unavailable for a short time then need no snapshot.
 //!
-//! The log is divided into stretches of known age and size. Entries from before the start of the
+//! The log is divided into buckets of known age and size. Entries from before the start of the
 //! node count as written at its start, with the average size of the entries written since.
 
 use alloc::collections::VecDeque;
 
 use crate::{Config, Entry, Index, Instant};
 
-/// The number of stretches into which the retained log is divided. More would be more precise.
-const STRETCHES: u32 = 64;
-/// The maximum number of stretches. Beyond it, the oldest ones are merged; they have expired.
-const STRETCHES_MAX: usize = 4 * STRETCHES as usize;
+/// The number of buckets into which the retained log is divided. More would be more precise.
+const BUCKETS: u32 = 64;
+/// The maximum number of buckets. Beyond it, the oldest ones are merged; they have expired.
+const BUCKETS_MAX: usize = 4 * BUCKETS as usize;
 
-/// Invariant: the stretches ascend, are not empty, and end where the log ends.
+/// Invariant: the buckets ascend, are not empty, and end where the log ends.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Retention(VecDeque<Stretch>);
+pub(crate) struct Retention(VecDeque<Bucket>);
 
+/// Consecutive entries that were written at about the same time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Stretch {
+struct Bucket {
     last: Index,
     /// `None` if the entries were written before the start.
     bytes: Option<u64>,
     since: Instant,
-    /// Entries from this time on begin the next stretch.
+    /// Entries from this time on begin the next bucket.
     until: Instant,
 }
 
 impl Retention {
-    /// Returns the stretches of the log that was found at the start.
+    /// Returns the buckets of the log that was found at the start.
     pub(crate) fn restored(base: Index, last: Index, now: Instant) -> Self {
         let entries = u128::from(last.0 - base.0);
-        let ends = (1..=u128::from(STRETCHES))
-            .map(|part| Index(base.0 + (entries * part / u128::from(STRETCHES)) as u64));
-        let mut stretches: VecDeque<Stretch> =
-            ends.map(|last| Stretch { last, bytes: None, since: now, until: now }).collect();
+        let ends = (1..=u128::from(BUCKETS))
+            .map(|part| Index(base.0 + (entries * part / u128::from(BUCKETS)) as u64));
+        let mut buckets: VecDeque<Bucket> =
+            ends.map(|last| Bucket { last, bytes: None, since: now, until: now }).collect();
         let mut before = base;
-        stretches.retain(|stretch| core::mem::replace(&mut before, stretch.last) < stretch.last);
-        stretches.shrink_to_fit();
-        Self(stretches)
+        buckets.retain(|bucket| core::mem::replace(&mut before, bucket.last) < bucket.last);
+        buckets.shrink_to_fit();
+        Self(buckets)
     }
 
     /// Adds entries that are being written now.
     pub(crate) fn add(&mut self, last: Index, bytes: usize, now: Instant, config: &Config) {
         let bytes = bytes as u64;
-        let bytes_max = config.log_retention_bytes / u64::from(STRETCHES);
+        let bytes_max = config.log_retention_bytes / u64::from(BUCKETS);
         if let Some(newest) = self.0.back_mut()
             && let Some(held) = &mut newest.bytes
             && *held + bytes <= bytes_max
@@ -54,10 +55,10 @@ impl Retention {
             newest.last = last;
             return;
         }
-        let until = now + config.log_retention / STRETCHES;
-        self.0.reserve_exact(1); // Most replicas of a host have one stretch.
-        self.0.push_back(Stretch { last, bytes: Some(bytes), since: now, until });
-        if self.0.len() > STRETCHES_MAX
+        let until = now + config.log_retention / BUCKETS;
+        self.0.reserve_exact(1); // Most replicas of a host have one bucket.
+        self.0.push_back(Bucket { last, bytes: Some(bytes), since: now, until });
+        if self.0.len() > BUCKETS_MAX
             && let Some(oldest) = self.0.pop_front()
             && let Some(next) = self.0.front_mut()
         {
@@ -67,7 +68,7 @@ impl Retention {
 
     /// Removes everything after `last`.
     pub(crate) fn truncate(&mut self, last: Index) {
-        let kept = self.0.partition_point(|stretch| stretch.last < last);
+        let kept = self.0.partition_point(|bucket| bucket.last < last);
         self.0.truncate(kept + 1);
         if let Some(newest) = self.0.back_mut() {
             newest.last = newest.last.min(last);
@@ -76,21 +77,21 @@ impl Retention {
 
     /// Removes everything up to `base`.
     pub(crate) fn compact(&mut self, base: Index) {
-        while self.0.pop_front_if(|stretch| stretch.last <= base).is_some() {}
+        while self.0.pop_front_if(|bucket| bucket.last <= base).is_some() {}
     }
 
     /// Returns the last entry that is not retained, in a log that begins after `base`.
     pub(crate) fn expired(&self, base: Index, now: Instant, config: &Config) -> Index {
-        // A stretch is as old as its oldest entry.
-        let age_max = config.log_retention.saturating_add(config.log_retention / STRETCHES);
+        // A bucket is as old as its oldest entry.
+        let age_max = config.log_retention.saturating_add(config.log_retention / BUCKETS);
         let average = self.average_bytes(base);
         let mut bytes = 0_u64;
-        for (at, stretch) in self.0.iter().enumerate().rev() {
+        for (at, bucket) in self.0.iter().enumerate().rev() {
             let before = at.checked_sub(1).map_or(base, |at| self.0[at].last);
-            let estimate = || average.saturating_mul(stretch.last.0 - before.0);
-            bytes = bytes.saturating_add(stretch.bytes.unwrap_or_else(estimate));
-            if bytes > config.log_retention_bytes || now.since(stretch.since) >= age_max {
-                return stretch.last;
+            let estimate = || average.saturating_mul(bucket.last.0 - before.0);
+            bytes = bytes.saturating_add(bucket.bytes.unwrap_or_else(estimate));
+            if bytes > config.log_retention_bytes || now.since(bucket.since) >= age_max {
+                return bucket.last;
             }
         }
         base
@@ -98,10 +99,10 @@ impl Retention {
 
     /// Returns the average size of the entries written since the start.
     fn average_bytes(&self, base: Index) -> u64 {
-        let restored = self.0.iter().rfind(|stretch| stretch.bytes.is_none());
-        let first = restored.map_or(base, |stretch| stretch.last);
+        let restored = self.0.iter().rfind(|bucket| bucket.bytes.is_none());
+        let first = restored.map_or(base, |bucket| bucket.last);
         let entries = self.0.back().map_or(0, |newest| newest.last.0 - first.0);
-        let bytes: u64 = self.0.iter().filter_map(|stretch| stretch.bytes).sum();
+        let bytes: u64 = self.0.iter().filter_map(|bucket| bucket.bytes).sum();
         (bytes / entries.max(1)).max(Entry::OVERHEAD_BYTES as u64)
     }
 }
@@ -145,7 +146,7 @@ mod tests {
             let config = config(bytes, seconds);
             let mut log = Retention::default();
             write(&mut log, 0, 200, &config);
-            assert!(log.0.len() <= STRETCHES_MAX);
+            assert!(log.0.len() <= BUCKETS_MAX);
             let expired = log.expired(Index::ZERO, at(200), &config);
             let kept = 20_000 - expired.0;
             assert!(retained.contains(&kept), "{kept} for {bytes} bytes and {seconds} s");
@@ -190,9 +191,9 @@ mod tests {
         }
         log.truncate(Index(5));
         log.compact(Index(2));
-        let ends: Vec<u64> = log.0.iter().map(|stretch| stretch.last.0).collect();
+        let ends: Vec<u64> = log.0.iter().map(|bucket| bucket.last.0).collect();
         assert_eq!(ends, [4, 5]);
         log.truncate(Index(4));
-        assert_eq!(log.0.back().map(|stretch| stretch.last), Some(Index(4)));
+        assert_eq!(log.0.back().map(|bucket| bucket.last), Some(Index(4)));
     }
 }

@@ -62,7 +62,7 @@ impl StrawPoll {
 
 /// Returns whether this node could store a vote in time. Otherwise it does not reply to a poll.
 pub(crate) fn could_vote(node: &Node) -> bool {
-    node.writing_for() < node.patience()
+    node.writing_for() < node.step_timeout()
 }
 
 fn reply(node: &mut Node, leader: NodeId) {

@@ -92,7 +92,7 @@ impl Raft {
         let node = &self.node;
         node.needs_records
             && node.log.last().term < node.term
-            && !node.configurations.name_disk(self.id(), node.config.incarnation)
+            && !node.configurations.has_member_with_disk(self.id(), node.config.incarnation)
     }
 
     /// Returns the newest configuration that this node knows to be committed.

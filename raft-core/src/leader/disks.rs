@@ -21,7 +21,7 @@ const MEMORY_TIMEOUTS: u32 = 10;
 
 impl Leader {
     /// Returns whether this leader's disk is stalled, and another voter would do better.
-    pub(super) fn should_give_way(&self, node: &Node) -> bool {
+    pub(super) fn should_resign_for_disk(&self, node: &Node) -> bool {
         if !node.is_stalled() {
             return false;
         }
@@ -51,27 +51,30 @@ impl Leader {
     }
 
     /// Returns the timeout of a step that needs the disks of this node and of a live quorum.
-    pub(super) fn quorum_patience(&self, node: &Node) -> Duration {
-        let own = node.patience();
+    pub(super) fn quorum_step_timeout(&self, node: &Node) -> Duration {
+        let own = node.step_timeout();
         let is_live = |peer: &Progress| peer.is_live(node.now.0, node.config.election_timeout);
         let is_within = |id, time| {
             id == node.id()
                 || self
                     .peers
                     .get(id)
-                    .is_some_and(|peer| is_live(peer) && patience_with(node, peer) <= time)
+                    .is_some_and(|peer| is_live(peer) && step_timeout_with(node, peer) <= time)
         };
-        let times = self.peers.values().map(|peer| patience_with(node, peer)).chain([own]);
+        let times = self.peers.values().map(|peer| step_timeout_with(node, peer)).chain([own]);
         times.filter(|time| node.has_quorum(|id| is_within(id, *time))).min().unwrap_or(own)
     }
 
     /// Returns the timeout of a step that may need the disk of any member.
-    pub(super) fn longest_patience(&self, node: &Node) -> Duration {
-        self.peers.values().map(|peer| patience_with(node, peer)).fold(node.patience(), Ord::max)
+    pub(super) fn longest_step_timeout(&self, node: &Node) -> Duration {
+        self.peers
+            .values()
+            .map(|peer| step_timeout_with(node, peer))
+            .fold(node.step_timeout(), Ord::max)
     }
 }
 
 /// Returns the timeout of a step that needs the disks of this node and of the peer.
-pub(super) fn patience_with(node: &Node, peer: &Progress) -> Duration {
-    pace::patience(peer.pace.usual(&node.config), &node.config).max(node.patience())
+pub(super) fn step_timeout_with(node: &Node, peer: &Progress) -> Duration {
+    pace::step_timeout(peer.pace.usual(&node.config), &node.config).max(node.step_timeout())
 }

@@ -26,7 +26,7 @@ use alloc::sync::Arc;
 
 use super::Leader;
 use crate::admin::{AdminOutcome, Caller};
-use crate::membership::Circumstances;
+use crate::membership::MemberFacts;
 use crate::node::Node;
 use crate::progress::{CatchUp, Progress};
 use crate::untracked::Untracked;
@@ -112,6 +112,7 @@ impl Leader {
         self.replicate(node);
     }
 
+    /// Returns the configuration after `set`, or the reason why it cannot be made now.
     fn changed(&self, node: &Node, set: &ChangeSet) -> Result<Membership, Refusal> {
         let (in_force, _) = node.configurations.newest();
         if self.transfer.is_some() {
@@ -129,7 +130,7 @@ impl Leader {
             return Err(Refusal::Change(ChangeError::NotExpected { in_force }));
         }
         let after = self
-            .with_circumstances(node, |known| node.membership.changed_under(&set.changes, known));
+            .with_member_facts(node, |known| node.membership.changed_under(&set.changes, known));
         let after = after.map_err(Refusal::Change)?;
         if !set.force && !self.has_working_quorum(node, &after) {
             return Err(Refusal::Change(ChangeError::NoLiveQuorum));
@@ -137,13 +138,13 @@ impl Leader {
         Ok(after)
     }
 
-    pub(super) fn with_circumstances<T>(
+    pub(super) fn with_member_facts<T>(
         &self,
         node: &Node,
-        decide: impl FnOnce(Circumstances<'_>) -> T,
+        decide: impl FnOnce(MemberFacts<'_>) -> T,
     ) -> T {
         let is_live = |peer: &Progress| peer.is_live(node.now.0, node.config.election_timeout);
-        decide(Circumstances {
+        decide(MemberFacts {
             is_ready: &|id| self.is_ready(node, id),
             is_live: &|id| self.peers.get(id).is_none_or(is_live),
             announced_at: &|id| node.configurations.announced_at(id),
@@ -162,40 +163,40 @@ impl Leader {
         self.peers.get(id).is_some_and(|progress| {
             let catch_up = progress.catch_up.as_ref();
             let has_caught_up = catch_up.is_some_and(|catch_up| catch_up.done);
-            has_caught_up && self.works(node, id)
+            has_caught_up && self.is_healthy(node, id)
         })
     }
 
     /// Returns whether a majority of the voters in `after` seems to work.
     fn has_working_quorum(&self, node: &Node, after: &Membership) -> bool {
-        after.has_quorum(|id| self.works(node, id))
+        after.has_quorum(|id| self.is_healthy(node, id))
     }
 
     /// Returns whether a voter is live, counts towards quorums, and makes entries durable in time.
-    fn works(&self, node: &Node, id: NodeId) -> bool {
+    fn is_healthy(&self, node: &Node, id: NodeId) -> bool {
         if !node.counts(id) {
             return false;
         }
         let lag_threshold = self.lag_threshold.index;
         if id == node.id() {
-            let allowed = node.config.disk_stall_timeout.max(node.patience());
+            let allowed = node.config.disk_stall_timeout.max(node.step_timeout());
             return node.log.durable() >= lag_threshold && node.writing_for() < allowed;
         }
         let (now, timeout) = (node.now.0, node.config.election_timeout);
-        self.peers.get(id).is_some_and(|progress| progress.works(now, timeout, lag_threshold))
+        self.peers.get(id).is_some_and(|progress| progress.is_healthy(now, timeout, lag_threshold))
     }
 
     /// Appends the probe entry that the voters in `after` must hold before the joint phase begins.
     fn probe_voters(&mut self, node: &mut Node, after: Membership, caller: Option<Caller>) {
         let probe = node.log.last_index().next();
-        let until = Untracked(node.now.0 + self.longest_patience(node));
+        let until = Untracked(node.now.0 + self.longest_step_timeout(node));
         self.pending_joint = Some(PendingJoint { after, caller, probe, until });
         self.append(node, Entry { index: probe, term: node.term, payload: Payload::Empty }.into());
         self.replicate(node);
     }
 
     /// Returns the reason why the joint phase cannot begin yet, if there is one.
-    fn joint_obstacle(&self, node: &Node, pending: &PendingJoint) -> Option<ChangeError> {
+    fn joint_delay_cause(&self, node: &Node, pending: &PendingJoint) -> Option<ChangeError> {
         let PendingJoint { after, probe, .. } = pending;
         let held = |id| match self.peers.get(id) {
             _ if id == node.id() => node.log.durable(),
@@ -212,7 +213,7 @@ impl Leader {
     /// Begins the pending joint phase if its voters hold the probe entry in time.
     pub(super) fn try_enter_joint(&mut self, node: &mut Node) {
         let Some(pending) = self.pending_joint.take() else { return };
-        if pending.until.0 <= node.now.0 || self.joint_obstacle(node, &pending).is_some() {
+        if pending.until.0 <= node.now.0 || self.joint_delay_cause(node, &pending).is_some() {
             self.pending_joint = Some(pending);
             return;
         }
@@ -227,7 +228,7 @@ impl Leader {
     pub(super) fn expire_pending_joint(&mut self, node: &mut Node) {
         let is_over = |pending: &mut PendingJoint| pending.until.0 <= node.now.0;
         let Some(pending) = self.pending_joint.take_if(is_over) else { return };
-        let reason = self.joint_obstacle(node, &pending).unwrap_or(ChangeError::NoLiveQuorum);
+        let reason = self.joint_delay_cause(node, &pending).unwrap_or(ChangeError::NoLiveQuorum);
         pending.refuse(node, Refusal::Change(reason));
     }
 
@@ -349,7 +350,7 @@ impl Leader {
     /// Returns the joint phase that promotes the learners that are ready. The voters that they
     /// replace stay if too few of the others work.
     fn promoted(&self, node: &Node) -> Option<Membership> {
-        let promoted = self.with_circumstances(node, |known| node.membership.promoted_under(known));
+        let promoted = self.with_member_facts(node, |known| node.membership.promoted_under(known));
         promoted.filter(|after| self.has_working_quorum(node, after))
     }
 

@@ -2,7 +2,7 @@
 
 use super::Leader;
 use crate::NodeId;
-use crate::membership::Circumstances;
+use crate::membership::MemberFacts;
 use crate::node::Node;
 use crate::progress::Progress;
 
@@ -46,8 +46,8 @@ impl Leader {
         membership.is_joint()
             || !membership.is_voter(node.id())
             || membership.voters().any(is_preferred)
-            || self.with_circumstances(node, |known| {
-                membership.promoted_under(Circumstances { is_ready: &is_live, ..known }).is_some()
+            || self.with_member_facts(node, |known| {
+                membership.promoted_under(MemberFacts { is_ready: &is_live, ..known }).is_some()
             })
     }
 }

@@ -9,7 +9,8 @@ use crate::{Append, Effect, Entries, Index, LogPosition, Message, NodeId};
 /// rejected, so larger entries wait until the logs are known to agree. They are then sent once.
 const PROBE_BYTES_MAX: usize = 2 << 10;
 
-pub(super) fn has_room(node: &Node, progress: &Progress) -> bool {
+/// Returns whether flow control allows another append to the peer.
+pub(super) fn can_send_append(node: &Node, progress: &Progress) -> bool {
     let config = &node.config;
     match &progress.state {
         ProgressState::Probe { waiting } => !waiting,
@@ -31,7 +32,7 @@ pub(super) fn send_appends(node: &mut Node, peer: NodeId, progress: &mut Progres
 
 fn fill_window(node: &mut Node, peer: NodeId, progress: &mut Progress) {
     let last = node.log.last_index();
-    while has_room(node, progress) && !progress.loading {
+    while can_send_append(node, progress) && !progress.loading {
         let probing = matches!(progress.state, ProgressState::Probe { .. });
         let first = progress.next;
         let bytes_max =

@@ -21,7 +21,7 @@
 use core::time::Duration;
 
 use super::Leader;
-use super::disks::patience_with;
+use super::disks::step_timeout_with;
 use crate::node::Node;
 use crate::progress::{Progress, ProgressState};
 use crate::{Index, Instant, pace};
@@ -72,7 +72,7 @@ impl Leader {
             if node.shares_links { DOUBLINGS_MAX } else { resignations.min(DOUBLINGS_MAX) };
         let on_the_wire =
             pace::on_slow_link(bytes.saturating_mul(self.peers.values().count() << doublings));
-        node.config.disk_stuck_timeout().saturating_add(patience_with(node, peer) + on_the_wire)
+        node.config.disk_stuck_timeout().saturating_add(step_timeout_with(node, peer) + on_the_wire)
     }
 }
 

@@ -6,7 +6,7 @@
 //! TimeoutNow to its leader. It then gets the leadership only if there is no better voter.
 
 use super::Leader;
-use super::disks::patience_with;
+use super::disks::step_timeout_with;
 use crate::admin::{AdminOutcome, Caller};
 use crate::node::{Node, OpenTransfer};
 use crate::untracked::Untracked;
@@ -90,8 +90,8 @@ impl Leader {
         if let Some(pending) = self.pending_joint.take() {
             pending.refuse(node, Refusal::Transferring); // Nothing is appended during a transfer.
         }
-        let patience = self.quorum_patience(node).max(patience_with(node, &self.peers[to]));
-        let until = Untracked(node.now.0 + patience);
+        let timeout = self.quorum_step_timeout(node).max(step_timeout_with(node, &self.peers[to]));
+        let until = Untracked(node.now.0 + timeout);
         self.transfer = Some(Transfer { to, caller, until, is_sent: false });
         self.try_send_timeout_now(node);
     }

@@ -7,7 +7,7 @@ use alloc::vec;
 use alloc::vec::Vec;
 use core::fmt;
 
-use super::{AfterLeaving, Circumstances, Member, MemberState, Membership};
+use super::{AfterLeaving, Member, MemberFacts, MemberState, Membership};
 use crate::{Incarnation, Index, NodeId};
 
 /// The maximum length of a member's address, in bytes.
@@ -192,13 +192,13 @@ impl Membership {
         changes: &[Change],
         has_caught_up: impl Fn(NodeId) -> bool,
     ) -> Result<Self, ChangeError> {
-        self.changed_under(changes, Circumstances::assumed(&has_caught_up))
+        self.changed_under(changes, MemberFacts::assumed(&has_caught_up))
     }
 
     pub(crate) fn changed_under(
         &self,
         changes: &[Change],
-        known: Circumstances<'_>,
+        known: MemberFacts<'_>,
     ) -> Result<Self, ChangeError> {
         if self.is_joint() {
             return Err(ChangeError::InProgress);

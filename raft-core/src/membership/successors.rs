@@ -19,7 +19,7 @@ use crate::{Index, NodeId};
 
 /// The facts about members that a leader has in addition to the configuration.
 #[derive(Clone, Copy)]
-pub(crate) struct Circumstances<'a> {
+pub(crate) struct MemberFacts<'a> {
     /// Returns whether a learner could vote now.
     pub(crate) is_ready: &'a dyn Fn(NodeId) -> bool,
     pub(crate) is_live: &'a dyn Fn(NodeId) -> bool,
@@ -27,7 +27,7 @@ pub(crate) struct Circumstances<'a> {
     pub(crate) announced_at: &'a dyn Fn(NodeId) -> Option<Index>,
 }
 
-impl<'a> Circumstances<'a> {
+impl<'a> MemberFacts<'a> {
     /// Assumes that all members are live, and that one entry has announced all pending changes.
     pub(super) fn assumed(is_ready: &'a dyn Fn(NodeId) -> bool) -> Self {
         Self { is_ready, is_live: &|_| true, announced_at: &|_| Some(Index::ZERO) }
@@ -64,10 +64,10 @@ impl Membership {
     /// count as one replacement, which waits for all of them that have ever connected.
     #[must_use]
     pub fn promoted(&self, is_ready: impl Fn(NodeId) -> bool) -> Option<Self> {
-        self.promoted_under(Circumstances::assumed(&is_ready))
+        self.promoted_under(MemberFacts::assumed(&is_ready))
     }
 
-    pub(crate) fn promoted_under(&self, known: Circumstances<'_>) -> Option<Self> {
+    pub(crate) fn promoted_under(&self, known: MemberFacts<'_>) -> Option<Self> {
         // Called after every commit while there are learners, so avoid needless work.
         let is_due = self.awaited().any(known.is_ready)
             || self.awaited().next().is_none() && self.retiring().next().is_some();
@@ -78,7 +78,8 @@ impl Membership {
         // The changes of one set are made atomically.
         let waits = |id: NodeId| {
             let is_in_set = |other: &NodeId| known.are_announced_together(id, *other);
-            let lags = |other: &&NodeId| !(known.is_ready)(**other) && !self.never_came(**other);
+            let lags =
+                |other: &&NodeId| !(known.is_ready)(**other) && !self.never_connected(**other);
             learners.contains(&id)
                 && voters.iter().any(is_in_set)
                 && learners.iter().filter(lags).any(is_in_set)
@@ -107,11 +108,7 @@ impl Membership {
     }
 
     /// Keeps the retiring voters whose successors were removed since `before`.
-    pub(super) fn keep_voters_without_successor(
-        &mut self,
-        before: &Self,
-        known: Circumstances<'_>,
-    ) {
+    pub(super) fn keep_voters_without_successor(&mut self, before: &Self, known: MemberFacts<'_>) {
         let (mut voters, learners) = self.unrelated();
         voters.retain(|voter| before.awaited().all(|id| before.predecessor(id) != Some(*voter)));
         let mut staying = Vec::new();
@@ -172,6 +169,7 @@ impl Membership {
         (voters, self.awaited().filter(|id| self.predecessor(*id).is_none()).collect())
     }
 
+    /// Returns the learners that are to be promoted.
     fn awaited(&self) -> impl Iterator<Item = NodeId> + '_ {
         self.members.iter().filter(|member| member.awaits_promotion()).map(|member| member.id)
     }
@@ -181,7 +179,7 @@ impl Membership {
     }
 
     /// Returns whether a member has never connected. Only a group that records disks can tell.
-    fn never_came(&self, id: NodeId) -> bool {
+    fn never_connected(&self, id: NodeId) -> bool {
         let has_disk = |member: &Member| member.incarnation.is_some();
         !self.member(id).is_some_and(has_disk) && self.members.iter().any(has_disk)
     }

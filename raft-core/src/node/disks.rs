@@ -43,10 +43,10 @@ impl Node {
     pub(crate) fn with_new_disks(&self) -> Option<Membership> {
         let own = self.config.incarnation.map(|own| (self.id(), own));
         let known = self.identified.iter().map(|(&id, &incarnation)| (id, incarnation)).chain(own);
-        let is_news = |id| self.membership.member(id).is_some_and(|it| it.incarnation.is_none());
-        let news = known.filter(|&(id, _)| is_news(id));
+        let lacks_disk = |id| self.membership.member(id).is_some_and(|it| it.incarnation.is_none());
+        let unrecorded = known.filter(|&(id, _)| lacks_disk(id));
         let changes: Vec<Change> =
-            news.map(|(id, incarnation)| Change::SetIncarnation(id, incarnation)).collect();
+            unrecorded.map(|(id, incarnation)| Change::SetIncarnation(id, incarnation)).collect();
         if changes.is_empty() {
             return None;
         }

@@ -16,7 +16,7 @@ impl Node {
     /// Returns whether this log may lack committed entries, so that this node must not lead.
     pub(crate) fn lacks_entries(&self) -> bool {
         let is_behind = self.log.last() < self.knowledge.committed;
-        self.repair_target.is_some() || is_behind || self.inquiry.is_some()
+        self.repair_target.is_some() || is_behind || self.report_collector.is_some()
     }
 
     /// Records that this log may once have reached `last`.

@@ -4,7 +4,7 @@
 use super::{Raft, Role};
 use crate::admin::Caller;
 use crate::candidate::CampaignReason;
-use crate::election_timer::{Input, Previously};
+use crate::election_timer::{Input, PreviousRole};
 use crate::follower::{self, Follower};
 use crate::reads::Reader;
 use crate::straw_poll::{self, POLL};
@@ -37,7 +37,7 @@ impl Raft {
         if to != self.node.id() || from == to || !self.accepts_term(term) {
             return;
         }
-        if self.node.inquiry.is_some() {
+        if self.node.report_collector.is_some() {
             return; // This node does not know yet what it has promised; see `reports.rs`.
         }
         self.node.tell_timer(Input::Message(from));
@@ -74,14 +74,14 @@ impl Raft {
         if from == self.node.id() || term < self.node.term || !self.accepts_term(term) {
             return;
         }
-        if self.node.inquiry.is_some() {
+        if self.node.report_collector.is_some() {
             return;
         }
         if term > self.node.term {
             self.enter_term(term);
         }
         if let Some(entry) = self.node.contradicted_by(snapshot.last) {
-            return self.stop_for(Contradiction { leader: from, entry });
+            return self.stop_on_contradiction(Contradiction { leader: from, entry });
         }
         if let Some((role, node)) = self.as_follower_of(from) {
             role.on_snapshot(node, from, snapshot);
@@ -91,15 +91,15 @@ impl Raft {
     /// Adopts a newer term and becomes a follower in it (Raft §5.1).
     #[cold]
     pub(super) fn enter_term(&mut self, term: Term) {
-        let previously = match self.role {
-            Role::Leader(_) => Previously::Leading,
-            Role::Follower(Follower { leader: Some(_), .. }) => Previously::Following,
-            Role::Follower(_) | Role::PreCandidate(_) | Role::Candidate(_) => Previously::Waiting,
+        let previous_role = match self.role {
+            Role::Leader(_) => PreviousRole::Leading,
+            Role::Follower(Follower { leader: Some(_), .. }) => PreviousRole::Following,
+            Role::Follower(_) | Role::PreCandidate(_) | Role::Candidate(_) => PreviousRole::Waiting,
         };
         self.leave_role();
         self.node.advance_term(term);
         self.role = Role::Follower(Follower::new(&self.node, None));
-        self.node.tell_timer(Input::NewerTerm(previously));
+        self.node.tell_timer(Input::NewerTerm(previous_role));
     }
 
     /// Handles TimeoutNow: starts an election at once and without a pre-vote, because the leader
@@ -174,7 +174,7 @@ impl Raft {
                     return;
                 }
                 if let Some(entry) = follower::contradicted_by(&self.node, &append) {
-                    return self.stop_for(Contradiction { leader: from, entry });
+                    return self.stop_on_contradiction(Contradiction { leader: from, entry });
                 }
                 if let Some((role, node)) = self.as_follower_of(from) {
                     role.on_append(node, from, append);

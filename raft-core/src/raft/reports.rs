@@ -42,7 +42,7 @@ use crate::{
 
 /// The reports that a restored node has collected.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub(crate) struct Inquiry {
+pub(crate) struct ReportCollector {
     reported: BTreeSet<NodeId>,
     /// The end of the most up-to-date log so far.
     last: LogPosition,
@@ -54,7 +54,8 @@ pub(crate) struct Inquiry {
     refuses_loss: bool,
 }
 
-impl Inquiry {
+impl ReportCollector {
+    /// Returns the voters and the witnesses that have not reported yet.
     fn awaited(&self) -> impl Iterator<Item = NodeId> {
         let members = self.membership.members().iter().map(|member| member.id);
         let is_voter = |id: &NodeId| self.membership.is_voter(*id);
@@ -77,7 +78,7 @@ impl Raft {
     pub fn with_knowledge(self, knowledge: Knowledge) -> Self {
         let mut raft = self.with_knowledge_on_host(knowledge);
         // Without a host, the only voter of a group has no one to wait for.
-        if raft.node.inquiry.take_if(|inquiry| inquiry.witnesses.is_none()).is_some() {
+        if raft.node.report_collector.take_if(|collector| collector.witnesses.is_none()).is_some() {
             raft.node.is_knowledge_new = true;
         }
         raft
@@ -93,16 +94,21 @@ impl Raft {
         }
         node.lease_promises.restore(knowledge.lease_promise_ms);
         node.failed = knowledge.contradiction.is_some();
-        node.inquiry = knowledge.is_restored.then(|| {
+        node.report_collector = knowledge.is_restored.then(|| {
             let reported = BTreeSet::from([node.id()]);
             let membership = Arc::clone(&node.membership);
             let (last, witnesses) = (node.log.last(), Some(Vec::new()));
-            let mut inquiry =
-                Box::new(Inquiry { reported, last, membership, witnesses, refuses_loss: false });
-            if inquiry.is_complete(node.id()) {
-                inquiry.witnesses = None; // This node is the only voter.
+            let mut collector = Box::new(ReportCollector {
+                reported,
+                last,
+                membership,
+                witnesses,
+                refuses_loss: false,
+            });
+            if collector.is_complete(node.id()) {
+                collector.witnesses = None; // This node is the only voter.
             }
-            inquiry
+            collector
         });
         node.is_knowledge_new = false;
         *node.knowledge = knowledge;
@@ -113,8 +119,8 @@ impl Raft {
     /// out to be the only voter.
     #[must_use]
     pub fn refusing_loss(mut self) -> Self {
-        if let Some(inquiry) = &mut self.node.inquiry {
-            inquiry.refuses_loss = true;
+        if let Some(collector) = &mut self.node.report_collector {
+            collector.refuses_loss = true;
         }
         self
     }
@@ -122,16 +128,16 @@ impl Raft {
     /// Lets a restored node resume as the only voter, without the entries that its copy lacks.
     pub fn accept_loss(&mut self, now: Instant, effects: &mut Vec<Effect>) {
         self.step(now, effects, |raft| {
-            if let Some(inquiry) = &mut raft.node.inquiry {
-                inquiry.refuses_loss = false;
+            if let Some(collector) = &mut raft.node.report_collector {
+                collector.refuses_loss = false;
             }
-            raft.end_complete_inquiry();
+            raft.resume_if_all_reported();
         });
     }
 
     /// Returns whether this node waits for [`name_witnesses`](Self::name_witnesses).
     pub fn needs_witnesses(&self) -> bool {
-        self.node.inquiry.as_ref().is_some_and(|inquiry| inquiry.witnesses.is_none())
+        self.node.report_collector.as_ref().is_some_and(|collector| collector.witnesses.is_none())
     }
 
     /// Names the group's members on all other hosts. This node then waits for their reports.
@@ -142,10 +148,10 @@ impl Raft {
         effects: &mut Vec<Effect>,
     ) {
         self.step(now, effects, |raft| {
-            if let Some(inquiry) = &mut raft.node.inquiry {
-                inquiry.witnesses = Some(members);
+            if let Some(collector) = &mut raft.node.report_collector {
+                collector.witnesses = Some(members);
             }
-            raft.end_complete_inquiry();
+            raft.resume_if_all_reported();
         });
     }
 
@@ -155,7 +161,7 @@ impl Raft {
         let node = &mut self.node;
         node.update_stored_promise();
         core::mem::take(&mut node.is_knowledge_new).then(|| Knowledge {
-            is_restored: node.inquiry.is_some(),
+            is_restored: node.report_collector.is_some(),
             repair_target: node.repair_target,
             ..Knowledge::clone(&node.knowledge)
         })
@@ -205,7 +211,7 @@ impl Raft {
     pub fn handle_answer(&mut self, now: Instant, report: &PeerReport, effects: &mut Vec<Effect>) {
         self.step(now, effects, |raft| {
             if raft.on_report(report) {
-                raft.continue_inquiry(report);
+                raft.collect_report(report);
             }
         });
     }
@@ -224,7 +230,7 @@ impl Raft {
     /// Returns the voters whose reports this restored node waits for, or `None` if it does not
     /// wait.
     pub fn awaited_voters(&self) -> Option<impl Iterator<Item = NodeId>> {
-        self.node.inquiry.as_ref().map(|inquiry| inquiry.awaited())
+        self.node.report_collector.as_ref().map(|collector| collector.awaited())
     }
 
     /// Returns the reason if this node has stopped taking part because its history contradicts a
@@ -244,7 +250,7 @@ impl Raft {
             // Only a leader's report stops this node. Any other sender stops by itself, once it
             // hears from a leader.
             if report.leads {
-                self.stop_for(Contradiction { leader: report.from, entry });
+                self.stop_on_contradiction(Contradiction { leader: report.from, entry });
             }
             return false;
         }
@@ -282,21 +288,23 @@ impl Raft {
     }
 
     /// Applies rule 3.
-    fn continue_inquiry(&mut self, report: &PeerReport) {
-        let Some(inquiry) = &mut self.node.inquiry else { return };
-        inquiry.reported.insert(report.from);
-        if report.last >= inquiry.last && report.membership.voters().len() > 0 {
-            inquiry.membership = Arc::clone(&report.membership);
+    fn collect_report(&mut self, report: &PeerReport) {
+        let Some(collector) = &mut self.node.report_collector else { return };
+        collector.reported.insert(report.from);
+        if report.last >= collector.last && report.membership.voters().len() > 0 {
+            collector.membership = Arc::clone(&report.membership);
         }
-        inquiry.last = inquiry.last.max(report.last);
+        collector.last = collector.last.max(report.last);
         self.abstain_in(report.term);
-        self.end_complete_inquiry();
+        self.resume_if_all_reported();
     }
 
-    fn end_complete_inquiry(&mut self) {
+    fn resume_if_all_reported(&mut self) {
         let own = self.node.id();
-        if let Some(inquiry) = self.node.inquiry.take_if(|inquiry| inquiry.is_complete(own)) {
-            self.node.require_repair(inquiry.last);
+        if let Some(collector) =
+            self.node.report_collector.take_if(|collector| collector.is_complete(own))
+        {
+            self.node.require_repair(collector.last);
             self.node.is_knowledge_new = true;
         }
     }
@@ -315,7 +323,7 @@ impl Raft {
 
     /// Applies rule 4.
     #[cold]
-    pub(super) fn stop_for(&mut self, contradiction: Contradiction) {
+    pub(super) fn stop_on_contradiction(&mut self, contradiction: Contradiction) {
         self.become_follower(None);
         self.node.on_storage_failed();
         self.node.knowledge.contradiction = Some(contradiction);

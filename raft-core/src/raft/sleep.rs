@@ -87,7 +87,7 @@ impl Raft {
     /// again.
     #[must_use]
     pub fn with_recent_entries(mut self, entries: Entries) -> Self {
-        self.node.log.remember(entries);
+        self.node.log.cache_recent(entries);
         self
     }
 

@@ -61,7 +61,7 @@ impl Receiver {
         extent: Extent,
         store: &dyn SnapshotStore,
     ) -> Handled {
-        if let Some(incident) = self.objection_to(offer) {
+        if let Some(incident) = self.rejection_cause(offer) {
             return incident.with(Receipt::Refused);
         }
         if self.delivered.as_ref() == Some(offer) {
@@ -144,7 +144,7 @@ impl Receiver {
 
     /// Returns the reason to reject an offer: the current transfer is from a newer term, or from
     /// another leader of the same term.
-    fn objection_to(&self, offer: &SnapshotOffer) -> Option<Incident> {
+    fn rejection_cause(&self, offer: &SnapshotOffer) -> Option<Incident> {
         let (current, _) = self.current.as_ref()?;
         if current.term > offer.term {
             return Some(Incident::NewerLeader(current.term));

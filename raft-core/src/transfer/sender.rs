@@ -18,7 +18,7 @@ const FAILURES_MAX: u32 = 3;
 pub struct Sender {
     offer: Arc<SnapshotOffer>,
     source: Arc<dyn SnapshotSource>,
-    patience: Duration,
+    progress_timeout: Duration,
     /// The offset in the receiver's last receipt.
     received: u64,
     /// The highest offset in any receipt.
@@ -48,7 +48,7 @@ impl Sender {
         term: Term,
         transfer: u64,
         source: Arc<dyn SnapshotSource>,
-        patience: Duration,
+        progress_timeout: Duration,
     ) -> Self {
         let offer = SnapshotOffer {
             from,
@@ -61,7 +61,7 @@ impl Sender {
         Self {
             offer: Arc::new(offer),
             source,
-            patience,
+            progress_timeout,
             received: 0,
             furthest: 0,
             advanced_at: Duration::ZERO,
@@ -81,7 +81,7 @@ impl Sender {
 
     /// Returns the time at which a loss ends the transfer, unless it advances before.
     pub fn deadline(&self) -> Duration {
-        self.advanced_at.saturating_add(self.patience)
+        self.advanced_at.saturating_add(self.progress_timeout)
     }
 
     /// Gives the transfer another number, so that the receiver does not resume it.

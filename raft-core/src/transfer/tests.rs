@@ -141,7 +141,7 @@ fn a_stream_ends_if_its_receiver_has_lost_the_beginning() {
 }
 
 #[test]
-fn only_progress_renews_the_patience() {
+fn only_progress_renews_the_timeout() {
     let mut link = Link::new();
     link.perform(Step::Offer);
     link.now = Duration::from_secs(20);
