@@ -17,7 +17,7 @@ use crate::task::simulate_job;
 use crate::{Platform, Simulated, Work, is_time_paused};
 
 /// A spare thread starts when jobs are queued and none has started for this long.
-const STANDSTILL: Duration = Duration::from_millis(20);
+const STALL_TIMEOUT: Duration = Duration::from_millis(20);
 
 type Job = Box<dyn FnOnce() -> Report + Send>;
 type Report = Box<dyn FnOnce() + Send>;
@@ -30,11 +30,12 @@ pub struct Pool {
     /// The number of jobs that were added. It may wrap around.
     added: Arc<AtomicUsize>,
     /// Weak, so that the queued jobs are dropped when the last thread exits.
-    crew: Weak<Crew>,
+    workers: Weak<Workers>,
     /// Wakes the task that starts spare threads.
-    bell: Option<tasks::Sender<()>>,
+    wake_spares: Option<tasks::Sender<()>>,
 }
 
+/// The sending end of the job queue.
 #[derive(Debug)]
 enum Queue {
     Threads(mpsc::Sender<Job>),
@@ -55,7 +56,7 @@ enum Thread {
 
 /// The state that the threads of a pool share.
 #[derive(Debug)]
-struct Crew {
+struct Workers {
     kind: Work,
     jobs: Jobs,
     threads: Arc<Mutex<Vec<Thread>>>,
@@ -92,7 +93,7 @@ impl Pool {
             }
         };
         let threads = Threads::default();
-        let crew = Arc::new(Crew {
+        let workers = Arc::new(Workers {
             kind,
             jobs,
             threads: Arc::clone(&threads.0),
@@ -100,9 +101,14 @@ impl Pool {
             idle: 0.into(),
             begun: 0.into(),
         });
-        (0..count).try_for_each(|_| crew.start_thread())?;
+        (0..count).try_for_each(|_| workers.start_thread())?;
         Ok((
-            Self { queue, added: Arc::default(), crew: Arc::downgrade(&crew), bell: None },
+            Self {
+                queue,
+                added: Arc::default(),
+                workers: Arc::downgrade(&workers),
+                wake_spares: None,
+            },
             threads,
         ))
     }
@@ -112,9 +118,14 @@ impl Pool {
     /// # Panics
     /// Outside of a tokio runtime.
     pub fn allow_spares(&mut self, spares_max: usize) {
-        let (bell, rung) = tasks::channel(1);
-        self.bell = Some(bell);
-        crate::spawn(start_spares(self.crew.clone(), Arc::clone(&self.added), spares_max, rung));
+        let (wake_spares, woken) = tasks::channel(1);
+        self.wake_spares = Some(wake_spares);
+        crate::spawn(start_spares(
+            self.workers.clone(),
+            Arc::clone(&self.added),
+            spares_max,
+            woken,
+        ));
     }
 
     /// Adds a job. A job that panics ends its thread.
@@ -136,11 +147,11 @@ impl Pool {
         // Ignore the errors: the threads end before the pool only with a panic or their process.
         match &self.queue {
             Queue::Threads(queue) => drop(queue.send(job)),
-            Queue::PausedThreads(queue) => drop(queue.send(holding_time(job))),
+            Queue::PausedThreads(queue) => drop(queue.send(with_time_held(job))),
             Queue::Tasks(queue) => drop(queue.send(job)),
         }
-        if let Some(bell) = &self.bell {
-            let _ = bell.try_send(()); // Ignore the error: it has been rung already.
+        if let Some(wake_spares) = &self.wake_spares {
+            let _ = wake_spares.try_send(()); // Ignore the error: a wake-up is pending already.
         }
     }
 }
@@ -158,16 +169,16 @@ impl Threads {
     }
 }
 
-impl Crew {
+impl Workers {
     fn start_thread(self: &Arc<Self>) -> io::Result<()> {
-        let crew = Arc::clone(self);
+        let workers = Arc::clone(self);
         let thread = match self.jobs.clone() {
             Jobs::Real(jobs) => {
                 let name = format!("kontiki-{:?}", self.kind).to_lowercase();
-                Thread::Real(thread::Builder::new().name(name).spawn(move || crew.work(&jobs))?)
+                Thread::Real(thread::Builder::new().name(name).spawn(move || workers.work(&jobs))?)
             }
             Jobs::Simulated(process, jobs) => Thread::Simulated(crate::spawn(async move {
-                crew.simulate_work(&*process, &jobs).await;
+                workers.simulate_work(&*process, &jobs).await;
             })),
         };
         let mut threads = lock(&self.threads);
@@ -186,7 +197,7 @@ impl Crew {
             self.on_begun();
             let report = job();
             report();
-            if self.retires() {
+            if self.should_exit() {
                 return;
             }
         }
@@ -203,7 +214,7 @@ impl Crew {
             self.on_begun();
             let report = simulate_job(process, self.kind, job).await;
             report();
-            if self.retires() {
+            if self.should_exit() {
                 return;
             }
         }
@@ -216,7 +227,7 @@ impl Crew {
 
     /// Returns whether the calling thread must exit, because the pool has a spare thread and
     /// another thread is idle.
-    fn retires(&self) -> bool {
+    fn should_exit(&self) -> bool {
         self.idle.load(Relaxed) > 0
             && self.spare.fetch_update(Relaxed, Relaxed, |spare| spare.checked_sub(1)).is_ok()
     }
@@ -232,26 +243,28 @@ impl Crew {
 
 /// Starts a spare thread whenever the queue stalls, until the pool is dropped.
 async fn start_spares(
-    crew: Weak<Crew>,
+    workers: Weak<Workers>,
     added: Arc<AtomicUsize>,
     spares_max: usize,
-    mut rung: tasks::Receiver<()>,
+    mut woken: tasks::Receiver<()>,
 ) -> Option<()> {
     loop {
-        let begun = crew.upgrade()?.begun.load(Relaxed);
+        let begun = workers.upgrade()?.begun.load(Relaxed);
         let has_queue = added.load(Relaxed) != begun;
         // The pause also limits how often a busy pool wakes this task.
-        tokio::time::sleep(STANDSTILL).await;
+        tokio::time::sleep(STALL_TIMEOUT).await;
         if !has_queue {
-            rung.recv().await?;
-        } else if let Some(crew) = crew.upgrade().filter(|crew| crew.begun.load(Relaxed) == begun) {
-            crew.start_spare(spares_max);
+            woken.recv().await?;
+        } else if let Some(workers) =
+            workers.upgrade().filter(|workers| workers.begun.load(Relaxed) == begun)
+        {
+            workers.start_spare(spares_max);
         }
     }
 }
 
 /// Keeps tokio's paused time from advancing until the job has ended.
-fn holding_time(job: Job) -> Job {
+fn with_time_held(job: Job) -> Job {
     // A pool may get its last job after its runtime has ended.
     let Ok(runtime) = tokio::runtime::Handle::try_current() else { return job };
     let (release, released) = mpsc::channel::<Infallible>();
