@@ -13,7 +13,7 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
-use crate::own::Own;
+use crate::own::OwnCertificate;
 use crate::reload::Reloaded;
 use crate::revocation::RevocationCheck;
 use crate::verifier::Verifier;
@@ -33,7 +33,10 @@ pub struct ClientTls {
 }
 
 impl ClientTls {
-    fn load(&self, own: Option<Arc<Own>>) -> Result<(Arc<ClientConfig>, Arc<Verifier>), TlsError> {
+    fn load(
+        &self,
+        own: Option<Arc<OwnCertificate>>,
+    ) -> Result<(Arc<ClientConfig>, Arc<Verifier>), TlsError> {
         let verifier = Verifier::load(self.servers.as_ref())?;
         let builder = ClientConfig::builder_with_provider(self.protocol.provider())
             .with_protocol_versions(&self.protocol.versions())
@@ -54,7 +57,7 @@ impl ClientTls {
 /// Opens TLS connections. Clones share the loaded certificates.
 #[derive(Clone)]
 pub struct Connector {
-    own: Option<Arc<Own>>,
+    own: Option<Arc<OwnCertificate>>,
     loaded: Arc<Reloaded<(Arc<ClientConfig>, Arc<Verifier>)>>,
     /// Whether the certificates of servers are verified.
     is_authenticated: bool,
@@ -78,7 +81,8 @@ impl Connector {
         settings: ClientTls,
         accepts: impl Fn(&PeerCertificate) -> Result<(), String> + Send + Sync + 'static,
     ) -> Result<Self, TlsError> {
-        let own = settings.identity.clone().map(|it| Own::load(it, accepts)).transpose()?;
+        let own =
+            settings.identity.clone().map(|it| OwnCertificate::load(it, accepts)).transpose()?;
         let sources: Vec<_> =
             settings.servers.iter().flat_map(Authority::sources).cloned().collect();
         let is_authenticated = settings.servers.is_some();

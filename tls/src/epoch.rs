@@ -17,7 +17,7 @@ const EPOCH: &[u8] = b"19700101000000Z";
 
 /// Certificates with their copies for `webpki`.
 #[derive(Debug)]
-pub(crate) struct Copies<'a> {
+pub(crate) struct EpochCopies<'a> {
     originals: Vec<&'a CertificateDer<'a>>,
     pub(crate) copies: Vec<CertificateDer<'a>>,
 }
@@ -25,12 +25,12 @@ pub(crate) struct Copies<'a> {
 /// A signature algorithm that is given the signed bytes of a copy, and verifies those of its
 /// original.
 #[derive(Debug)]
-pub(crate) struct OfOriginal<'a> {
+pub(crate) struct OriginalVerifier<'a> {
     algorithm: &'static dyn SignatureVerificationAlgorithm,
-    certificates: &'a Copies<'a>,
+    certificates: &'a EpochCopies<'a>,
 }
 
-impl<'a> Copies<'a> {
+impl<'a> EpochCopies<'a> {
     pub(crate) fn new(originals: Vec<&'a CertificateDer<'a>>) -> Self {
         let copy = |der: &&CertificateDer<'a>| from_epoch(der).unwrap_or_else(|| (*der).clone());
         Self { copies: originals.iter().map(copy).collect(), originals }
@@ -39,8 +39,8 @@ impl<'a> Copies<'a> {
     pub(crate) fn adapt(
         &'a self,
         algorithm: &'static dyn SignatureVerificationAlgorithm,
-    ) -> OfOriginal<'a> {
-        OfOriginal { algorithm, certificates: self }
+    ) -> OriginalVerifier<'a> {
+        OriginalVerifier { algorithm, certificates: self }
     }
 
     /// Returns the signed part of the certificate whose copy has this signed part.
@@ -53,7 +53,7 @@ impl<'a> Copies<'a> {
     }
 }
 
-impl SignatureVerificationAlgorithm for OfOriginal<'_> {
+impl SignatureVerificationAlgorithm for OriginalVerifier<'_> {
     fn verify_signature(
         &self,
         key: &[u8],

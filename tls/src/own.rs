@@ -17,9 +17,9 @@ use crate::reload::Reloaded;
 use crate::{Identity, PeerCertificate, TlsError};
 
 /// Gives each handshake the current certificate.
-pub(crate) struct Own(Reloaded<CertifiedKey>);
+pub(crate) struct OwnCertificate(Reloaded<CertifiedKey>);
 
-impl Own {
+impl OwnCertificate {
     /// Loads the files. `accepts` returns the reason why a certificate cannot be used.
     pub(crate) fn load(
         identity: Identity,
@@ -35,13 +35,13 @@ impl Own {
     }
 }
 
-impl ResolvesServerCert for Own {
+impl ResolvesServerCert for OwnCertificate {
     fn resolve(&self, _: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
         Some(self.0.current())
     }
 }
 
-impl ResolvesClientCert for Own {
+impl ResolvesClientCert for OwnCertificate {
     fn resolve(&self, _: &[&[u8]], _: &[SignatureScheme]) -> Option<Arc<CertifiedKey>> {
         Some(self.0.current())
     }
@@ -51,7 +51,7 @@ impl ResolvesClientCert for Own {
     }
 }
 
-impl fmt::Debug for Own {
+impl fmt::Debug for OwnCertificate {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("Own")
     }

@@ -19,6 +19,7 @@ type Stamps = Vec<Option<Stamp>>;
 
 type Build<T> = dyn Fn() -> Result<T, TlsError> + Send + Sync;
 
+/// A value with the function that rebuilds it from its files.
 pub(crate) struct Reloaded<T> {
     files: Vec<PathBuf>,
     build: Box<Build<T>>,

@@ -15,7 +15,7 @@ use tokio::time::timeout;
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
 
-use crate::own::Own;
+use crate::own::OwnCertificate;
 use crate::reload::Reloaded;
 use crate::revocation::RevocationCheck;
 use crate::trusted::Trusted;
@@ -39,7 +39,10 @@ pub struct ServerTls {
 }
 
 impl ServerTls {
-    fn load(&self, own: Arc<Own>) -> Result<(Arc<ServerConfig>, Arc<Verifier>), TlsError> {
+    fn load(
+        &self,
+        own: Arc<OwnCertificate>,
+    ) -> Result<(Arc<ServerConfig>, Arc<Verifier>), TlsError> {
         let verifier = Verifier::load(self.clients.as_ref())?;
         for reason in verifier.trusted.iter().flat_map(Trusted::unusable) {
             tracing::warn!(reason, "the clients of an authority will be refused");
@@ -62,7 +65,7 @@ impl ServerTls {
 /// Accepts TLS connections. Clones share the loaded certificates.
 #[derive(Clone)]
 pub struct Acceptor {
-    own: Arc<Own>,
+    own: Arc<OwnCertificate>,
     loaded: Arc<Reloaded<(Arc<ServerConfig>, Arc<Verifier>)>>,
 }
 
@@ -84,7 +87,7 @@ impl Acceptor {
         settings: ServerTls,
         accepts: impl Fn(&PeerCertificate) -> Result<(), String> + Send + Sync + 'static,
     ) -> Result<Self, TlsError> {
-        let own = Own::load(settings.identity.clone(), accepts)?;
+        let own = OwnCertificate::load(settings.identity.clone(), accepts)?;
         let sources: Vec<_> =
             settings.clients.iter().flat_map(Authority::sources).cloned().collect();
         let resolver = Arc::clone(&own);

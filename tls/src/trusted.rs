@@ -22,7 +22,7 @@ use x509_parser::prelude::{X509Certificate, X509Version};
 
 use crate::algorithms::{Signed, check_key, supported};
 use crate::certificate::parse;
-use crate::epoch::Copies;
+use crate::epoch::EpochCopies;
 use crate::form::check_form;
 use crate::rules::{Side, check_chain};
 
@@ -88,7 +88,7 @@ impl Trusted {
             return outcomes.reduce(Result::or).unwrap_or(Err(CertificateError::UnknownIssuer));
         }
         self.search(
-            &Copies::new([der].into_iter().chain(intermediates).collect()),
+            &EpochCopies::new([der].into_iter().chain(intermediates).collect()),
             side,
             now,
             check,
@@ -98,7 +98,7 @@ impl Trusted {
     /// Lets `webpki` try all chains until `check` accepts one.
     fn search(
         &self,
-        presented: &Copies<'_>,
+        presented: &EpochCopies<'_>,
         side: Side,
         now: UnixTime,
         check: impl Fn(&[&CertificateDer<'_>]) -> Result<(), CertificateError>,
