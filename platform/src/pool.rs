@@ -1,8 +1,9 @@
-//! Threads for jobs that would delay the engine. In a simulation, each thread is a task, and each job
-//! takes simulated time.
+//! A thread pool for blocking jobs that would delay the engine. In a simulation, each thread is a
+//! task, and each job takes simulated time.
 //!
-//! A job may take long, or wait for a lock. If such jobs occupy all threads, a pool can start a *spare*
-//! one, so that its queue keeps moving. A surplus thread ends when it finds another one idle.
+//! A job may take long, or wait for a lock. If such jobs occupy all threads, a pool can start a
+//! *spare* thread, so that queued jobs still start. A surplus thread exits when it finds another
+//! one idle.
 
 use std::convert::Infallible;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
@@ -15,24 +16,26 @@ use tokio::sync::mpsc::{self as tasks, UnboundedReceiver, UnboundedSender, unbou
 use crate::task::simulate_job;
 use crate::{Platform, Simulated, Work, is_time_paused};
 
-/// The time for which a queue stands still before a spare thread starts.
-const STANDSTILL: Duration = Duration::from_millis(20);
+/// A spare thread starts when jobs are queued and none has started for this long.
+const STALL_TIMEOUT: Duration = Duration::from_millis(20);
 
 type Job = Box<dyn FnOnce() -> Report + Send>;
 type Report = Box<dyn FnOnce() + Send>;
 
-/// The queue of some threads. Jobs begin in the order in which they were added.
+/// The handle that queues jobs for a pool's threads. Jobs start in the order in which they were
+/// added.
 #[derive(Debug)]
 pub struct Pool {
     queue: Queue,
     /// The number of jobs that were added. It may wrap around.
     added: Arc<AtomicUsize>,
-    /// Ends with the last thread, so that the jobs are dropped which no thread will run.
-    crew: Weak<Crew>,
+    /// Weak, so that the queued jobs are dropped when the last thread exits.
+    workers: Weak<Workers>,
     /// Wakes the task that starts spare threads.
-    bell: Option<tasks::Sender<()>>,
+    wake_spares: Option<tasks::Sender<()>>,
 }
 
+/// The sending end of the job queue.
 #[derive(Debug)]
 enum Queue {
     Threads(mpsc::Sender<Job>),
@@ -53,7 +56,7 @@ enum Thread {
 
 /// The state that the threads of a pool share.
 #[derive(Debug)]
-struct Crew {
+struct Workers {
     kind: Work,
     jobs: Jobs,
     threads: Arc<Mutex<Vec<Thread>>>,
@@ -64,7 +67,7 @@ struct Crew {
     begun: AtomicUsize,
 }
 
-/// The other end of a [`Queue`].
+/// The receiving end of a [`Queue`].
 #[derive(Clone, Debug)]
 enum Jobs {
     Real(Arc<Mutex<mpsc::Receiver<Job>>>),
@@ -90,7 +93,7 @@ impl Pool {
             }
         };
         let threads = Threads::default();
-        let crew = Arc::new(Crew {
+        let workers = Arc::new(Workers {
             kind,
             jobs,
             threads: Arc::clone(&threads.0),
@@ -98,21 +101,31 @@ impl Pool {
             idle: 0.into(),
             begun: 0.into(),
         });
-        (0..count).try_for_each(|_| crew.start_thread())?;
+        (0..count).try_for_each(|_| workers.start_thread())?;
         Ok((
-            Self { queue, added: Arc::default(), crew: Arc::downgrade(&crew), bell: None },
+            Self {
+                queue,
+                added: Arc::default(),
+                workers: Arc::downgrade(&workers),
+                wake_spares: None,
+            },
             threads,
         ))
     }
 
-    /// Lets the pool start up to this many further threads while long jobs hold its queue up.
+    /// Lets the pool start up to this many further threads while long jobs block its queue.
     ///
     /// # Panics
     /// Outside of a tokio runtime.
     pub fn allow_spares(&mut self, spares_max: usize) {
-        let (bell, rung) = tasks::channel(1);
-        self.bell = Some(bell);
-        crate::spawn(start_spares(self.crew.clone(), Arc::clone(&self.added), spares_max, rung));
+        let (wake_spares, woken) = tasks::channel(1);
+        self.wake_spares = Some(wake_spares);
+        crate::spawn(start_spares(
+            self.workers.clone(),
+            Arc::clone(&self.added),
+            spares_max,
+            woken,
+        ));
     }
 
     /// Adds a job. A job that panics ends its thread.
@@ -134,11 +147,11 @@ impl Pool {
         // Ignore the errors: the threads end before the pool only with a panic or their process.
         match &self.queue {
             Queue::Threads(queue) => drop(queue.send(job)),
-            Queue::PausedThreads(queue) => drop(queue.send(holding_time(job))),
+            Queue::PausedThreads(queue) => drop(queue.send(with_time_held(job))),
             Queue::Tasks(queue) => drop(queue.send(job)),
         }
-        if let Some(bell) = &self.bell {
-            let _ = bell.try_send(()); // Ignore the error: it has been rung already.
+        if let Some(wake_spares) = &self.wake_spares {
+            let _ = wake_spares.try_send(()); // Ignore the error: a wake-up is pending already.
         }
     }
 }
@@ -156,16 +169,16 @@ impl Threads {
     }
 }
 
-impl Crew {
+impl Workers {
     fn start_thread(self: &Arc<Self>) -> io::Result<()> {
-        let crew = Arc::clone(self);
+        let workers = Arc::clone(self);
         let thread = match self.jobs.clone() {
             Jobs::Real(jobs) => {
                 let name = format!("kontiki-{:?}", self.kind).to_lowercase();
-                Thread::Real(thread::Builder::new().name(name).spawn(move || crew.work(&jobs))?)
+                Thread::Real(thread::Builder::new().name(name).spawn(move || workers.work(&jobs))?)
             }
             Jobs::Simulated(process, jobs) => Thread::Simulated(crate::spawn(async move {
-                crew.simulate_work(&*process, &jobs).await;
+                workers.simulate_work(&*process, &jobs).await;
             })),
         };
         let mut threads = lock(&self.threads);
@@ -184,7 +197,7 @@ impl Crew {
             self.on_begun();
             let report = job();
             report();
-            if self.retires() {
+            if self.should_exit() {
                 return;
             }
         }
@@ -201,7 +214,7 @@ impl Crew {
             self.on_begun();
             let report = simulate_job(process, self.kind, job).await;
             report();
-            if self.retires() {
+            if self.should_exit() {
                 return;
             }
         }
@@ -212,43 +225,46 @@ impl Crew {
         self.begun.fetch_add(1, Relaxed);
     }
 
-    /// Returns whether the calling thread ends, because the pool has one too many.
-    fn retires(&self) -> bool {
+    /// Returns whether the calling thread must exit, because the pool has a spare thread and
+    /// another thread is idle.
+    fn should_exit(&self) -> bool {
         self.idle.load(Relaxed) > 0
             && self.spare.fetch_update(Relaxed, Relaxed, |spare| spare.checked_sub(1)).is_ok()
     }
 
     fn start_spare(self: &Arc<Self>, spares_max: usize) {
         let is_needed = self.idle.load(Relaxed) == 0 && self.spare.load(Relaxed) < spares_max;
-        // If no thread can be created, the next standstill tries again.
+        // If no thread can be created, the next stall of the queue retries.
         if is_needed && self.start_thread().is_ok() {
             self.spare.fetch_add(1, Relaxed);
         }
     }
 }
 
-/// Starts a thread whenever the queue stands still, until the pool is dropped.
+/// Starts a spare thread whenever the queue stalls, until the pool is dropped.
 async fn start_spares(
-    crew: Weak<Crew>,
+    workers: Weak<Workers>,
     added: Arc<AtomicUsize>,
     spares_max: usize,
-    mut rung: tasks::Receiver<()>,
+    mut woken: tasks::Receiver<()>,
 ) -> Option<()> {
     loop {
-        let begun = crew.upgrade()?.begun.load(Relaxed);
+        let begun = workers.upgrade()?.begun.load(Relaxed);
         let has_queue = added.load(Relaxed) != begun;
         // The pause also limits how often a busy pool wakes this task.
-        tokio::time::sleep(STANDSTILL).await;
+        tokio::time::sleep(STALL_TIMEOUT).await;
         if !has_queue {
-            rung.recv().await?;
-        } else if let Some(crew) = crew.upgrade().filter(|crew| crew.begun.load(Relaxed) == begun) {
-            crew.start_spare(spares_max);
+            woken.recv().await?;
+        } else if let Some(workers) =
+            workers.upgrade().filter(|workers| workers.begun.load(Relaxed) == begun)
+        {
+            workers.start_spare(spares_max);
         }
     }
 }
 
 /// Keeps tokio's paused time from advancing until the job has ended.
-fn holding_time(job: Job) -> Job {
+fn with_time_held(job: Job) -> Job {
     // A pool may get its last job after its runtime has ended.
     let Ok(runtime) = tokio::runtime::Handle::try_current() else { return job };
     let (release, released) = mpsc::channel::<Infallible>();

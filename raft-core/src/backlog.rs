@@ -1,27 +1,29 @@
-//! Notices that the state machine is *behind*: committed entries wait long until they are applied.
+//! Apply lag: detects that the state machine is *behind*, which means that committed entries wait
+//! long until they are applied.
 //!
-//! Such a node has the whole log, but would answer late as a leader. So it declines the leadership,
-//! and lets other voters campaign first.
+//! Such a node has the whole log, but would reply late as a leader. So it declines leadership
+//! transfers, and lets other voters campaign first.
 //!
-//! The time is measured in rounds, like that of a learner. A round ends when the entries are applied
-//! that were waiting at its start. A node is behind during a long round, and during the next one.
+//! The lag is measured in rounds, like the catch-up of a learner (thesis §4.2.1). A round ends when
+//! the state machine has applied the entries that were waiting at its start. A node is behind once
+//! a round exceeds [`lag_limit`], and during the round after that one.
 
 use core::time::Duration;
 
 use crate::{Config, Index, Instant};
 
-/// Returns the time after which a round is long. It is also the pause between two refusals of the
-/// leadership, and the delay of an early election.
-pub(crate) fn patience(config: &Config) -> Duration {
+/// Returns the duration from which a round counts as long. A node that is behind also declines the
+/// leadership at this interval, and delays its early elections by this time.
+pub(crate) fn lag_limit(config: &Config) -> Duration {
     config.election_timeout / 4
 }
 
-/// The present round. There is none while all entries are applied.
+/// The current round. There is none while all entries are applied.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Backlog(Option<Round>);
+pub(crate) struct Backlog(Option<ApplyRound>);
 
 #[derive(Clone, Copy, Debug)]
-struct Round {
+struct ApplyRound {
     target: Index,
     began: Instant,
     follows_long_one: bool,
@@ -30,10 +32,11 @@ struct Round {
 impl Backlog {
     /// Notes that the state machine was given the entries up to `last`.
     pub(crate) fn on_requested(&mut self, last: Index, now: Instant) {
-        self.0.get_or_insert(Round { target: last, began: now, follows_long_one: false });
+        self.0.get_or_insert(ApplyRound { target: last, began: now, follows_long_one: false });
     }
 
-    /// Notes that the state machine has reached `applied`, of the entries up to `requested`.
+    /// Notes that the state machine has applied the entries up to `applied`. It was given those up
+    /// to `requested`.
     pub(crate) fn on_applied(
         &mut self,
         applied: Index,
@@ -43,8 +46,8 @@ impl Backlog {
     ) {
         let Some(ended) = self.0.take_if(|round| round.target <= applied) else { return };
         if applied < requested {
-            let follows_long_one = now.since(ended.began) >= patience(config);
-            self.0 = Some(Round { target: requested, began: now, follows_long_one });
+            let follows_long_one = now.since(ended.began) >= lag_limit(config);
+            self.0 = Some(ApplyRound { target: requested, began: now, follows_long_one });
         }
     }
 
@@ -54,8 +57,8 @@ impl Backlog {
 
     /// Returns the time from which the node is behind, unless it applies further entries.
     pub(crate) fn behind_from(&self, config: &Config) -> Option<Instant> {
-        let Round { began, follows_long_one, .. } = self.0?;
-        Some(if follows_long_one { began } else { began + patience(config) })
+        let ApplyRound { began, follows_long_one, .. } = self.0?;
+        Some(if follows_long_one { began } else { began + lag_limit(config) })
     }
 }
 

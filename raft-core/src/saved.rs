@@ -1,4 +1,5 @@
-//! The state that storage returns when a node starts.
+//! Raft's persistent state (Raft, figure 2): the hard state, snapshot metadata and the terms of the
+//! log, as storage returns them when a node starts.
 
 use alloc::sync::Arc;
 use alloc::vec;
@@ -7,6 +8,7 @@ use alloc::vec::Vec;
 use crate::{Index, LogPosition, Membership, NodeId, Term};
 
 /// The state that a node must make durable before it answers (Raft, figure 2: persistent state).
+#[doc(alias("persistent state", "currentTerm", "votedFor"))]
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub struct HardState {
@@ -18,11 +20,13 @@ pub struct HardState {
     pub commit: Index,
 }
 
-/// The description of a snapshot: the state after the entry at `last` (Raft §7).
+/// The metadata of a snapshot, which holds the state after the entry at `last` (Raft §7).
+#[doc(alias("SnapshotMeta", "SnapshotMetadata"))]
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub struct Snapshot {
     /// The last entry that the snapshot includes.
+    #[doc(alias("lastIncludedIndex", "lastIncludedTerm"))]
     pub last: LogPosition,
     /// The configuration in force at that entry.
     pub membership: Arc<Membership>,
@@ -45,6 +49,7 @@ pub struct SnapshotMark {
 /// The node may have acknowledged entries up to `last` and lost them since. Until its log reaches
 /// `last` again, it does not campaign, and votes only for candidates whose logs reach that far.
 /// Otherwise committed entries could be lost (Raft §5.4.1).
+#[doc(alias = "protocol-aware recovery")]
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct RepairTarget {
     /// The last position that the log is known to have had.
@@ -52,6 +57,7 @@ pub struct RepairTarget {
 }
 
 /// The state recovered from storage, for [`Raft::restore`](crate::Raft::restore).
+#[doc(alias = "InitialState")]
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Saved {
     /// The hard state.
@@ -70,8 +76,9 @@ pub struct Saved {
 }
 
 impl Saved {
-    /// Returns the initial state of a node in a new group with this `membership`. For a node that
-    /// joins an existing group, use [`Membership::unknown`].
+    /// Returns the initial state of a node that bootstraps a new group with this `membership`. For
+    /// a node that joins an existing group, use [`Membership::unknown`].
+    #[doc(alias = "bootstrap")]
     pub fn first_start(membership: Membership) -> Self {
         Self {
             hard_state: HardState::default(),
@@ -84,7 +91,7 @@ impl Saved {
     }
 }
 
-/// The term of every index in a log, stored as runs of equal terms.
+/// The term of every index in a log, run-length encoded.
 ///
 /// Invariants: the runs ascend in first index and in term; the first run starts at
 /// `base.index + 1`, and the last one contains `last`. An empty log has no runs, and ends at `base`.

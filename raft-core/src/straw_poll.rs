@@ -1,4 +1,5 @@
-//! A straw poll shows whether a follower could win an election, before its leader hands over to it.
+//! PreVote before a leadership transfer: a *straw poll* shows whether the target reaches a quorum,
+//! before its leader steps down for it.
 //!
 //! ```text
 //!   leader ──poll──▶ target ──poll──▶ the other voters
@@ -61,7 +62,7 @@ impl StrawPoll {
 
 /// Returns whether this node could store a vote in time. Otherwise it does not reply to a poll.
 pub(crate) fn could_vote(node: &Node) -> bool {
-    node.writing_for() < node.patience()
+    node.writing_for() < node.step_timeout()
 }
 
 fn reply(node: &mut Node, leader: NodeId) {

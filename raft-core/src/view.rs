@@ -10,11 +10,13 @@ use crate::{
 };
 
 /// The state of a peer, as its leader knows it.
+#[doc(alias = "Progress")]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PeerView {
     /// The id of the peer.
     pub id: NodeId,
     /// The last index up to which the peer's durable log matches the leader's.
+    #[doc(alias = "matchIndex")]
     pub matched: Index,
     /// Whether the peer was heard within an election timeout.
     pub is_live: bool,
@@ -90,7 +92,7 @@ impl Raft {
         let node = &self.node;
         node.needs_records
             && node.log.last().term < node.term
-            && !node.configurations.name_disk(self.id(), node.config.incarnation)
+            && !node.configurations.has_member_with_disk(self.id(), node.config.incarnation)
     }
 
     /// Returns the newest configuration that this node knows to be committed.
@@ -137,7 +139,8 @@ impl Raft {
         self.node.is_stuck()
     }
 
-    /// Returns how often this node has resigned in this run because its entries reached no majority.
+    /// Returns how often this node has resigned since its start because its entries reached no
+    /// majority.
     #[doc(hidden)]
     pub fn resignations(&self) -> u32 {
         self.node.election_timer.resignations()
@@ -149,6 +152,7 @@ impl Raft {
     }
 
     /// Returns the last index that the state machine has applied.
+    #[doc(alias = "lastApplied")]
     pub fn applied_index(&self) -> Index {
         self.node.applied
     }

@@ -1,4 +1,5 @@
-//! The public handle of a log, which has one of two formats: [`SingleLog`] or [`SharedLog`].
+//! [`Wal`], the public handle of the write-ahead log. It passes each call to the writer of the
+//! log's format: [`SingleLog`] or [`SharedLog`].
 
 pub(crate) mod create;
 pub(crate) mod groups;
@@ -37,6 +38,7 @@ use reader::WalReader;
 /// # Panics
 /// `persist` panics, before writing anything, if a write does not fit the log: it leaves a gap,
 /// decreases the term, truncates before the start of the log, or changes the vote within a term.
+#[doc(alias("write-ahead log", "RaftLog", "LogStore"))]
 #[derive(Debug)]
 pub struct Wal {
     writer: Writer,
@@ -67,6 +69,7 @@ impl Wal {
     }
 
     /// Returns the initial members of the cluster; empty on a node that joined later.
+    #[doc(alias = "bootstrap")]
     pub fn founders(&self) -> &Membership {
         &self.store.meta.founders
     }
@@ -110,8 +113,8 @@ impl Wal {
     }
 
     /// Writes the writes of the root and those of the other groups, in order, as one batch with one
-    /// sync. After a crash, the log contains either all or none of them. Changes of a removed
-    /// replica are ignored.
+    /// sync (group commit). After a crash, the log contains either all or none of them. Changes of
+    /// a removed replica are ignored.
     ///
     /// The first write of another group converts the directory, which copies the entries of the
     /// root. A call that leaves more than half of the log unused also copies entries, until the log
@@ -123,6 +126,7 @@ impl Wal {
     /// # Panics
     /// Panics if a write does not fit its log, if a replica is written before it is created, or if
     /// it is created after its removal or beside another replica of its group.
+    #[doc(alias("group commit", "multi-raft"))]
     pub fn persist_groups(
         &mut self,
         root: &[Write],

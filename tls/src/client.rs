@@ -1,4 +1,5 @@
-//! The client's side of TLS.
+//! The TLS client: its settings, and the connector that performs handshakes with reloaded
+//! certificates.
 
 use std::error::Error;
 use std::fmt;
@@ -12,7 +13,7 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
-use crate::own::Own;
+use crate::own::OwnCertificate;
 use crate::reload::Reloaded;
 use crate::revocation::RevocationCheck;
 use crate::verifier::Verifier;
@@ -25,13 +26,17 @@ pub struct ClientTls {
     /// are encrypted, but anyone can pose as the server.
     pub servers: Option<Authority>,
     /// The certificate and key of the client, for servers that require one.
+    #[doc(alias("mTLS", "mutual TLS"))]
     pub identity: Option<Identity>,
     /// The accepted protocol versions and cipher suites.
     pub protocol: Protocol,
 }
 
 impl ClientTls {
-    fn load(&self, own: Option<Arc<Own>>) -> Result<(Arc<ClientConfig>, Arc<Verifier>), TlsError> {
+    fn load(
+        &self,
+        own: Option<Arc<OwnCertificate>>,
+    ) -> Result<(Arc<ClientConfig>, Arc<Verifier>), TlsError> {
         let verifier = Verifier::load(self.servers.as_ref())?;
         let builder = ClientConfig::builder_with_provider(self.protocol.provider())
             .with_protocol_versions(&self.protocol.versions())
@@ -52,7 +57,7 @@ impl ClientTls {
 /// Opens TLS connections. Clones share the loaded certificates.
 #[derive(Clone)]
 pub struct Connector {
-    own: Option<Arc<Own>>,
+    own: Option<Arc<OwnCertificate>>,
     loaded: Arc<Reloaded<(Arc<ClientConfig>, Arc<Verifier>)>>,
     /// Whether the certificates of servers are verified.
     is_authenticated: bool,
@@ -67,8 +72,8 @@ impl Connector {
         Self::new_if(settings, |_| Ok(()))
     }
 
-    /// Does the same as [`new`](Self::new), but `accepts` checks the own certificate whenever it is
-    /// loaded. Its error is the reason why the certificate cannot be used.
+    /// Does the same as [`new`](Self::new), but `accepts` checks the client's own certificate
+    /// whenever it is loaded. Its error is the reason why the certificate cannot be used.
     ///
     /// # Errors
     /// Fails like [`new`](Self::new), and with the error of `accepts`.
@@ -76,7 +81,8 @@ impl Connector {
         settings: ClientTls,
         accepts: impl Fn(&PeerCertificate) -> Result<(), String> + Send + Sync + 'static,
     ) -> Result<Self, TlsError> {
-        let own = settings.identity.clone().map(|it| Own::load(it, accepts)).transpose()?;
+        let own =
+            settings.identity.clone().map(|it| OwnCertificate::load(it, accepts)).transpose()?;
         let sources: Vec<_> =
             settings.servers.iter().flat_map(Authority::sources).cloned().collect();
         let is_authenticated = settings.servers.is_some();

@@ -1,7 +1,8 @@
-//! The certificate and the key of this side.
+//! Certificate rotation: this endpoint's own certificate and key, reloaded when their files change.
 //!
-//! These files are reloaded apart from the authorities. Otherwise an unfinished renewal would keep a
-//! revocation from taking effect, and an invalid revocation list would block a renewal.
+//! These files are reloaded separately from those of the certificate authorities. Otherwise an
+//! unfinished renewal would keep a revocation from taking effect, and an invalid revocation list
+//! would block a renewal.
 
 use std::fmt;
 use std::sync::Arc;
@@ -16,9 +17,9 @@ use crate::reload::Reloaded;
 use crate::{Identity, PeerCertificate, TlsError};
 
 /// Gives each handshake the current certificate.
-pub(crate) struct Own(Reloaded<CertifiedKey>);
+pub(crate) struct OwnCertificate(Reloaded<CertifiedKey>);
 
-impl Own {
+impl OwnCertificate {
     /// Loads the files. `accepts` returns the reason why a certificate cannot be used.
     pub(crate) fn load(
         identity: Identity,
@@ -34,13 +35,13 @@ impl Own {
     }
 }
 
-impl ResolvesServerCert for Own {
+impl ResolvesServerCert for OwnCertificate {
     fn resolve(&self, _: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
         Some(self.0.current())
     }
 }
 
-impl ResolvesClientCert for Own {
+impl ResolvesClientCert for OwnCertificate {
     fn resolve(&self, _: &[&[u8]], _: &[SignatureScheme]) -> Option<Arc<CertifiedKey>> {
         Some(self.0.current())
     }
@@ -50,7 +51,7 @@ impl ResolvesClientCert for Own {
     }
 }
 
-impl fmt::Debug for Own {
+impl fmt::Debug for OwnCertificate {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("Own")
     }

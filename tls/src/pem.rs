@@ -1,4 +1,5 @@
-//! Certificates, keys and revocation lists in PEM format.
+//! Loads certificates, keys, certificate authorities (CAs) and revocation lists (CRLs) in PEM
+//! format.
 
 use std::fmt;
 use std::path::PathBuf;
@@ -121,6 +122,7 @@ impl fmt::Debug for Pem {
 type Accepts = dyn Fn(&PeerCertificate) -> Result<(), String> + Send + Sync;
 
 /// A certificate with its private key.
+#[doc(alias("key pair", "KeyPair"))]
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Identity {
     /// The certificate, followed by any intermediate certificates.
@@ -149,13 +151,15 @@ impl Identity {
     }
 }
 
-/// The authorities that must have signed the other side's certificate.
+/// The certificate authorities (CAs) that must have signed the peer's certificate.
+#[doc(alias("CA", "trust anchor", "root certificate"))]
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Authority {
     /// The certificates of one or more authorities.
     pub certificates: Pem,
     /// Revocation lists of these authorities in PEM format, or one list in DER format. Certificates
     /// without a list are accepted.
+    #[doc(alias = "CRL")]
     pub revocations: Option<Pem>,
 }
 

@@ -1,4 +1,5 @@
-//! A value that is built from files, and built again when they change.
+//! Hot reload: a value that is built from files, and rebuilt when polling shows that they have
+//! changed.
 
 #[cfg(unix)]
 use std::os::unix::fs::MetadataExt;
@@ -18,6 +19,7 @@ type Stamps = Vec<Option<Stamp>>;
 
 type Build<T> = dyn Fn() -> Result<T, TlsError> + Send + Sync;
 
+/// A value with the function that rebuilds it from its files.
 pub(crate) struct Reloaded<T> {
     files: Vec<PathBuf>,
     build: Box<Build<T>>,

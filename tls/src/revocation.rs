@@ -1,4 +1,5 @@
-//! Ends open connections whose certificate has been revoked.
+//! Revocation checks for open connections: a connection ends when a reloaded revocation list (CRL)
+//! revokes its peer's certificate.
 
 use std::io;
 use std::sync::Arc;
@@ -14,6 +15,7 @@ use crate::verifier::Verifier;
 const INTERVAL: Duration = Duration::from_secs(1);
 
 /// Notices that the certificate of an open connection has been revoked.
+#[doc(alias = "CRL")]
 pub struct RevocationCheck {
     is_revoked: Box<dyn FnMut() -> bool + Send>,
     next: Instant,

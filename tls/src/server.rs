@@ -1,4 +1,5 @@
-//! The server's side of TLS.
+//! The TLS server: its settings, and the acceptor that performs handshakes with reloaded
+//! certificates.
 
 use std::fmt;
 use std::io;
@@ -14,7 +15,7 @@ use tokio::time::timeout;
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
 
-use crate::own::Own;
+use crate::own::OwnCertificate;
 use crate::reload::Reloaded;
 use crate::revocation::RevocationCheck;
 use crate::trusted::Trusted;
@@ -31,13 +32,17 @@ pub struct ServerTls {
     pub identity: Identity,
     /// The authorities of client certificates, which are then required. `None`: clients need no
     /// certificate.
+    #[doc(alias("mTLS", "mutual TLS", "client-cert-auth"))]
     pub clients: Option<Authority>,
     /// The accepted protocol versions and cipher suites.
     pub protocol: Protocol,
 }
 
 impl ServerTls {
-    fn load(&self, own: Arc<Own>) -> Result<(Arc<ServerConfig>, Arc<Verifier>), TlsError> {
+    fn load(
+        &self,
+        own: Arc<OwnCertificate>,
+    ) -> Result<(Arc<ServerConfig>, Arc<Verifier>), TlsError> {
         let verifier = Verifier::load(self.clients.as_ref())?;
         for reason in verifier.trusted.iter().flat_map(Trusted::unusable) {
             tracing::warn!(reason, "the clients of an authority will be refused");
@@ -60,7 +65,7 @@ impl ServerTls {
 /// Accepts TLS connections. Clones share the loaded certificates.
 #[derive(Clone)]
 pub struct Acceptor {
-    own: Arc<Own>,
+    own: Arc<OwnCertificate>,
     loaded: Arc<Reloaded<(Arc<ServerConfig>, Arc<Verifier>)>>,
 }
 
@@ -73,8 +78,8 @@ impl Acceptor {
         Self::new_if(settings, |_| Ok(()))
     }
 
-    /// Does the same as [`new`](Self::new), but `accepts` checks the own certificate whenever it is
-    /// loaded. Its error is the reason why the certificate cannot be used.
+    /// Does the same as [`new`](Self::new), but `accepts` checks the server's own certificate
+    /// whenever it is loaded. Its error is the reason why the certificate cannot be used.
     ///
     /// # Errors
     /// Fails like [`new`](Self::new), and with the error of `accepts`.
@@ -82,7 +87,7 @@ impl Acceptor {
         settings: ServerTls,
         accepts: impl Fn(&PeerCertificate) -> Result<(), String> + Send + Sync + 'static,
     ) -> Result<Self, TlsError> {
-        let own = Own::load(settings.identity.clone(), accepts)?;
+        let own = OwnCertificate::load(settings.identity.clone(), accepts)?;
         let sources: Vec<_> =
             settings.clients.iter().flat_map(Authority::sources).cloned().collect();
         let resolver = Arc::clone(&own);

@@ -1,4 +1,5 @@
-//! Finds a chain from a certificate to a trusted one that keeps the [rules](crate::rules).
+//! X.509 path building: finds a chain from a certificate to a trust anchor that satisfies the
+//! [rules](crate::rules).
 //!
 //! | the certificate | usually made by | its chain |
 //! |---|---|---|
@@ -21,7 +22,7 @@ use x509_parser::prelude::{X509Certificate, X509Version};
 
 use crate::algorithms::{Signed, check_key, supported};
 use crate::certificate::parse;
-use crate::epoch::Copies;
+use crate::epoch::EpochCopies;
 use crate::form::check_form;
 use crate::rules::{Side, check_chain};
 
@@ -63,7 +64,7 @@ impl Trusted {
         self.certificates.iter().filter_map(|der| check_key(&parse(der).ok()?).err())
     }
 
-    /// Verifies everything about the certificate of the other side but its names and revocations.
+    /// Verifies the peer's certificate, except for its names and its revocation.
     pub(crate) fn verify(
         &self,
         der: &CertificateDer<'_>,
@@ -87,7 +88,7 @@ impl Trusted {
             return outcomes.reduce(Result::or).unwrap_or(Err(CertificateError::UnknownIssuer));
         }
         self.search(
-            &Copies::new([der].into_iter().chain(intermediates).collect()),
+            &EpochCopies::new([der].into_iter().chain(intermediates).collect()),
             side,
             now,
             check,
@@ -97,7 +98,7 @@ impl Trusted {
     /// Lets `webpki` try all chains until `check` accepts one.
     fn search(
         &self,
-        presented: &Copies<'_>,
+        presented: &EpochCopies<'_>,
         side: Side,
         now: UnixTime,
         check: impl Fn(&[&CertificateDer<'_>]) -> Result<(), CertificateError>,

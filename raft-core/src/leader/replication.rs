@@ -1,5 +1,5 @@
-//! The messages with which a leader replicates its log to one peer: appends within the peer's
-//! window (Raft §5.3), commit indexes, and a snapshot if the log was compacted too far (Raft §7).
+//! Log replication to one peer: pipelined AppendEntries within the peer's flow-control window
+//! (Raft §5.3), commit notices, and InstallSnapshot if the log was compacted too far (Raft §7).
 
 use crate::node::Node;
 use crate::progress::{Progress, ProgressState};
@@ -9,7 +9,8 @@ use crate::{Append, Effect, Entries, Index, LogPosition, Message, NodeId};
 /// rejected, so larger entries wait until the logs are known to agree. They are then sent once.
 const PROBE_BYTES_MAX: usize = 2 << 10;
 
-pub(super) fn has_room(node: &Node, progress: &Progress) -> bool {
+/// Returns whether flow control allows another append to the peer.
+pub(super) fn can_send_append(node: &Node, progress: &Progress) -> bool {
     let config = &node.config;
     match &progress.state {
         ProgressState::Probe { waiting } => !waiting,
@@ -31,7 +32,7 @@ pub(super) fn send_appends(node: &mut Node, peer: NodeId, progress: &mut Progres
 
 fn fill_window(node: &mut Node, peer: NodeId, progress: &mut Progress) {
     let last = node.log.last_index();
-    while has_room(node, progress) && !progress.loading {
+    while can_send_append(node, progress) && !progress.loading {
         let probing = matches!(progress.state, ProgressState::Probe { .. });
         let first = progress.next;
         let bytes_max =
@@ -131,7 +132,7 @@ pub(super) fn send_append(
     node.send(peer, Message::Append(append));
 }
 
-/// Handles a rejected append: the peer's log differs at `rejected.previous` (Raft §5.3). Goes back
+/// Handles a rejected append: the peer's log differs at `rejected.previous` (Raft §5.3). Backtracks
 /// to the last position at which the logs may agree. A peer that has lost entries receives them
 /// again, although it had acknowledged them.
 pub(super) fn on_reject(

@@ -1,5 +1,5 @@
-//! Computes the configuration that results from a change. The leader decides when a change may be
-//! made; see `leader/membership.rs`.
+//! Membership changes: validates a set of changes, and computes the resulting configuration. The
+//! leader decides when a change may be made; see `leader/membership.rs`.
 
 use alloc::borrow::ToOwned;
 use alloc::string::String;
@@ -7,7 +7,7 @@ use alloc::vec;
 use alloc::vec::Vec;
 use core::fmt;
 
-use super::{AfterLeaving, Circumstances, Member, MemberState, Membership};
+use super::{AfterLeaving, Member, MemberFacts, MemberState, Membership};
 use crate::{Incarnation, Index, NodeId};
 
 /// The maximum length of a member's address, in bytes.
@@ -28,10 +28,12 @@ pub struct NewMember {
 }
 
 /// A change of one member.
+#[doc(alias = "ConfChange")]
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub enum Change {
     /// Adds a voter. It starts as a learner and is promoted once it has caught up (thesis §4.2.1).
+    #[doc(alias("AddServer", "AddNode"))]
     AddVoter(NewMember),
     /// Adds a learner that is not promoted automatically.
     AddLearner(NewMember),
@@ -41,6 +43,7 @@ pub enum Change {
     Demote(NodeId),
     /// Removes a member permanently. If the same set adds voters, the member leaves when they join,
     /// so that the number of voters does not drop in the meantime. It stays if those are removed.
+    #[doc(alias("RemoveServer", "RemoveNode"))]
     Remove(NodeId),
     /// Changes the address of a member.
     SetAddress(NodeId, String),
@@ -56,6 +59,7 @@ pub enum Change {
 }
 
 /// A set of changes that are made atomically.
+#[doc(alias("ConfChangeV2", "joint consensus"))]
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub struct ChangeSet {
@@ -188,13 +192,13 @@ impl Membership {
         changes: &[Change],
         has_caught_up: impl Fn(NodeId) -> bool,
     ) -> Result<Self, ChangeError> {
-        self.changed_under(changes, Circumstances::assumed(&has_caught_up))
+        self.changed_under(changes, MemberFacts::assumed(&has_caught_up))
     }
 
     pub(crate) fn changed_under(
         &self,
         changes: &[Change],
-        known: Circumstances<'_>,
+        known: MemberFacts<'_>,
     ) -> Result<Self, ChangeError> {
         if self.is_joint() {
             return Err(ChangeError::InProgress);
@@ -263,8 +267,8 @@ impl Membership {
         !self.members.iter().any(stays)
     }
 
-    /// Lets the voters leave that `changes` remove or demote. Voters that retire because of an
-    /// earlier change continue to wait.
+    /// Moves the voters that `changes` remove or demote to `Leaving`. Voters that retire because of
+    /// an earlier change continue to wait for their replacements.
     fn retire_now(&mut self, changes: &[Change]) {
         for member in &mut self.members {
             let MemberState::Voter { retiring: Some(next) } = member.state else { continue };

@@ -1,11 +1,13 @@
-//! Decides which retiring voter leaves for which learner.
+//! Voter replacement: pairs each retiring voter with the learner that replaces it, its *successor*.
+//! The voter leaves in the joint phase that promotes the learner.
 //!
 //! **Each retiring voter has its own successor**, so replacements do not wait for each other, and the
 //! removal of a successor keeps its voter. The successor is
 //!
-//! 1. the learner that is a later generation of the voter's id, or else
-//! 2. a learner that was announced in the same entry, or else
-//! 3. any other learner that is to be promoted. Silent voters then leave first.
+//! 1. the learner that is a later generation of the voter's id (the same node with a new disk), or
+//!    else
+//! 2. a learner that was *announced* together with the retirement, in the same entry, or else
+//! 3. any other learner that is to be promoted. Voters that are not live then leave first.
 //!
 //! A snapshot does not keep the entries of the second rule. The third rule leads to the same voters in
 //! the end, but they may leave in another order.
@@ -17,7 +19,7 @@ use crate::{Index, NodeId};
 
 /// The facts about members that a leader has in addition to the configuration.
 #[derive(Clone, Copy)]
-pub(crate) struct Circumstances<'a> {
+pub(crate) struct MemberFacts<'a> {
     /// Returns whether a learner could vote now.
     pub(crate) is_ready: &'a dyn Fn(NodeId) -> bool,
     pub(crate) is_live: &'a dyn Fn(NodeId) -> bool,
@@ -25,7 +27,7 @@ pub(crate) struct Circumstances<'a> {
     pub(crate) announced_at: &'a dyn Fn(NodeId) -> Option<Index>,
 }
 
-impl<'a> Circumstances<'a> {
+impl<'a> MemberFacts<'a> {
     /// Assumes that all members are live, and that one entry has announced all pending changes.
     pub(super) fn assumed(is_ready: &'a dyn Fn(NodeId) -> bool) -> Self {
         Self { is_ready, is_live: &|_| true, announced_at: &|_| Some(Index::ZERO) }
@@ -35,7 +37,8 @@ impl<'a> Circumstances<'a> {
         (self.announced_at)(one).is_some_and(|index| (self.announced_at)(other) == Some(index))
     }
 
-    /// Takes the voter that `learner` replaces out of `voters`. The voters of other `learners` come last.
+    /// Removes the voter that `learner` replaces from `voters`, and returns it. Voters that were
+    /// announced with one of the other `learners` are chosen last.
     fn take_voter_of(
         &self,
         learner: NodeId,
@@ -61,10 +64,10 @@ impl Membership {
     /// count as one replacement, which waits for all of them that have ever connected.
     #[must_use]
     pub fn promoted(&self, is_ready: impl Fn(NodeId) -> bool) -> Option<Self> {
-        self.promoted_under(Circumstances::assumed(&is_ready))
+        self.promoted_under(MemberFacts::assumed(&is_ready))
     }
 
-    pub(crate) fn promoted_under(&self, known: Circumstances<'_>) -> Option<Self> {
+    pub(crate) fn promoted_under(&self, known: MemberFacts<'_>) -> Option<Self> {
         // Called after every commit while there are learners, so avoid needless work.
         let is_due = self.awaited().any(known.is_ready)
             || self.awaited().next().is_none() && self.retiring().next().is_some();
@@ -75,7 +78,8 @@ impl Membership {
         // The changes of one set are made atomically.
         let waits = |id: NodeId| {
             let is_in_set = |other: &NodeId| known.are_announced_together(id, *other);
-            let lags = |other: &&NodeId| !(known.is_ready)(**other) && !self.never_came(**other);
+            let lags =
+                |other: &&NodeId| !(known.is_ready)(**other) && !self.never_connected(**other);
             learners.contains(&id)
                 && voters.iter().any(is_in_set)
                 && learners.iter().filter(lags).any(is_in_set)
@@ -104,11 +108,7 @@ impl Membership {
     }
 
     /// Keeps the retiring voters whose successors were removed since `before`.
-    pub(super) fn keep_voters_without_successor(
-        &mut self,
-        before: &Self,
-        known: Circumstances<'_>,
-    ) {
+    pub(super) fn keep_voters_without_successor(&mut self, before: &Self, known: MemberFacts<'_>) {
         let (mut voters, learners) = self.unrelated();
         voters.retain(|voter| before.awaited().all(|id| before.predecessor(id) != Some(*voter)));
         let mut staying = Vec::new();
@@ -134,7 +134,8 @@ impl Membership {
         }
     }
 
-    /// Gives a voter the address of its removed successor, unless the same set has other plans for either.
+    /// Gives a voter back the address of its removed successor, unless the same set of changes has
+    /// given that address to a member, or another address to the voter.
     fn return_address(&mut self, voter: NodeId, address: &str) {
         let is_free = self.members.iter().all(|member| member.address != address);
         let voter = self.members.iter_mut().find(|member| member.id == voter);
@@ -168,6 +169,7 @@ impl Membership {
         (voters, self.awaited().filter(|id| self.predecessor(*id).is_none()).collect())
     }
 
+    /// Returns the learners that are to be promoted.
     fn awaited(&self) -> impl Iterator<Item = NodeId> + '_ {
         self.members.iter().filter(|member| member.awaits_promotion()).map(|member| member.id)
     }
@@ -177,7 +179,7 @@ impl Membership {
     }
 
     /// Returns whether a member has never connected. Only a group that records disks can tell.
-    fn never_came(&self, id: NodeId) -> bool {
+    fn never_connected(&self, id: NodeId) -> bool {
         let has_disk = |member: &Member| member.incarnation.is_some();
         !self.member(id).is_some_and(has_disk) && self.members.iter().any(has_disk)
     }

@@ -1,27 +1,32 @@
-//! Protects the group from a disk that went back in time.
+//! Rollback protection: keeps a node whose disk was restored from an older copy from breaking
+//! Raft's safety.
 //!
 //! A node that was restored from an old copy of its disk has the right identity, an old vote and a
 //! short log. It cannot tell this from a restart. With a stale node, it can elect a leader that
 //! lacks committed entries. Members therefore exchange [`PeerReport`]s, and keep these rules:
 //!
-//! 1. **A committed entry binds every node that hears of it.** The node does not campaign, and
-//!    votes for no candidate, without that entry. This costs no availability, because such a
-//!    candidate cannot win while all disks are honest (Raft §5.4.1). So the rule applies always,
-//!    and no node needs to know whether it was restored or is merely behind.
-//! 2. **A term with entries has had its election.** The node enters the term, and does not vote in
-//!    it: it may have done so before.
+//! 1. **A node that hears of a committed entry requires it in elections.** The node does not
+//!    campaign without that entry, and votes for no candidate that lacks it. This costs no
+//!    availability, because such a candidate cannot win while no disk is rolled back (Raft §5.4.1).
+//!    So the rule always applies, and no node needs to know whether it was restored or is merely
+//!    behind.
+//! 2. **A node does not vote in a term that already has entries.** It enters that term and
+//!    abstains, because it may have voted in it before the rollback.
 //! 3. **A node that is known to be restored waits for all other voters.** It ignores every message
 //!    until they have reported. It then abstains in the newest of their terms, and takes the
-//!    longest of their logs as its repair target. Each of its lost promises was made to one of
-//!    them. A leader's report alone does not suffice: a silent voter may be a candidate of a later
-//!    term that holds this node's lost vote. A sole voter has no one to ask, although its group may
-//!    have grown since the copy. On a host, it waits for *witnesses*: the members on other hosts.
-//!    If they know no other voter either, its lost entries are lost for good, and an operator has to
-//!    accept that.
+//!    longest of their logs as its repair target, because each vote or acknowledgement that it has
+//!    lost went to one of them. A leader's report alone does not suffice: a silent voter may be a
+//!    candidate of a later term that holds this node's lost vote.
+//!
+//!    A sole voter has no one to ask, although its group may have grown since the copy. On a host,
+//!    it waits for *witnesses*: the group's members on other hosts. (They are not the voters
+//!    without data that other Raft systems call witnesses.) If they know no other voter either, the
+//!    entries are permanently lost, and an operator has to accept that.
 //! 4. **A node whose history contradicts a leader's stops**, permanently. This happens if a
 //!    restored node and a stale one formed a majority before either heard of the lost entries.
 //!
-//! `follower.rs` adds the two cases that a leader's ordinary messages reveal.
+//! `follower.rs` detects two further cases from a leader's ordinary messages: a commit index beyond
+//! the end of the log, and an append that contradicts a committed entry.
 
 use alloc::boxed::Box;
 use alloc::collections::BTreeSet;
@@ -37,7 +42,7 @@ use crate::{
 
 /// The reports that a restored node has collected.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub(crate) struct Inquiry {
+pub(crate) struct ReportCollector {
     reported: BTreeSet<NodeId>,
     /// The end of the most up-to-date log so far.
     last: LogPosition,
@@ -49,7 +54,8 @@ pub(crate) struct Inquiry {
     refuses_loss: bool,
 }
 
-impl Inquiry {
+impl ReportCollector {
+    /// Returns the voters and the witnesses that have not reported yet.
     fn awaited(&self) -> impl Iterator<Item = NodeId> {
         let members = self.membership.members().iter().map(|member| member.id);
         let is_voter = |id: &NodeId| self.membership.is_voter(*id);
@@ -64,14 +70,15 @@ impl Inquiry {
     }
 }
 
-/// Protection against a disk that went back in time. `kontiki-driver` calls these methods.
+/// Protection against a disk that was rolled back. `kontiki-driver` calls these methods.
 impl Raft {
-    /// Gives a node that was just restored the knowledge that its earlier runs have stored.
+    /// Passes the knowledge that the node stored before its restart. Call it right after
+    /// [`restore`](Self::restore).
     #[must_use]
     pub fn with_knowledge(self, knowledge: Knowledge) -> Self {
         let mut raft = self.with_knowledge_on_host(knowledge);
         // Without a host, the only voter of a group has no one to wait for.
-        if raft.node.inquiry.take_if(|inquiry| inquiry.witnesses.is_none()).is_some() {
+        if raft.node.report_collector.take_if(|collector| collector.witnesses.is_none()).is_some() {
             raft.node.is_knowledge_new = true;
         }
         raft
@@ -87,28 +94,33 @@ impl Raft {
         }
         node.lease_promises.restore(knowledge.lease_promise_ms);
         node.failed = knowledge.contradiction.is_some();
-        node.inquiry = knowledge.is_restored.then(|| {
+        node.report_collector = knowledge.is_restored.then(|| {
             let reported = BTreeSet::from([node.id()]);
             let membership = Arc::clone(&node.membership);
             let (last, witnesses) = (node.log.last(), Some(Vec::new()));
-            let mut inquiry =
-                Box::new(Inquiry { reported, last, membership, witnesses, refuses_loss: false });
-            if inquiry.is_complete(node.id()) {
-                inquiry.witnesses = None; // This node is the only voter.
+            let mut collector = Box::new(ReportCollector {
+                reported,
+                last,
+                membership,
+                witnesses,
+                refuses_loss: false,
+            });
+            if collector.is_complete(node.id()) {
+                collector.witnesses = None; // This node is the only voter.
             }
-            inquiry
+            collector
         });
         node.is_knowledge_new = false;
         *node.knowledge = knowledge;
         self
     }
 
-    /// Lets a restored node that turns out to be the only voter wait for
-    /// [`accept_loss`](Self::accept_loss).
+    /// Makes a node with a restored disk wait for [`accept_loss`](Self::accept_loss) if it turns
+    /// out to be the only voter.
     #[must_use]
     pub fn refusing_loss(mut self) -> Self {
-        if let Some(inquiry) = &mut self.node.inquiry {
-            inquiry.refuses_loss = true;
+        if let Some(collector) = &mut self.node.report_collector {
+            collector.refuses_loss = true;
         }
         self
     }
@@ -116,16 +128,16 @@ impl Raft {
     /// Lets a restored node resume as the only voter, without the entries that its copy lacks.
     pub fn accept_loss(&mut self, now: Instant, effects: &mut Vec<Effect>) {
         self.step(now, effects, |raft| {
-            if let Some(inquiry) = &mut raft.node.inquiry {
-                inquiry.refuses_loss = false;
+            if let Some(collector) = &mut raft.node.report_collector {
+                collector.refuses_loss = false;
             }
-            raft.end_complete_inquiry();
+            raft.resume_if_all_reported();
         });
     }
 
     /// Returns whether this node waits for [`name_witnesses`](Self::name_witnesses).
     pub fn needs_witnesses(&self) -> bool {
-        self.node.inquiry.as_ref().is_some_and(|inquiry| inquiry.witnesses.is_none())
+        self.node.report_collector.as_ref().is_some_and(|collector| collector.witnesses.is_none())
     }
 
     /// Names the group's members on all other hosts. This node then waits for their reports.
@@ -136,10 +148,10 @@ impl Raft {
         effects: &mut Vec<Effect>,
     ) {
         self.step(now, effects, |raft| {
-            if let Some(inquiry) = &mut raft.node.inquiry {
-                inquiry.witnesses = Some(members);
+            if let Some(collector) = &mut raft.node.report_collector {
+                collector.witnesses = Some(members);
             }
-            raft.end_complete_inquiry();
+            raft.resume_if_all_reported();
         });
     }
 
@@ -149,7 +161,7 @@ impl Raft {
         let node = &mut self.node;
         node.update_stored_promise();
         core::mem::take(&mut node.is_knowledge_new).then(|| Knowledge {
-            is_restored: node.inquiry.is_some(),
+            is_restored: node.report_collector.is_some(),
             repair_target: node.repair_target,
             ..Knowledge::clone(&node.knowledge)
         })
@@ -181,7 +193,8 @@ impl Raft {
         }
     }
 
-    /// Handles the report with which a peer asks for this node's [`report`](Self::report).
+    /// Handles the request of a report exchange, with which a peer asks for this node's
+    /// [`report`](Self::report).
     pub fn handle_question(
         &mut self,
         now: Instant,
@@ -193,11 +206,12 @@ impl Raft {
         });
     }
 
-    /// Handles the report with which a peer answers a question of this run of the node.
+    /// Handles the reply of a report exchange. The request must have been sent since this node
+    /// started.
     pub fn handle_answer(&mut self, now: Instant, report: &PeerReport, effects: &mut Vec<Effect>) {
         self.step(now, effects, |raft| {
             if raft.on_report(report) {
-                raft.continue_inquiry(report);
+                raft.collect_report(report);
             }
         });
     }
@@ -216,7 +230,7 @@ impl Raft {
     /// Returns the voters whose reports this restored node waits for, or `None` if it does not
     /// wait.
     pub fn awaited_voters(&self) -> Option<impl Iterator<Item = NodeId>> {
-        self.node.inquiry.as_ref().map(|inquiry| inquiry.awaited())
+        self.node.report_collector.as_ref().map(|collector| collector.awaited())
     }
 
     /// Returns the reason if this node has stopped taking part because its history contradicts a
@@ -233,9 +247,10 @@ impl Raft {
             return false;
         }
         if let Some(entry) = self.contradicted_by(report) {
-            // Otherwise the other node stops, once it hears from a leader.
+            // Only a leader's report stops this node. Any other sender stops by itself, once it
+            // hears from a leader.
             if report.leads {
-                self.stop_for(Contradiction { leader: report.from, entry });
+                self.stop_on_contradiction(Contradiction { leader: report.from, entry });
             }
             return false;
         }
@@ -249,7 +264,8 @@ impl Raft {
         if report.committed > node.log.last().max(node.knowledge.committed) {
             node.knowledge.committed = report.committed;
             node.is_knowledge_new = true;
-            // The only voter cannot merely be behind, and no election will follow. Show the loss.
+            // The only voter cannot merely be behind, and no election will follow. A repair target
+            // makes the loss visible.
             if node.other_voters().is_empty() && node.membership.is_voter(node.id()) {
                 node.require_repair(report.committed);
             }
@@ -272,21 +288,23 @@ impl Raft {
     }
 
     /// Applies rule 3.
-    fn continue_inquiry(&mut self, report: &PeerReport) {
-        let Some(inquiry) = &mut self.node.inquiry else { return };
-        inquiry.reported.insert(report.from);
-        if report.last >= inquiry.last && report.membership.voters().len() > 0 {
-            inquiry.membership = Arc::clone(&report.membership);
+    fn collect_report(&mut self, report: &PeerReport) {
+        let Some(collector) = &mut self.node.report_collector else { return };
+        collector.reported.insert(report.from);
+        if report.last >= collector.last && report.membership.voters().len() > 0 {
+            collector.membership = Arc::clone(&report.membership);
         }
-        inquiry.last = inquiry.last.max(report.last);
+        collector.last = collector.last.max(report.last);
         self.abstain_in(report.term);
-        self.end_complete_inquiry();
+        self.resume_if_all_reported();
     }
 
-    fn end_complete_inquiry(&mut self) {
+    fn resume_if_all_reported(&mut self) {
         let own = self.node.id();
-        if let Some(inquiry) = self.node.inquiry.take_if(|inquiry| inquiry.is_complete(own)) {
-            self.node.require_repair(inquiry.last);
+        if let Some(collector) =
+            self.node.report_collector.take_if(|collector| collector.is_complete(own))
+        {
+            self.node.require_repair(collector.last);
             self.node.is_knowledge_new = true;
         }
     }
@@ -297,14 +315,15 @@ impl Raft {
             self.enter_term(term);
         }
         if term == self.node.term {
-            // A vote for a node that does not campaign in this term counts for no one.
+            // Record a vote for this node itself. It does not campaign in this term, so the vote
+            // elects no one.
             self.node.vote.get_or_insert(self.node.config.id);
         }
     }
 
     /// Applies rule 4.
     #[cold]
-    pub(super) fn stop_for(&mut self, contradiction: Contradiction) {
+    pub(super) fn stop_on_contradiction(&mut self, contradiction: Contradiction) {
         self.become_follower(None);
         self.node.on_storage_failed();
         self.node.knowledge.contradiction = Some(contradiction);

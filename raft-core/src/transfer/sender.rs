@@ -1,4 +1,4 @@
-//! The sender of a snapshot. Its times count from the beginning of the transfer.
+//! The sending side of InstallSnapshot. Its times count from the beginning of the transfer.
 
 use alloc::string::{String, ToString};
 use alloc::sync::Arc;
@@ -18,7 +18,7 @@ const FAILURES_MAX: u32 = 3;
 pub struct Sender {
     offer: Arc<SnapshotOffer>,
     source: Arc<dyn SnapshotSource>,
-    patience: Duration,
+    progress_timeout: Duration,
     /// The offset in the receiver's last receipt.
     received: u64,
     /// The highest offset in any receipt.
@@ -41,14 +41,14 @@ pub enum Step {
 }
 
 impl Sender {
-    /// Begins a transfer. Its random number tells it from all others. It is resumed after each loss,
-    /// until it has made no progress for `patience`.
+    /// Begins a transfer. `transfer` is a random number that tells it from all others. The transfer
+    /// is resumed after each lost connection, until it has made no progress for `progress_timeout`.
     pub fn new(
         from: NodeId,
         term: Term,
         transfer: u64,
         source: Arc<dyn SnapshotSource>,
-        patience: Duration,
+        progress_timeout: Duration,
     ) -> Self {
         let offer = SnapshotOffer {
             from,
@@ -61,7 +61,7 @@ impl Sender {
         Self {
             offer: Arc::new(offer),
             source,
-            patience,
+            progress_timeout,
             received: 0,
             furthest: 0,
             advanced_at: Duration::ZERO,
@@ -81,7 +81,7 @@ impl Sender {
 
     /// Returns the time at which a loss ends the transfer, unless it advances before.
     pub fn deadline(&self) -> Duration {
-        self.advanced_at.saturating_add(self.patience)
+        self.advanced_at.saturating_add(self.progress_timeout)
     }
 
     /// Gives the transfer another number, so that the receiver does not resume it.
@@ -89,12 +89,13 @@ impl Sender {
         Arc::make_mut(&mut self.offer).transfer = transfer;
     }
 
-    /// Handles an answer of the receiver.
+    /// Handles a reply of the receiver.
     pub fn on_receipt(&mut self, now: Duration, receipt: Receipt) -> Step {
         match receipt {
             Receipt::Received(offset) => self.on_received(now, offset),
             Receipt::Delivered => Step::End(Some(self.offer.snapshot.last)),
-            // A stream holds a view, which keeps its database from reusing pages.
+            // A stream holds a read view, which keeps its database from reusing pages. So its
+            // deadline also runs while the receiver is busy.
             Receipt::Busy if self.extent() == Extent::Stream => match self.on_loss(now) {
                 Step::Offer => Step::Wait,
                 end => end,

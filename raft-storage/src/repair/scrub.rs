@@ -1,6 +1,6 @@
-//! Verifies old segments and the newest snapshot in small steps, so that damage is found while
-//! other members still have the data. It reads the device, because the cache of the operating system may
-//! hide damage until the next reboot.
+//! Scrubbing: verifies old segments and the newest snapshot in small steps, so that damage is found
+//! while other members still have the data. It reads the device, because the page cache may hide
+//! damage until the next reboot.
 
 mod snapshots;
 
@@ -25,6 +25,7 @@ const CHUNK_BYTES: usize = 64 << 10;
 /// Repeatedly verifies all full segments and the newest snapshot. Runs concurrently with the
 /// writer. Files being read stay open, so they may be removed at any time. In a log with groups,
 /// it verifies the entries of all groups, and the newest snapshot of each.
+#[doc(alias("scrubbing", "bit rot"))]
 #[derive(Debug)]
 pub struct Scrubber {
     map: Arc<Mutex<Map>>,
@@ -94,7 +95,8 @@ impl Scrubber {
                 },
                 Work::Segment { segment, sector, is_past_end } => {
                     let scrubbed = self.segment(Arc::clone(&segment), sector, is_past_end);
-                    // The next start must meet the damage too, or it would not repair it.
+                    // Evict the cached pages, so that the next start sees the damage too, and
+                    // repairs it.
                     scrubbed.inspect_err(|_| segment.file.uncache(segment.bytes()))?
                 }
                 Work::Groups(mut round) => {

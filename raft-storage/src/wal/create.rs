@@ -1,10 +1,12 @@
-//! Creates a log and detects an existing one.
+//! Creates a log when a node bootstraps or joins a cluster, detects an existing log, and deletes
+//! one.
 //!
 //! A log is created in this order, each step durable before the next: the directory, the first
 //! segment, the copies of the meta file. The log exists once one valid copy does. After an earlier
 //! crash the log can be created again in the same directory.
 //!
-//! A log is deleted in one step, by a marker file. The next creation removes its files, and the marker last.
+//! A log is deleted atomically, by creating a marker file. The next creation removes the log's
+//! files, and the marker last.
 
 use std::io;
 use std::path::Path;
@@ -44,7 +46,7 @@ impl Wal {
     /// # Errors
     /// Returns an error if the disk fails.
     pub fn exists(dir: &Path, options: &Options) -> Result<bool, DiskError> {
-        let disk = &*options.witnessed(dir).disk;
+        let disk = &*options.outage_aware(dir).disk;
         let copies = Copies::read(disk, dir)?;
         let names = list_dir_or_empty(disk, dir)?;
         if is_deleted(&names) || set_aside::target(&names).is_some() {
@@ -71,7 +73,7 @@ impl Wal {
         if !Self::exists(dir, options)? {
             return Ok(None);
         }
-        let copies = Copies::read(&*options.witnessed(dir).disk, dir)?;
+        let copies = Copies::read(&*options.outage_aware(dir).disk, dir)?;
         Ok(Some(copies.usable(dir)?.identity))
     }
 
@@ -80,6 +82,7 @@ impl Wal {
     ///
     /// # Errors
     /// See [`CreateError`].
+    #[doc(alias = "bootstrap")]
     pub fn create(
         dir: &Path,
         identity: Identity,
@@ -154,7 +157,7 @@ impl<'a> EmptyDir<'a> {
         before: State,
     ) -> Result<(Wal, Recovered), DiskError> {
         let Self { dir, identity, options, lock } = self;
-        let options = &options.witnessed(dir);
+        let options = &options.outage_aware(dir);
         let disk = &options.disk;
         let preallocator = Preallocator::new(dir, options)?;
         let founders = Arc::new(founders.clone());

@@ -1,7 +1,9 @@
-//! Takes back the entries and snapshots that repairs have set aside, if they have become readable.
+//! Undoes repairs after a transient read error: restores (*takes back*) the quarantined entries and
+//! snapshots that have become readable again.
 //!
-//! The missing part of the former log is appended by ordinary writes, so the term and the vote stay, and a
-//! crash can interrupt it anywhere. That is safe under three conditions:
+//! The *former* log is the log before the repair. Its missing part is appended by ordinary writes,
+//! so the term and the vote stay, and a crash can interrupt it anywhere. That is safe under three
+//! conditions:
 //! - The present log is a prefix of the former one, or ends before its snapshot. So the replica keeps every
 //!   entry that it has acknowledged since the repair, or a committed state that replaces it.
 //! - The former log does not end after the repair target, which the replica claims in elections anyway.
@@ -19,7 +21,7 @@ use kontiki_core::{
 use crate::error::{OpenError, SnapshotError, WalError};
 use crate::format::state::State;
 use crate::logs::single::reader;
-use crate::repair::undo::{Content, FormerLog, UndoFile};
+use crate::repair::undo::{FormerEntries, FormerLog, UndoFile};
 use crate::repair::{shared, single};
 use crate::wal::recovered::Recovered;
 use crate::wal::{Wal, Writer};
@@ -37,21 +39,25 @@ const NO_CHANGE: Write = Write {
 /// Tells whether the state up to this snapshot of a former log exists outside of snapshot files.
 type HasState<'a> = &'a dyn Fn(&FormerLog, LogPosition) -> bool;
 
-/// Takes back the log that the root gave up together with its state, because the state machine has that
-/// state again, up to `applied`. Returns the new content of the log, if it has changed.
+/// Undoes the repair in which the root discarded its log because its state was lost. Call it when
+/// the state machine has that state again, up to `applied`. Returns the new content of the log, if
+/// it has changed.
 ///
 /// # Errors
 /// The disk has failed.
 pub fn take_back_log(wal: &mut Wal, applied: Index) -> Result<Option<Recovered>, OpenError> {
-    let repairs = wal.take_back(&|log, snapshot| {
+    let repairs = wal.undo_repairs(&|log, snapshot| {
         log.replica.group == GroupId::ROOT && snapshot.index <= applied
     })?;
     Ok((!repairs.is_empty()).then(|| Recovered::of(wal, repairs)))
 }
 
 impl Wal {
-    /// Takes back each former log that is readable. Returns a description of each.
-    pub(super) fn take_back(&mut self, has_state: HasState<'_>) -> Result<Vec<String>, OpenError> {
+    /// Undoes each repair whose former log is readable. Returns a description of each.
+    pub(super) fn undo_repairs(
+        &mut self,
+        has_state: HasState<'_>,
+    ) -> Result<Vec<String>, OpenError> {
         let disk = &*self.store.disk;
         let mut groups: BTreeMap<GroupId, Vec<FormerLog>> = BTreeMap::new();
         for file in UndoFile::list(disk, &self.store.dir)? {
@@ -65,13 +71,13 @@ impl Wal {
             let mut round: Vec<_> = groups.values_mut().filter_map(Vec::pop).collect();
             groups.retain(|_, earlier| !earlier.is_empty());
             round.retain(|log| self.repairing(log.replica).is_some());
-            repairs.extend(self.take_back_each(&round, has_state)?);
+            repairs.extend(self.undo_each(&round, has_state)?);
         }
         Ok(repairs)
     }
 
-    /// Takes back former logs of different groups, with one pass through the shared segments.
-    fn take_back_each(
+    /// Undoes one repair for each of several groups, with one pass through the shared segments.
+    fn undo_each(
         &mut self,
         logs: &[FormerLog],
         has_state: HasState<'_>,
@@ -80,8 +86,8 @@ impl Wal {
         let mut in_shared = Vec::new();
         for log in logs {
             match &log.content {
-                Content::Shared(state) => in_shared.push((log, state)),
-                Content::Single(repair) => match single::former::read(&self.store, *repair) {
+                FormerEntries::Shared(state) => in_shared.push((log, state)),
+                FormerEntries::Single(repair) => match single::former::read(&self.store, *repair) {
                     Ok((state, map)) => {
                         let base = map.range().0.prev();
                         let map = Mutex::new(map);
@@ -161,7 +167,7 @@ impl Wal {
     ) -> Result<bool, WalError> {
         let last = former.snapshot;
         let snapshots = self.files.snapshot_dirs().of(log.replica);
-        match snapshots.take_back(last) {
+        match snapshots.unquarantine(last) {
             Ok(()) => {}
             Err(SnapshotError::Missing { .. }) if has_state(log, last) => {}
             Err(SnapshotError::Disk(error)) => return Err(error.into()),

@@ -1,18 +1,20 @@
-//! The state of all groups, and the rows in which it is stored.
+//! The catalog of a shared log: the state of every group, without its entries. Each batch ends with
+//! *rows*, each of which replaces the state of one group.
 //!
 //! ```text
 //!   a row   0  group          u64
 //!           8  last index     u64
 //!          16  commit index   u64
-//!          24  length         u32, then the image (slot.rs). Zero: the image has not changed.
+//!          24  length         u32, then the encoding (slot.rs). Zero: the encoding has not changed.
 //! ```
 //!
 //! # Repetition
 //!
-//! One bad page must not erase the vote of an idle group. The rows of a batch therefore also cover
-//! every batch whose rows reach into the 4 KiB page in which the previous rows begin. The first
-//! rows after any page thus make up for all rows in it. The first rows after a block of 64 KiB or
-//! of 1 MiB do the same for that block, and the catalog files do it for a whole segment.
+//! Rows are stored redundantly, because one bad page must not erase the vote of an idle group. The
+//! rows of a batch also cover every batch whose rows reach into the 4 KiB page in which the
+//! previous rows begin. The first rows after any page thus repeat all changes in that page. The
+//! first rows after a block of 64 KiB or of 1 MiB do the same for that block, and the catalog files
+//! do it for a whole segment.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -92,9 +94,9 @@ impl Catalog {
             let group = GroupId(take_number(&mut rows)?);
             let last = Index(take_number(&mut rows)?);
             let commit = Index(take_number(&mut rows)?);
-            let image = take_part(&mut rows)?;
-            if !image.is_empty() {
-                self.slots.insert(group, Slot::decode(image)?);
+            let encoded = take_part(&mut rows)?;
+            if !encoded.is_empty() {
+                self.slots.insert(group, Slot::decode(encoded)?);
             }
             let slot = self.slots.get_mut(&group)?;
             if last < slot.last.index || last.max(commit).0 > NUMBER_MAX {
@@ -111,5 +113,5 @@ impl Catalog {
 /// Encodes a row for a reader that knows the state before batch `first`.
 fn put_row(group: GroupId, slot: &Slot, first: u64, rows: &mut Vec<u8>) {
     rows.extend([group.0, slot.last.index.0, slot.commit.0].map(u64::to_le_bytes).as_flattened());
-    put_part(if slot.changed >= first { &slot.image } else { &[] }, rows);
+    put_part(if slot.changed >= first { &slot.encoded } else { &[] }, rows);
 }

@@ -1,4 +1,5 @@
-//! The handles with which other threads use the files of the groups.
+//! Concurrent access to a shared log: the handles with which other threads read the entries of a
+//! group, and read and write its snapshots.
 
 use std::cmp::Reverse;
 use std::panic::AssertUnwindSafe;
@@ -142,8 +143,8 @@ impl LogReader for GroupReader {
         bytes_max: usize,
         entries: &mut Vec<Entry>,
     ) -> Result<(), WalError> {
-        let runs = self.files.index().locate(self.replica, first, last, bytes_max)?;
-        runs.iter().try_for_each(|run| run.read(|_, entry| entries.push(entry)))
+        let reads = self.files.index().locate(self.replica, first, last, bytes_max)?;
+        reads.iter().try_for_each(|read| read.read(|_, entry| entries.push(entry)))
     }
 }
 

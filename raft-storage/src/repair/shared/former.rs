@@ -1,4 +1,5 @@
-//! Keeps and finds the entries that repairs have removed from the replicas of a shared log.
+//! Undo support for a shared log: keeps the segments with entries that a repair has removed from a
+//! replica's log, and finds those entries again. `repair/undo.rs` has the design.
 
 use std::sync::Arc;
 
@@ -15,7 +16,7 @@ use crate::logs::shared::segments;
 use crate::logs::shared::writer::SharedLog;
 use crate::repair::shared::replay::{Logs, is_live};
 use crate::repair::shared::scan::{IntactRecord, Scan};
-use crate::repair::undo::{Content, FormerLog, UndoFile};
+use crate::repair::undo::{FormerEntries, FormerLog, UndoFile};
 
 impl SharedLog {
     /// Keeps the segments that the undo files need, until each replica has reached its repair target.
@@ -36,7 +37,8 @@ impl SharedLog {
         Ok(())
     }
 
-    /// Keeps the log that a replica is about to give up for the lack of its snapshot.
+    /// Writes an undo file for the log that a replica is about to discard because its snapshot is
+    /// unusable.
     pub(super) fn keep_former_log(
         &mut self,
         store: &Store,
@@ -44,7 +46,8 @@ impl SharedLog {
         state: State,
     ) -> Result<(), DiskError> {
         let last = state.log.last();
-        let log = FormerLog { replica, needs_snapshot: true, content: Content::Shared(state) };
+        let log =
+            FormerLog { replica, needs_snapshot: true, content: FormerEntries::Shared(state) };
         let Store { disk, dir, meta, segment, .. } = store;
         let file =
             UndoFile::write(&**disk, dir, meta.identity.incarnation, segment.number, &[log])?;

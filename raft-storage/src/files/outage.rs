@@ -1,11 +1,13 @@
-//! Tells a bad sector from a disk that fails all reads for a while, such as a network volume. Both return
-//! `EIO`, but only a bad sector is damage.
+//! Outage detection: tells a bad sector from a disk that fails all reads for a while, such as a
+//! network volume. Both return `EIO`, but only a bad sector is damage.
 //!
-//! After an `EIO`, a meta file is read from the device as a *witness*, and then the failed read is repeated.
-//! The caller gets `EIO` only if the same bytes fail before and after a read that succeeds. No single outage
-//! can cause that, whatever its length. If the witness fails too, the caller gets an [`Outage`].
+//! After an `EIO`, a *control read* fetches a meta file from the device, and then the failed read
+//! is retried. The caller gets `EIO` only if the same bytes fail before and after a read that
+//! succeeds. No single outage can cause that, whatever its length. If the control read fails too,
+//! the caller gets an [`Outage`].
 //!
-//! The errors of single pages can pass as well, so repairs are also reversible (`repair/undo.rs`).
+//! The error of a single page can be transient as well, so repairs are also reversible
+//! (`repair/undo.rs`).
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -16,36 +18,39 @@ use crate::disk::{Access, Disk, DiskFile, DiskLock, is_unreadable};
 use crate::files::meta::NAMES;
 use crate::options::Options;
 
-/// Returns a disk whose read errors are checked against the meta files of the log in `dir`.
+/// Returns a disk that tells bad sectors from an outage, by control reads of the meta files of the
+/// log in `dir`.
 pub fn witnessed(disk: Arc<dyn Disk>, dir: &Path) -> Arc<dyn Disk> {
-    Arc::new(WitnessedDisk::new(disk, dir))
+    Arc::new(OutageAwareDisk::new(disk, dir))
 }
 
 impl Options {
-    /// Returns these options with a [`witnessed`] disk.
-    pub(crate) fn witnessed(&self, dir: &Path) -> Self {
+    /// Returns these options with a disk that tells bad sectors from an outage.
+    pub(crate) fn outage_aware(&self, dir: &Path) -> Self {
         Self { disk: witnessed(Arc::clone(&self.disk), dir), ..self.clone() }
     }
 }
 
+/// The error of a read whose control read has failed too.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}; the disk fails other reads too, so keep the files, and start again when it works")]
 struct Outage(io::Error);
 
+/// A disk that follows each `EIO` of a read with a control read.
 #[derive(Clone, Debug)]
-pub(crate) struct WitnessedDisk {
+pub(crate) struct OutageAwareDisk {
     disk: Arc<dyn Disk>,
     dir: Arc<Path>,
     has_failed: Arc<AtomicBool>,
 }
 
 #[derive(Debug)]
-struct WitnessedFile {
+struct OutageAwareFile {
     file: Arc<dyn DiskFile>,
-    disk: WitnessedDisk,
+    disk: OutageAwareDisk,
 }
 
-impl WitnessedDisk {
+impl OutageAwareDisk {
     pub(crate) fn new(disk: Arc<dyn Disk>, dir: &Path) -> Self {
         Self { disk, dir: dir.into(), has_failed: Arc::default() }
     }
@@ -73,11 +78,11 @@ impl WitnessedDisk {
     }
 
     fn wrap(&self, file: Arc<dyn DiskFile>) -> Arc<dyn DiskFile> {
-        Arc::new(WitnessedFile { file, disk: self.clone() })
+        Arc::new(OutageAwareFile { file, disk: self.clone() })
     }
 }
 
-impl Disk for WitnessedDisk {
+impl Disk for OutageAwareDisk {
     fn open(&self, path: &Path, access: Access) -> io::Result<Arc<dyn DiskFile>> {
         Ok(self.wrap(self.disk.open(path, access)?))
     }
@@ -123,7 +128,7 @@ impl Disk for WitnessedDisk {
     }
 }
 
-impl DiskFile for WitnessedFile {
+impl DiskFile for OutageAwareFile {
     fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<usize> {
         self.disk.read(|| self.file.read_at(buffer, offset))
     }
