@@ -47,6 +47,8 @@ mod event;
 mod follower;
 mod forwarded;
 mod group;
+#[doc(hidden)]
+pub mod handshake;
 mod id;
 mod invariants;
 mod knowledge;

@@ -1,4 +1,5 @@
-//! The greeting between two nodes on a transport of the user's, and the rules for admitting its sender.
+//! The greeting between two nodes on a transport of the user's, and the admission of its sender by
+//! [`decide`].
 //!
 //! ```text
 //!   0        1       2         10     18     26     34            42
@@ -11,6 +12,7 @@
 use std::collections::BTreeMap;
 
 use bytes::{Buf, Bytes};
+use kontiki_core::handshake::{Claim, Facts, Known, Standing, Verdict, decide};
 use kontiki_core::{Incarnation, Membership, NodeId};
 
 use super::Notice;
@@ -102,8 +104,7 @@ impl Records {
         identify: impl FnOnce() -> bool,
     ) -> Result<(), Rejection> {
         let Greeting { from, disk, .. } = *greeting;
-        self.check_receiver(greeting)?;
-        self.check_sender(greeting)?;
+        self.check(greeting)?;
         if self.seen.get(&from) != Some(&disk) {
             let has_room = self.seen.len() < SEEN_MAX || self.is_member(from);
             if !(has_room && identify()) {
@@ -114,51 +115,54 @@ impl Records {
         Ok(())
     }
 
-    /// Checks what a greeting says about this node.
-    fn check_receiver(&self, greeting: &Greeting) -> Result<(), Rejection> {
+    fn check(&self, greeting: &Greeting) -> Result<(), Rejection> {
         let Greeting { cluster, from, to, .. } = *greeting;
         let id = self.id;
-        if cluster != self.cluster {
-            return refuse(format!(
+        match decide(&self.facts(greeting)) {
+            Verdict::OtherCluster => refuse(format!(
                 "node {from:#} belongs to cluster {cluster:x}, and node {id:#} to cluster {:x}; correct \
                  the addresses or the cluster id",
                 self.cluster
-            ));
-        }
-        if to != id || from == id {
-            return refuse(format!(
+            )),
+            _ if to != id || from == id => refuse(format!(
                 "node {from:#} has called node {to:#}, and reached node {id:#}; correct the addresses"
-            ));
+            )),
+            Verdict::ReceiverRejected if greeting.removes_receiver => Err(Rejection {
+                reason: format!("node {id:#} was removed, says node {from:#}"),
+                stop: Some(Notice::Removed),
+            }),
+            Verdict::ReceiverRejected => {
+                let reason = lost_disk(id, from);
+                Err(Rejection { reason: reason.clone(), stop: Some(Notice::WrongDisk(reason)) })
+            }
+            Verdict::Foreign | Verdict::NotMember => refuse(foreign(from, id)),
+            Verdict::OtherDisk | Verdict::OtherRecordedDisk => refuse(lost_disk(from, id)),
+            Verdict::Admit => Ok(()),
         }
-        let (reason, notice) = if greeting.removes_receiver {
-            (format!("node {id:#} was removed, says node {from:#}"), Notice::Removed)
-        } else if greeting.their_disk.is_some_and(|disk| disk != self.disk) {
-            let reason = lost_disk(id, from);
-            (reason.clone(), Notice::WrongDisk(reason))
-        } else {
-            return Ok(());
-        };
-        if self.is_recorded() && self.recorded_disk(from) != Some(greeting.disk) {
-            return refuse(foreign(from, id));
-        }
-        Err(Rejection { reason, stop: Some(notice) })
     }
 
-    /// Checks the disk of the sender.
-    fn check_sender(&self, greeting: &Greeting) -> Result<(), Rejection> {
-        let Greeting { from, disk, is_recorded, their_disk, .. } = *greeting;
-        match self.recorded_disk(from) {
-            Some(recorded) if recorded == disk => Ok(()),
-            Some(_) => refuse(lost_disk(from, self.id)),
-            // Of two recorded members, the one with the newer membership knows the other's disk.
-            None if is_recorded && self.is_recorded() && their_disk.is_none() => {
-                refuse(foreign(from, self.id))
-            }
-            // The disk that was seen first may have voted, unless the group has recorded this one.
-            None if !is_recorded && self.seen.get(&from).is_some_and(|seen| *seen != disk) => {
-                refuse(lost_disk(from, self.id))
-            }
-            None => Ok(()),
+    fn facts(&self, greeting: &Greeting) -> Facts {
+        // A greeting does not say whether its sender founds a group.
+        let standing =
+            |is_recorded| if is_recorded { Standing::Recorded } else { Standing::Expected };
+        let known = match (self.recorded_disk(greeting.from), self.seen.get(&greeting.from)) {
+            (Some(recorded), _) => Known::Recorded(recorded),
+            // An earlier greeting of the same disk does not prove that the disk belongs to this group.
+            (None, Some(seen)) if *seen != greeting.disk => Known::Seen(*seen),
+            (None, _) => Known::Nothing,
+        };
+        let claim = if greeting.removes_receiver {
+            Claim::Removed
+        } else {
+            Claim::of_disk(greeting.their_disk, self.disk)
+        };
+        Facts {
+            is_same_cluster: greeting.cluster == self.cluster,
+            receiver: standing(self.is_recorded()),
+            sender: standing(greeting.is_recorded),
+            sender_disk: greeting.disk,
+            known,
+            claim,
         }
     }
 

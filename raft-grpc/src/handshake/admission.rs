@@ -14,12 +14,12 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use http::Uri;
 use kontiki_core::NodeId;
+use kontiki_core::handshake::DiskMatch;
 use tokio::time::timeout;
 use tonic::{Request, Status};
 
 use super::Handshaker;
 use super::confirm::Unconfirmed;
-use super::foreign::outdates_disk;
 use crate::net::address;
 use crate::net::incoming::Client;
 use crate::net::tls::{PeerCertificate, Tls};
@@ -101,7 +101,8 @@ impl Handshaker {
         if let Some(certificate) = caller.and_then(|it| it.certificate.as_ref()) {
             self.check_host(certificate, &peer)?;
         }
-        if outdates_disk(&hello, &peer) {
+        let standing = hello.claim.standing.for_rules();
+        if peer.known().compare(hello.from.incarnation, standing) == DiskMatch::Replaces {
             peer.expect_incarnation(hello.from.incarnation, || self.connect(&peer));
         }
         peer.check_incarnation(hello.from.incarnation, node, &self.events)?;

@@ -1,10 +1,7 @@
 //! Tells the nodes of this group from *foreign nodes*: nodes of another group, which may have the same
 //! ids, addresses and cluster id.
 //!
-//! The identity of a group is the set of its disks. Each disk has a random incarnation, which the
-//! leader records in the membership. Of two members whose own disks are committed, the one with the
-//! newer membership has the disk of the other, or has removed it. So two such nodes belong to different groups if
-//! neither knows the other's disk.
+//! The identity of a group is the set of its disks, and [`decide`] has the rules.
 //!
 //! A foreign node is refused and reported. Its word changes nothing: a rejection that stops a node for good
 //! must come from a disk that the node knows.
@@ -13,6 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use http::Uri;
+use kontiki_core::handshake::{Claim, DiskMatch, Facts, Known, Verdict, decide};
 use kontiki_core::{Feature, NodeId};
 use tokio::time::Instant;
 
@@ -85,45 +83,50 @@ impl Handshaker {
 
     /// Refuses a caller that belongs to another group, or is about to found one.
     pub(crate) fn check_same_cluster(&self, hello: &Hello) -> Result<(), HandshakeError> {
-        use Standing::{Expected, Founding, Recorded};
-
         let from = hello.from.node;
         let node = self.identity.node;
         if hello.from == self.identity {
             return Ok(()); // This node has the former address of the member that it calls.
         }
-        let peer = self.peers.get(from);
-        let is_removed = self.peers.is_removed(from);
+        let sender = hello.claim.standing.for_rules();
+        let known = self.peers.get(from).map_or(Known::Nothing, |peer| peer.known());
+        let known = match known.compare(hello.from.incarnation, sender) {
+            DiskMatch::Unknown | DiskMatch::Replaces if self.peers.is_removed(from) => {
+                Known::Removed
+            }
+            _ => known,
+        };
         // The caller has named the disk of the node that it wanted to reach.
-        let knows_us = self.is_named_disk(hello).filter(|_| hello.to == node);
-        let disk =
-            peer.as_ref().filter(|peer| !outdates_disk(hello, peer)).and_then(|peer| peer.disk());
-        let is_known = disk.map(|disk| disk == hello.from.incarnation);
-        let is_unrelated = knows_us.is_none() && is_known.is_none() && !is_removed;
+        let named = hello.claim.your_disk.filter(|_| hello.to == node);
+        let claim = Claim::of_disk(named, self.identity.incarnation);
         let standings = (self.foreign.standing(), hello.claim.standing);
         // The founders may have asked in vain, because the group has moved on to other members.
-        if standings == (Founding, Recorded) && knows_us == Some(false) {
+        if standings == (Standing::Founding, Standing::Recorded) && claim == Claim::OtherDisk {
             let cluster = hello.from.cluster;
             report(&self.events, PeerEvent::FoundedBefore { peer: from, cluster });
         }
-        let error = match standings {
-            // Every membership names all founders of its group, as members or as removed.
-            (Recorded, Founding) if peer.is_none() && !is_removed => {
-                HandshakeError::NotMember { from, node }
-            }
-            _ if hello.from.cluster != self.identity.cluster => HandshakeError::Cluster {
+        let facts = Facts {
+            is_same_cluster: hello.from.cluster == self.identity.cluster,
+            receiver: standings.0.for_rules(),
+            sender,
+            sender_disk: hello.from.incarnation,
+            known,
+            claim,
+        };
+        let error = match decide(&facts) {
+            Verdict::NotMember => HandshakeError::NotMember { from, node },
+            Verdict::OtherCluster => HandshakeError::Cluster {
                 from,
                 theirs: hello.from.cluster,
                 node,
                 ours: self.identity.cluster,
             },
-            (Expected | Recorded, _) if knows_us == Some(false) => {
+            // The handshake is not confirmed yet, so it cannot stop this node.
+            Verdict::Foreign | Verdict::ReceiverRejected | Verdict::OtherRecordedDisk => {
                 HandshakeError::Foreign { from, node }
             }
-            (Recorded, Recorded) if is_known == Some(false) || is_unrelated => {
-                HandshakeError::Foreign { from, node }
-            }
-            _ => return Ok(()),
+            // `Peer::check_incarnation` refuses another disk, once the handshake is confirmed.
+            Verdict::Admit | Verdict::OtherDisk => return Ok(()),
         };
         self.report_conflict(from, error.to_string());
         Err(error)
@@ -175,11 +178,4 @@ impl Handshaker {
             conflicts.insert(node, (text, now + self.config().handshake_timeout * CONFLICT_MEMORY));
         }
     }
-}
-
-/// Returns whether the group has recorded the caller's disk, while this node has only seen an earlier one.
-/// If that caller leads, this node can learn of the record from nobody else.
-pub(super) fn outdates_disk(hello: &Hello, peer: &Peer) -> bool {
-    hello.claim.standing == Standing::Recorded
-        && peer.unrecorded_disk().is_some_and(|seen| seen != hello.from.incarnation)
 }

@@ -3,6 +3,7 @@
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use http::Uri;
+use kontiki_core::handshake::{DiskMatch, Known, Standing};
 use kontiki_core::{Feature, Incarnation, Lane, NodeId, Revision};
 use tokio::sync::{Notify, Semaphore, mpsc};
 use tokio::task::AbortHandle;
@@ -162,10 +163,9 @@ impl Peer {
         self.lock().incarnation
     }
 
-    /// Returns the disk that this node has seen, if it knows of no recorded one.
-    pub(crate) fn unrecorded_disk(&self) -> Option<Incarnation> {
-        let state = self.lock();
-        state.incarnation.filter(|_| !state.is_recorded)
+    /// Returns the knowledge of this node about the disk of the peer.
+    pub(crate) fn known(&self) -> Known {
+        self.lock().known()
     }
 
     /// Records that the engine has named this node.
@@ -272,7 +272,7 @@ impl Peer {
         let mut state = self.lock();
         let known = *state.incarnation.get_or_insert(theirs);
         state.refused_incarnation = Some(theirs).filter(|it| *it != known);
-        if known != theirs {
+        if state.known().compare(theirs, Standing::Unspecified) == DiskMatch::Other {
             return Err(HandshakeError::Incarnation { from: self.id, known, theirs, node });
         }
         if !state.identified {
@@ -429,6 +429,14 @@ impl ControlLane for Peer {
 }
 
 impl State {
+    fn known(&self) -> Known {
+        match self.incarnation {
+            None => Known::Id,
+            Some(disk) if self.is_recorded => Known::Recorded(disk),
+            Some(disk) => Known::Seen(disk),
+        }
+    }
+
     fn is_connected(&self) -> bool {
         self.lanes.both().into_iter().all(|lane| lane.connected.is_some())
     }

@@ -1,7 +1,7 @@
 //! The message with which both sides of a stream identify themselves.
 
 use bytes::Bytes;
-use kontiki_core::{Incarnation, Lane, NodeId, Revision};
+use kontiki_core::{Incarnation, Lane, NodeId, Revision, handshake};
 use prost::Message as _;
 use tonic::metadata::{MetadataMap, MetadataValue};
 
@@ -50,6 +50,18 @@ pub(crate) enum ConnectReason {
 pub(crate) enum StreamKind {
     Messages(Lane),
     Snapshot,
+}
+
+impl Standing {
+    /// Returns this standing as the rules of admission take it.
+    pub(crate) fn for_rules(self) -> handshake::Standing {
+        match self {
+            Self::Unspecified => handshake::Standing::Unspecified,
+            Self::Founding => handshake::Standing::Founding,
+            Self::Expected => handshake::Standing::Expected,
+            Self::Recorded => handshake::Standing::Recorded,
+        }
+    }
 }
 
 impl Hello {
