@@ -7,7 +7,6 @@ mod decode_test;
 mod deployment;
 mod executing;
 mod host;
-#[cfg_attr(not(all(feature = "wal", feature = "grpc-plaintext")), allow(dead_code))]
 pub(crate) mod identity;
 mod key_limit;
 mod maintenance;

@@ -13,7 +13,7 @@ pub(crate) mod config;
 pub(crate) mod erased;
 pub(crate) mod link;
 pub(crate) mod mailbox;
-#[cfg(all(feature = "wal", feature = "grpc-plaintext"))]
+#[cfg(feature = "wal")]
 pub(crate) mod meters;
 mod pacer;
 pub(crate) mod persist;

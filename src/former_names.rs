@@ -19,7 +19,7 @@ pub use crate::machine::{
     Applied, Config, Entry, Inbox, Parts, Payload, ProposeError, ReadPermit, Refused, StateMachine,
     start,
 };
-#[cfg(all(feature = "wal", feature = "grpc-plaintext"))]
+#[cfg(feature = "wal")]
 #[doc(hidden)]
 pub use crate::machine::{Meters, Opened};
 #[doc(hidden)]

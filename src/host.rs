@@ -56,9 +56,8 @@ mod table;
 mod transfer;
 
 pub use api::Host;
-pub(crate) use backup::single::write_backup;
 pub use error::HostError;
-pub(crate) use files::{OnRemoved, StateFiles, lacks_snapshot};
+pub(crate) use files::{OnRemoved, StateFiles};
 pub use groups::locating::GroupLocation;
 pub(crate) use groups::status::Counts;
 pub use groups::status::GroupStatus;
@@ -71,7 +70,6 @@ pub use placement::Placement;
 pub(crate) use remote::CallerService;
 pub use remote::{Caller, CallerBuilder, ConnectError, QueryError, Remote, RemoteMachine};
 pub(crate) use replicas::HostGroups;
-pub(crate) use replicas::admission::was_admitted;
 pub(crate) use replicas::factory::Factory;
 pub use replicas::factory::{Group, Started};
 pub use replicas::machine::{HostedMachine, MachineNode};

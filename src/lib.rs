@@ -171,12 +171,15 @@
 //! | `grpc-plaintext` | the built-in transport, without certificates and shared secrets |
 //! | `grpc`, `tls` | the built-in transport, with certificates and shared secrets |
 //!
-//! `Node::builder`, [`Host`] and [`Caller`] need `wal` and `grpc-plaintext`. For a faster build,
-//! turn the default features off and name only these two.
+//! [`Host`] and [`Caller`] need `wal` and `grpc-plaintext`. For a faster build, turn the default
+//! features off and name only these two. With [your own transport](Builder::transport), `Node::builder`
+//! needs only `wal`. With [your own log](Builder::log) it still needs `wal`, for the snapshot files.
 
 #![cfg_attr(not(test), warn(clippy::disallowed_methods))]
+// Only a build with both built-in parts uses all private items.
+#![cfg_attr(not(all(feature = "wal", feature = "grpc-plaintext")), allow(dead_code))]
 
-#[cfg(all(feature = "wal", feature = "grpc-plaintext"))]
+#[cfg(feature = "wal")]
 mod aborts;
 #[cfg(all(feature = "wal", feature = "grpc-plaintext"))]
 #[doc(hidden)]
@@ -185,7 +188,7 @@ pub mod admin;
 mod admission;
 mod app;
 mod clock;
-#[cfg(all(feature = "wal", feature = "grpc-plaintext"))]
+#[cfg(feature = "wal")]
 mod database;
 mod engine;
 mod error;
@@ -195,11 +198,13 @@ mod handle;
 pub mod host;
 pub mod machine;
 mod peers;
-#[cfg(all(feature = "wal", feature = "grpc-plaintext"))]
+#[cfg(feature = "wal")]
 pub mod replay;
-#[cfg(all(feature = "wal", feature = "grpc-plaintext"))]
+#[cfg(feature = "wal")]
+mod saved;
+#[cfg(feature = "wal")]
 mod scrub;
-#[cfg(all(feature = "wal", feature = "grpc-plaintext"))]
+#[cfg(feature = "wal")]
 mod start;
 pub mod status;
 mod sync;
@@ -220,7 +225,7 @@ pub use kontiki_core::{GroupId, Index, NodeId, Term};
 pub use kontiki_driver::sessions::Context;
 pub use kontiki_driver::tables::{Table, Tables};
 pub use kontiki_driver::{App, Queries, Query, Rejected, TimerId, Timers, codec, trace};
-#[cfg(all(feature = "wal", feature = "grpc-plaintext"))]
+#[cfg(feature = "wal")]
 pub use start::{Builder, JoinAs};
 // Former names too. They stay here, because `tests/releases/check-api` does not follow globs.
 #[doc(hidden)]
@@ -240,7 +245,7 @@ pub mod internal {
     #[cfg(all(feature = "wal", feature = "grpc-plaintext"))]
     pub use crate::admin;
     pub use crate::handle::metrics;
-    #[cfg(all(feature = "wal", feature = "grpc-plaintext"))]
+    #[cfg(feature = "wal")]
     pub use crate::{aborts::Aborts, aborts::Named, replay::files::Files, start::OWN_LOG_FOLDER};
     pub use kontiki_driver::protocol::{Control, Listed, SkipVote, StateSink, list_state};
 }
@@ -256,7 +261,7 @@ pub mod membership {
 
 /// The interfaces for your own log store and snapshot store.
 pub mod storage {
-    #[cfg(all(feature = "wal", feature = "grpc-plaintext"))]
+    #[cfg(feature = "wal")]
     pub use crate::start::RecoverableLog;
     pub use kontiki_core::{
         Contradiction, Entries, HardState, Knowledge, LogPosition, LogReader, LogStore,

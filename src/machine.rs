@@ -8,16 +8,16 @@
 //! [`Builder`](crate::Builder).
 
 pub use crate::engine::config::Config;
-#[cfg(all(feature = "wal", feature = "grpc-plaintext"))]
+#[cfg(feature = "wal")]
 pub use crate::engine::meters::Meters;
 pub use crate::engine::reads::ReadPermit;
 pub use crate::error::{ProposeError, Refused, SnapshotError};
 pub use crate::handle::Handle;
 pub use crate::handle::launch::{Parts, start};
 pub use crate::peers::{AskError, Inbox, QUESTION_BYTES_MAX};
-#[cfg(all(feature = "wal", feature = "grpc-plaintext"))]
+#[cfg(feature = "wal")]
 pub use crate::start::Opened;
-#[cfg(all(feature = "wal", feature = "grpc-plaintext"))]
+#[cfg(feature = "wal")]
 pub use crate::start::import::{ImportError, import};
 pub use kontiki_core::{Entry, Payload};
 pub use kontiki_driver::{Applied, Runner, StateMachine};

@@ -4,7 +4,7 @@ mod endpoint;
 mod greeting;
 #[cfg(feature = "grpc-plaintext")]
 mod grpc;
-#[cfg(all(feature = "wal", feature = "grpc-plaintext"))]
+#[cfg(feature = "wal")]
 mod own;
 mod questions;
 mod reports;
@@ -24,9 +24,9 @@ use kontiki_core::{
 use tokio::sync::mpsc;
 
 pub use endpoint::{AdmittedPeer, Endpoint, PeerRefused};
-#[cfg(all(feature = "wal", feature = "grpc-plaintext"))]
+#[cfg(feature = "wal")]
 pub(crate) use greeting::Records;
-#[cfg(all(feature = "wal", feature = "grpc-plaintext"))]
+#[cfg(feature = "wal")]
 pub(crate) use own::OwnTransport;
 pub(crate) use questions::{AnswerFn, Questions};
 pub use questions::{Answerer, AskError, Asking, QUESTION_BYTES_MAX};
@@ -252,7 +252,6 @@ pub enum Notice {
 
 /// Returns whether a membership may be from the time before this node. A new member passes such ones while
 /// it catches up. It must not refuse a peer on their word, because a recovery frees ids for other disks.
-#[cfg(any(test, feature = "grpc-plaintext"))]
 fn predates(membership: &Membership, own: NodeId, own_disk: Incarnation) -> bool {
     match membership.member(own) {
         Some(member) => member.incarnation.is_some_and(|disk| disk != own_disk),

@@ -1,15 +1,14 @@
 //! Scrubbing: reads the log and its snapshot slowly and repeatedly, to find damage while other
 //! members still have the data.
 
-use std::sync::Weak;
 use std::time::Duration;
 
+use kontiki_core::ReplicaId;
 use kontiki_platform::spawn_blocking;
 use kontiki_storage::{Scrubbed, Scrubber, SnapshotError, WalError};
 use tokio::sync::mpsc::WeakSender;
 use tokio::time::sleep;
 
-use crate::host::HostService;
 use crate::peers::Notice;
 
 /// The size of a step and the pause after it, which limit scrubbing to 4 MiB per second.
@@ -18,11 +17,12 @@ const STEP_PAUSE: Duration = Duration::from_millis(62);
 /// The pause after everything was read.
 const ROUND_PAUSE: Duration = Duration::from_secs(3600);
 
-/// Reports damage. Returns when the log is damaged.
+/// Reports damage, and calls `on_snapshot_damaged` for the other groups of a host. Returns when the log
+/// is damaged.
 pub(crate) async fn run(
     mut scrubber: Scrubber,
     notices: WeakSender<Notice>,
-    host: Weak<HostService>,
+    on_snapshot_damaged: impl Fn(ReplicaId),
 ) {
     let mut pause = STEP_PAUSE;
     loop {
@@ -44,7 +44,7 @@ pub(crate) async fn run(
             Err(error) => tracing::warn!(%error, "cannot read part of the log"),
         }
         for replica in scrubber.take_damaged_snapshots() {
-            host.upgrade().inspect(|host| host.on_snapshot_damaged(replica));
+            on_snapshot_damaged(replica);
         }
     }
 }

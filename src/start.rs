@@ -7,16 +7,22 @@
 //! The rules of founding and joining are in [`kontiki_driver::life`]. This module gathers their facts,
 //! and performs their steps.
 
+#[cfg(feature = "grpc-plaintext")]
 mod addresses;
 mod archive;
 mod builder;
 mod causes;
+#[cfg(feature = "grpc-plaintext")]
 mod connect;
 mod directory;
+#[cfg(not(feature = "grpc-plaintext"))]
+mod disabled;
 mod disaster;
+#[cfg(feature = "grpc-plaintext")]
 mod encryption;
 mod facts;
 pub(crate) mod import;
+#[cfg(feature = "grpc-plaintext")]
 mod listen;
 mod log;
 mod metadata;
@@ -26,8 +32,11 @@ mod opened;
 mod own_log;
 mod own_transport;
 mod plan;
+#[cfg(feature = "grpc-plaintext")]
 mod provisional;
+#[cfg(feature = "grpc-plaintext")]
 mod request;
+#[cfg(feature = "grpc-plaintext")]
 mod servers;
 mod settings;
 

@@ -26,7 +26,7 @@
 //! All groups of a node or a host share the file `tables.db` in its data directory. A node
 //! [on a log of your own](crate::Node::start_with) keeps its rows in memory.
 
-#[cfg(all(feature = "wal", feature = "grpc-plaintext"))]
+#[cfg(feature = "wal")]
 pub use crate::start::import::{Import, ImportError};
 pub use kontiki_driver::tables::{
     AsKey, COMMAND_BYTES_MAX, KEY_BYTES_MAX, Key, KeyRange, Prefetch, Table, Tables,

@@ -134,6 +134,11 @@ pub fn decide(facts: &Facts) -> Verdict {
     }
 }
 
+/// Returns enough of an incarnation to tell disks apart, but too little to pose as one.
+pub fn mark(disk: Incarnation) -> u32 {
+    (disk.get() & 0xffff) as u32
+}
+
 impl Known {
     /// Compares the disk of a peer that has this standing. This is the step of [`decide`] that prevents
     /// double votes. A transport whose handshakes overlap repeats it when it stores the disk.

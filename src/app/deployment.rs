@@ -8,7 +8,6 @@ use super::registry::RootRegistry;
 use crate::error::NotExecuted;
 
 /// The surroundings of a replica of an `App`.
-#[cfg_attr(not(all(feature = "wal", feature = "grpc-plaintext")), allow(dead_code))]
 pub(crate) enum Deployment {
     /// The replica is a node, or the root of a host.
     Node(OldEntries),
@@ -38,7 +37,6 @@ impl Deployment {
 
 /// The treatment of the entries up to the founding of a group, or its conversion from format 1.
 #[derive(Clone, Copy, PartialEq, Eq)]
-#[cfg_attr(not(all(feature = "wal", feature = "grpc-plaintext")), allow(dead_code))]
 pub(crate) enum OldEntries {
     /// The entries are removed at once. Every node must then start from a snapshot, at which a release
     /// of Kontiki without versions stops; it would skip the entries that it does not know.

@@ -18,7 +18,6 @@ const RETRY_AFTER: Duration = Duration::from_millis(20);
 #[derive(Clone)]
 pub(crate) struct RootRegistry(Arc<Service>);
 
-#[cfg_attr(not(all(feature = "wal", feature = "grpc-plaintext")), allow(dead_code))]
 impl RootRegistry {
     pub(crate) fn of(root: Arc<Service>) -> Self {
         Self(root)

@@ -46,7 +46,6 @@ pub(crate) struct Service {
     pub(super) facts: watch::Sender<Facts>,
     pub(super) decode_tests: DecodeTests,
     /// A permit for each query that may still run.
-    #[cfg_attr(not(all(feature = "wal", feature = "grpc-plaintext")), allow(dead_code))]
     pub(super) queries: Arc<Semaphore>,
     pub(super) deployment: Deployment,
     #[cfg(all(feature = "wal", feature = "grpc-plaintext"))]

@@ -16,7 +16,6 @@ use super::identity::AppId;
 pub(super) type Command = (u32, Prepared);
 
 /// The type of an [`App`].
-#[cfg_attr(not(all(feature = "wal", feature = "grpc-plaintext")), allow(dead_code))]
 pub(crate) trait Typed: Sync {
     fn constants(&self) -> &'static AppType;
 

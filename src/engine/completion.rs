@@ -38,15 +38,12 @@ pub(crate) enum Completion<A> {
     },
     Question(IncomingReport),
     /// An event of the transport for a group of a host.
-    #[cfg_attr(not(all(feature = "wal", feature = "grpc-plaintext")), allow(dead_code))]
     Notice(Notice),
     /// The log of the host exceeds its budget, and this group is one of the largest.
     LogIsFull,
     /// The group's members on other hosts, for which this restored sole voter has waited.
-    #[cfg_attr(not(all(feature = "wal", feature = "grpc-plaintext")), allow(dead_code))]
     AwaitedMembers(Vec<NodeId>),
     /// The operator lets this restored sole voter resume.
-    #[cfg_attr(not(all(feature = "wal", feature = "grpc-plaintext")), allow(dead_code))]
     LossAccepted,
 }
 

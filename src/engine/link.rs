@@ -41,7 +41,6 @@ pub(crate) struct Shared<R> {
     pub(crate) requests: Arc<Mailbox<Request<R>>>,
     /// A permit for each request that may still wait for the engine, which returns it.
     pub(crate) room: Arc<Semaphore>,
-    #[cfg_attr(not(all(feature = "wal", feature = "grpc-plaintext")), allow(dead_code))]
     pub(crate) blocking: Blocking,
     /// Runs queries, and other jobs that lock a state and may therefore wait for a query.
     pub(crate) locking: Blocking,
@@ -76,7 +75,6 @@ pub(crate) struct Shared<R> {
     pub(crate) questions: Questions,
     pub(crate) snapshots: Arc<dyn SnapshotStore>,
     /// Captures the state machine between two of its tasks. The call blocks.
-    #[cfg_attr(not(all(feature = "wal", feature = "grpc-plaintext")), allow(dead_code))]
     pub(crate) capture: Box<dyn Fn() -> Result<Captured, String> + Send + Sync>,
     pub(crate) metrics: Sources,
     pub(crate) platform: Platform,

@@ -1,9 +1,12 @@
 //! The counters of a node's disk and connections, for metrics.
 
-use std::collections::BTreeMap;
-use std::sync::{Arc, Weak};
+use std::sync::Arc;
+#[cfg(feature = "grpc-plaintext")]
+use std::{collections::BTreeMap, sync::Weak};
 
+#[cfg(feature = "grpc-plaintext")]
 use kontiki_core::NodeId;
+#[cfg(feature = "grpc-plaintext")]
 use kontiki_grpc::{GrpcTransport, PeerStats};
 use kontiki_storage::{WriteCounts, WriteMeter};
 
@@ -13,6 +16,7 @@ use kontiki_storage::{WriteCounts, WriteMeter};
 pub struct Meters {
     /// `None` for a log of the user's.
     pub(crate) log: Option<Arc<WriteMeter>>,
+    #[cfg(feature = "grpc-plaintext")]
     pub(crate) transport: Weak<GrpcTransport>,
 }
 
@@ -24,6 +28,7 @@ impl Meters {
 
     /// Returns the state of the connection to each peer. Empty if the node has stopped, or has
     /// [your own transport](crate::Builder::transport).
+    #[cfg(feature = "grpc-plaintext")]
     pub fn peers(&self) -> BTreeMap<NodeId, PeerStats> {
         self.transport.upgrade().map(|transport| transport.stats()).unwrap_or_default()
     }

@@ -43,7 +43,6 @@ pub(crate) enum Job {
     /// Lets the log begin its newest format.
     MembersUpgraded,
     /// Calls the function once these writes are durable, unless later ones are by then.
-    #[cfg_attr(not(all(feature = "wal", feature = "grpc-plaintext")), allow(dead_code))]
     Groups(Vec<GroupWrite>, Box<dyn FnOnce() + Send>),
 }
 

@@ -15,7 +15,7 @@ pub(crate) struct Sources {
     /// Set if the builder has started the node on a transport of the user's.
     pub(crate) endpoint: OnceLock<Endpoint>,
     /// Set if the builder has started the node.
-    #[cfg(all(feature = "wal", feature = "grpc-plaintext"))]
+    #[cfg(feature = "wal")]
     pub(crate) meters: OnceLock<crate::engine::meters::Meters>,
 }
 
@@ -52,7 +52,7 @@ impl Sources {
             commits: commits.histogram(),
             group: OnceLock::new(),
             endpoint: OnceLock::new(),
-            #[cfg(all(feature = "wal", feature = "grpc-plaintext"))]
+            #[cfg(feature = "wal")]
             meters: OnceLock::new(),
         }
     }

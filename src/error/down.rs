@@ -27,7 +27,6 @@ pub struct ReplicaDown {
     pub(crate) awaits_repair: bool,
 }
 
-#[cfg_attr(not(all(feature = "wal", feature = "grpc-plaintext")), allow(dead_code))]
 impl ReplicaDown {
     pub(crate) fn new(replica: ReplicaId, reason: String) -> Box<Self> {
         let host = replica.member.host().get();

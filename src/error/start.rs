@@ -7,7 +7,7 @@ use kontiki_core::{ConfigError, Contradiction, Index, RestoreError};
 use kontiki_driver::codec::CodecError;
 
 pub use kind::StartErrorKind;
-#[cfg(all(feature = "wal", feature = "grpc-plaintext"))]
+#[cfg(feature = "wal")]
 pub(crate) use textual::advice;
 
 /// The reason why a node cannot start. [`kind`](Self::kind) tells the causes apart.

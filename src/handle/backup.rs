@@ -62,7 +62,6 @@ impl<R: Send + 'static> crate::handle::Handle<R> {
     }
 }
 
-#[cfg_attr(not(feature = "wal"), allow(dead_code))]
 impl<R: Send + 'static> Link<R> {
     /// Returns a snapshot with every command that was acknowledged before this call. It stays
     /// readable after a newer snapshot has replaced it.

@@ -8,7 +8,9 @@
 pub mod certificates;
 pub mod family;
 #[cfg(all(feature = "wal", feature = "grpc-plaintext"))]
-mod meters;
+mod transport;
+#[cfg(feature = "wal")]
+mod wal;
 
 use kontiki_core::NodeId;
 use prometheus::TextEncoder;
@@ -39,10 +41,12 @@ pub(crate) fn of_link<R: Send + 'static>(link: &Link<R>) -> Vec<MetricFamily> {
             metric.set_label(labels.collect());
         }
     }
-    #[cfg(all(feature = "wal", feature = "grpc-plaintext"))]
-    families.extend(
-        link.metrics.meters.get().into_iter().flat_map(|meters| meters::families(meters, &status)),
-    );
+    #[cfg(feature = "wal")]
+    if let Some(meters) = link.metrics.meters.get() {
+        families.extend(wal::families(meters));
+        #[cfg(feature = "grpc-plaintext")]
+        families.extend(transport::families(meters, &status));
+    }
     // The encoder rejects a family without metrics, such as that of the peers of a single node.
     families.retain(|family| !family.get_metric().is_empty());
     families.sort_by(|a, b| a.name().cmp(b.name()));

@@ -166,13 +166,6 @@ impl StateFiles {
     }
 }
 
-/// Returns whether the snapshot that a replica's log names has no file, and no later one has.
-pub(crate) fn lacks_snapshot(files: &GroupFiles, replica: &SavedReplica) -> bool {
-    let newest = files.snapshots(replica.id).newest();
-    newest
-        .is_ok_and(|it| it.is_none_or(|it| it.snapshot().last.index < replica.saved.snapshot.index))
-}
-
 fn replica_of(name: &str) -> Option<ReplicaId> {
     let number = |digits: &str| u64::from_str_radix(digits, 16).ok().filter(|_| digits.len() == 16);
     let (group, member) = name.split_once('-')?;

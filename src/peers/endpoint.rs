@@ -156,7 +156,7 @@ impl Endpoint {
     }
 }
 
-#[cfg(all(feature = "wal", feature = "grpc-plaintext"))]
+#[cfg(feature = "wal")]
 impl Endpoint {
     pub(crate) fn notices(&self) -> mpsc::Sender<Notice> {
         self.0.notices.clone()

@@ -62,14 +62,12 @@ impl Records {
         Self { cluster, id, disk, committed: newest.clone(), newest, seen: BTreeMap::new() }
     }
 
-    #[cfg(any(test, all(feature = "wal", feature = "grpc-plaintext")))]
     pub(crate) fn on_changed(&mut self, membership: &Membership) {
         if !super::predates(membership, self.id, self.disk) {
             self.newest = membership.clone();
         }
     }
 
-    #[cfg(any(test, all(feature = "wal", feature = "grpc-plaintext")))]
     pub(crate) fn on_committed(&mut self, membership: &Membership) {
         if !super::predates(membership, self.id, self.disk) {
             self.committed = membership.clone();

@@ -1,8 +1,10 @@
 //! Collects the settings of a node, and starts it.
 
 mod group;
+#[cfg(feature = "grpc-plaintext")]
 mod host;
 mod limits;
+#[cfg(feature = "grpc-plaintext")]
 mod network;
 mod parts;
 

@@ -1,9 +1,8 @@
 //! Starts the transport of a node, and passes its events on.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 
-use kontiki_core::{Index, Membership, NodeId, Revision};
+use kontiki_core::{NodeId, Revision};
 use kontiki_grpc::internal::Standing;
 use kontiki_grpc::{
     Config, GrpcTransport, HostInbound, Identity, Inbound, PeerEvent, PeerPort, Refused,
@@ -12,6 +11,7 @@ use kontiki_storage::Recovered;
 use tokio::sync::mpsc;
 
 use super::encryption::Encryption;
+use super::log::{committed_membership, newest_membership};
 use super::servers::PeerListener;
 use crate::error::{StartError, StartErrorKind as Kind};
 use crate::peers::{Notice, Peers};
@@ -73,24 +73,6 @@ impl Network {
         }
         Ok(transport)
     }
-}
-
-/// Returns the newest membership with members that the log knows to be committed.
-pub(super) fn committed_membership(recovered: &Recovered) -> Option<(Index, &Arc<Membership>)> {
-    let commit = recovered.hard_state.commit.max(recovered.snapshot.index);
-    known_memberships(recovered).rfind(|(index, _)| *index <= commit)
-}
-
-/// Returns the newest membership with members.
-pub(super) fn newest_membership(recovered: &Recovered) -> Option<&Arc<Membership>> {
-    known_memberships(recovered).next_back().map(|(_, membership)| membership)
-}
-
-fn known_memberships(
-    recovered: &Recovered,
-) -> impl DoubleEndedIterator<Item = (Index, &Arc<Membership>)> {
-    let all = recovered.memberships.iter().map(|(index, membership)| (*index, membership));
-    all.filter(|(_, membership)| !membership.members().is_empty())
 }
 
 /// Forwards the events that concern the node, and logs the others. `judge` may find a reason to stop.

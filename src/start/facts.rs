@@ -1,26 +1,31 @@
 //! Gathers the facts for the decisions of a start, from the log and from the other nodes.
 
+use kontiki_core::handshake::mark;
 use kontiki_core::{Incarnation, Index};
 use kontiki_driver::life::{Answer, Disk, Knows, Log, Provisional, Senders, is_known};
-use kontiki_grpc::internal::{Found, find_groups, mark};
+#[cfg(feature = "grpc-plaintext")]
+use kontiki_grpc::internal::{Found, find_groups};
+#[cfg(feature = "grpc-plaintext")]
 use kontiki_grpc::{Config, Discovered};
 use kontiki_storage::{Identity, Recovered, Wal};
 
 use super::log::Log as OpenLog;
 use super::own_log;
 use super::settings::Settings;
-use crate::host::was_admitted;
+use crate::saved::was_admitted;
 
 /// The result of one question to the nodes in the settings.
 #[derive(Default)]
 pub(super) struct Survey {
     pub(super) answers: Vec<Answer>,
     /// The senders of the answers, in the same order.
+    #[cfg(feature = "grpc-plaintext")]
     pub(super) found: Vec<Found>,
     /// The reason why there is no answer.
     pub(super) failure: String,
 }
 
+#[cfg(feature = "grpc-plaintext")]
 impl Survey {
     pub(super) async fn take(transport: &Config) -> Self {
         match find_groups(&transport.seeds, transport).await {
@@ -93,6 +98,7 @@ fn provisional(log: &OpenLog, recovered: &Recovered) -> Option<Provisional> {
     }
 }
 
+#[cfg(feature = "grpc-plaintext")]
 fn answer(found: &Found) -> Answer {
     let Discovered { cluster, node, membership, joined, .. } = found.group.clone();
     let marks = found.marks.iter().copied().collect();

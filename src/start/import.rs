@@ -127,7 +127,7 @@ fn write(
     writer: BackupWriter,
 ) -> Result<Backup, ImportError> {
     let state: Box<dyn Read> = machine.snapshot().map_err(at(path))?;
-    crate::host::write_backup(state, writer).map_err(at(path))
+    crate::saved::write_backup(state, writer).map_err(at(path))
 }
 
 /// Returns the member that the backup names. A restore replaces it.

@@ -1,9 +1,10 @@
 //! The open log of a start: the built-in one, or the user's.
 
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
-use kontiki_core::{Knowledge, LogStore};
-use kontiki_storage::{Snapshots, Wal};
+use kontiki_core::{Index, Knowledge, LogStore, Membership};
+use kontiki_storage::{Recovered, Snapshots, Wal};
 
 use super::causes::storage_error;
 use super::own_log::OwnLog;
@@ -71,4 +72,22 @@ impl Log {
             Self::Own { log, .. } => OpenLog::new(log, |log, writes, _| log.persist(writes)),
         }
     }
+}
+
+/// Returns the newest membership with members that the log knows to be committed.
+pub(super) fn committed_membership(recovered: &Recovered) -> Option<(Index, &Arc<Membership>)> {
+    let commit = recovered.hard_state.commit.max(recovered.snapshot.index);
+    known_memberships(recovered).rfind(|(index, _)| *index <= commit)
+}
+
+/// Returns the newest membership with members.
+pub(super) fn newest_membership(recovered: &Recovered) -> Option<&Arc<Membership>> {
+    known_memberships(recovered).next_back().map(|(_, membership)| membership)
+}
+
+fn known_memberships(
+    recovered: &Recovered,
+) -> impl DoubleEndedIterator<Item = (Index, &Arc<Membership>)> {
+    let all = recovered.memberships.iter().map(|(index, membership)| (*index, membership));
+    all.filter(|(_, membership)| !membership.members().is_empty())
 }

@@ -1,8 +1,7 @@
 //! Gives each obstacle to a start its kind and its advice.
 
 use kontiki_core::{Index, NodeId, RestoreError};
-use kontiki_driver::life::{Need, Obstacle};
-use kontiki_grpc::Discovered;
+use kontiki_driver::life::{Answer, Need, Obstacle};
 
 use super::facts::Survey;
 use super::settings::Settings;
@@ -57,18 +56,20 @@ pub(super) fn explain(obstacle: Obstacle, settings: &Settings, survey: &Survey) 
             advice::WRONG_CLUSTER
         )),
         Obstacle::NoPlace { answer, id, need } => {
-            no_place(settings, &survey.found[answer].group, id, need)
+            no_place(settings, &survey.answers[answer], id, need)
         }
     }
 }
 
-fn no_place(settings: &Settings, group: &Discovered, id: NodeId, need: Need) -> StartError {
-    let Discovered { cluster, node, .. } = group;
+fn no_place(settings: &Settings, group: &Answer, id: NodeId, need: Need) -> StartError {
+    let Answer { cluster, node, .. } = group;
     match need {
-        Need::Return => Kind::Removed
-            .error(format!("node {id:#} was removed from cluster {cluster}, {}", advice::REMOVED)),
+        Need::Return => Kind::Removed.error(format!(
+            "node {id:#} was removed from cluster {cluster:016x}, {}",
+            advice::REMOVED
+        )),
         Need::Place => Kind::NotMember.error(format!(
-            "node {id:#} is not a member of cluster {cluster}, according to node {node:#}. Stop \
+            "node {id:#} is not a member of cluster {cluster:016x}, according to node {node:#}. Stop \
              that node if its group was given up. Otherwise this node can only join: start all \
              nodes with Builder::auto_join, or, with Handle::change_membership, {}",
             advice::NOT_MEMBER

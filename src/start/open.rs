@@ -7,28 +7,31 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use kontiki_core::{Incarnation, Index, NodeId};
-use kontiki_driver::life::{
-    Disk, Heard, Intent, Need, Obstacle, OldLog, Policy, Standing, Step, decide, decide_with,
-};
-use kontiki_grpc::internal::Standing as Claim;
+use kontiki_driver::life::{Disk, Heard, Intent, Obstacle, Standing, Step, decide, decide_with};
+#[cfg(feature = "grpc-plaintext")]
+use kontiki_driver::life::{Need, OldLog};
 use kontiki_storage::Recovered;
 use tokio::time::{Instant, sleep};
 
 use super::causes::storage_error;
-use super::connect::Network;
 use super::directory::{self, Directory, OpenLog};
+#[cfg(not(feature = "grpc-plaintext"))]
+use super::disabled::{PeerListener, bind_as, bind_given};
 use super::facts::{self, Survey};
+#[cfg(feature = "grpc-plaintext")]
 use super::listen::{address_in, addresses, bind_as, bind_given, bind_newer, stored_address};
 use super::obstacles::explain;
 use super::opened::Opened;
-use super::plan::{Plan, Program, check_reachable};
-use super::provisional::Newcomer;
+use super::plan::{Plan, Program};
+#[cfg(feature = "grpc-plaintext")]
 use super::request::{Asked, Requester};
+#[cfg(feature = "grpc-plaintext")]
 use super::servers::PeerListener;
 use super::settings::Settings;
 use super::{archive, disaster};
+#[cfg(feature = "grpc-plaintext")]
+use super::{opened::Grpc, plan::check_reachable};
 use crate::error::StartError;
-use crate::host::CallerService;
 use crate::status::GivenId;
 
 /// The pause between two attempts to join.
@@ -43,6 +46,7 @@ struct Start<'a> {
     /// The listeners of `Builder::listen`, while they are bound.
     listeners: Option<Vec<PeerListener>>,
     survey: Survey,
+    #[cfg(feature = "grpc-plaintext")]
     requester: Requester<'a>,
     /// The end of the wait for a place in the group.
     deadline: Instant,
@@ -75,10 +79,12 @@ pub(super) async fn open(settings: Settings, program: Program) -> Result<Opened,
         log: None,
         listeners: None,
         survey: Survey::default(),
+        #[cfg(feature = "grpc-plaintext")]
         requester: Requester::new(&plan),
         deadline: Instant::now(),
     };
     let begun = start.run().await;
+    #[cfg(feature = "grpc-plaintext")]
     start.requester.end().await;
     finish(&plan, running, begun?)
 }
@@ -96,6 +102,7 @@ impl Start<'_> {
                     self.ask().await?;
                     self.decide(Heard::First(&self.survey.answers))
                 }
+                #[cfg(feature = "grpc-plaintext")]
                 Step::Request { answer, id, need } => self.request(answer, id, need).await?,
                 Step::Wait(obstacle) => {
                     self.retry(explain(obstacle, settings, &self.survey)).await?
@@ -106,7 +113,10 @@ impl Start<'_> {
                     return self.found(standing).await;
                 }
                 Step::Resume(standing) => return self.resume(standing).await,
+                #[cfg(feature = "grpc-plaintext")]
                 Step::Join { answer, id, old } => return self.join(answer, id, old).await,
+                #[cfg(not(feature = "grpc-plaintext"))]
+                Step::Request { .. } | Step::Join { .. } => unreachable!("no group has answered"),
             };
         }
     }
@@ -135,10 +145,14 @@ impl Start<'_> {
 
     async fn ask(&mut self) -> Result<(), StartError> {
         self.listeners = None;
-        self.survey = Survey::take(&self.plan.transport(self.plan.intent.id)?).await;
+        #[cfg(feature = "grpc-plaintext")]
+        {
+            self.survey = Survey::take(&self.plan.transport(self.plan.intent.id)?).await;
+        }
         Ok(())
     }
 
+    #[cfg(feature = "grpc-plaintext")]
     async fn request(&mut self, answer: usize, id: NodeId, need: Need) -> Result<Step, StartError> {
         // A replacement can keep the stored address.
         if need != Need::Replacement {
@@ -179,19 +193,14 @@ impl Start<'_> {
     }
 
     async fn resume(&mut self, standing: Standing) -> Result<Begun, StartError> {
-        let settings = &self.plan.settings;
         let (log, recovered) = self.log.take().expect("only an open log is resumed");
         note_founders(self.plan, &recovered);
         note_removal(&self.survey, &recovered);
-        let listeners = if settings.listens_as_member() {
-            let founded = address_in(&recovered.founders, recovered.identity.node_id);
-            bind_newer(settings, founded, stored_address(&recovered)).await?
-        } else {
-            self.take_listeners().await?
-        };
+        let listeners = self.listeners_for(&recovered).await?;
         Ok(Begun { log: (log, recovered), listeners, standing, others: BTreeMap::new() })
     }
 
+    #[cfg(feature = "grpc-plaintext")]
     async fn join(
         &mut self,
         answer: usize,
@@ -233,6 +242,20 @@ impl Start<'_> {
         })
     }
 
+    /// Returns the listeners of a node that has this log.
+    #[cfg_attr(not(feature = "grpc-plaintext"), allow(unused_variables))]
+    async fn listeners_for(
+        &mut self,
+        recovered: &Recovered,
+    ) -> Result<Vec<PeerListener>, StartError> {
+        #[cfg(feature = "grpc-plaintext")]
+        if self.plan.settings.listens_as_member() {
+            let founded = address_in(&recovered.founders, recovered.identity.node_id);
+            return bind_newer(&self.plan.settings, founded, stored_address(recovered)).await;
+        }
+        self.take_listeners().await
+    }
+
     async fn take_listeners(&mut self) -> Result<Vec<PeerListener>, StartError> {
         match self.listeners.take() {
             Some(listeners) => Ok(listeners),
@@ -243,7 +266,7 @@ impl Start<'_> {
 
 fn finish(plan: &Plan, intent: Intent, begun: Begun) -> Result<Opened, StartError> {
     let settings = &plan.settings;
-    let Begun { log: (mut log, recovered), listeners, standing, others } = begun;
+    let (mut log, recovered) = begun.log;
     archive::remove_restore_files(plan)?;
     // Refuse before the state machine is opened, so that nothing on this disk changes.
     if let Some(contradiction) = log.knowledge().contradiction {
@@ -262,50 +285,25 @@ fn finish(plan: &Plan, intent: Intent, begun: Begun) -> Result<Opened, StartErro
     let incarnation = incarnation.ok_or_else(|| {
         storage_error("the identity file has incarnation 0, which is invalid; restore the file")
     })?;
-    let transport = plan.transport(config.raft.id)?;
-    let moved_to =
-        settings.given_address().filter(|given| Some(*given) != stored_address(&recovered));
-    let is_new = |listener: &PeerListener| {
-        moved_to.is_some_and(|new| new.split(',').any(|one| one.trim() == listener.address))
-    };
-    let facts = facts::of_log(&log, &recovered);
-    let network = Network {
-        settings: transport.clone(),
-        has_both: settings.listens_as_member()
-            && listeners.iter().any(is_new)
-            && !listeners.iter().all(is_new),
-        listeners,
-        encryption: settings.encryption(),
-        listens_as_member: settings.listens_as_member(),
-        moved_to: moved_to.map(str::to_owned),
-        port: settings.port.clone(),
-        revision_min: None,
-        standing: if standing == Standing::Founding { Claim::Founding } else { Claim::Expected },
-        expects_history: intent.expects_history(&facts),
-        others,
-    };
     let has_joined = recovered.founders.members().is_empty();
     Ok(Opened {
         config,
         incarnation,
-        network,
-        has_open_admin: settings.has_open_admin,
         first_id: intent.id,
-        policy: Policy {
-            joins: intent.auto_joins,
-            rejoins: intent.rejoins,
-            replaces_after: settings.replaces_after,
-            moves_after: settings
-                .replaces_after
-                .unwrap_or_else(|| settings.engine.start_patience()),
-            ..Policy::default()
-        },
+        #[cfg(feature = "grpc-plaintext")]
+        grpc: Grpc::new(
+            plan,
+            intent,
+            &log,
+            &recovered,
+            begun.listeners,
+            begun.standing,
+            begun.others,
+        )?,
         metadata: settings
             .own_metadata()
             .filter(|text| has_joined && !text.is_empty())
             .map(str::to_owned),
-        newcomer: Newcomer::new(intent, facts, transport),
-        callers: settings.caller_limits.map(CallerService::new),
         own_transport: settings.own_transport.clone(),
         dir: log.dir().to_owned(),
         report: settings.report,
@@ -314,7 +312,6 @@ fn finish(plan: &Plan, intent: Intent, begun: Begun) -> Result<Opened, StartErro
         log,
         recovered,
         database: None,
-        app: None,
         has_tables: false,
         table_cache_bytes: settings.table_cache_bytes,
     })

@@ -1,31 +1,29 @@
 //! A node that has opened its log and bound its address, but does not take part in the group yet.
 
+#[cfg(feature = "grpc-plaintext")]
+mod grpc;
 mod lost_state;
 mod transport;
 
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use kontiki_core::{GroupId, Incarnation, LogStore, NodeId, ReplicaId, Revision, SnapshotStore};
-use kontiki_driver::life::Policy;
+use kontiki_core::{GroupId, Incarnation, NodeId, ReplicaId, SnapshotStore};
 use kontiki_driver::protocol::AnyApp;
 use kontiki_driver::sessions::Answer;
 use kontiki_driver::{Runner, StateMachine};
-use kontiki_grpc::HostInbound;
-use kontiki_grpc::internal::operator::Access;
 use kontiki_platform::Platform;
 use kontiki_storage::{Options, Recovered, Wal};
-use tokio::sync::mpsc;
 
-use self::lost_state::usable_groups;
-use self::transport::{Connected, Services};
-use super::causes::{Report, storage_error};
-use super::connect::Network;
+#[cfg(feature = "grpc-plaintext")]
+pub(super) use self::grpc::{Grpc, HostSettings};
+use self::transport::Connected;
+use super::causes::Report;
+#[cfg(not(feature = "grpc-plaintext"))]
+use super::disabled::{HostService, HostSettings, Hosting};
 use super::log::Log;
 use super::metadata;
 use super::own_transport::StartOwnTransport;
-use super::provisional::Newcomer;
-use crate::admin::AppSlot;
 use crate::app::typed::Typed;
 use crate::app::{Deployment, OldEntries, Service};
 use crate::database::OpenDatabase;
@@ -34,15 +32,17 @@ use crate::engine::erased::AnyMachine;
 use crate::engine::meters::Meters;
 use crate::error::StartError;
 use crate::handle::Handle;
-use crate::handle::launch::{Launch, StartGroups};
-use crate::host::{
-    CallerService, Factory, HostGroups, HostLimits, HostService, Hosting, OnRemoved, Placement,
-    RootParts, StateFiles,
-};
+use crate::handle::launch::Launch;
+#[cfg(feature = "grpc-plaintext")]
+use crate::host::{HostService, Hosting};
 use crate::scrub;
 
-/// The capacity of the channels for other groups than the root. Pulses wait behind these batches.
-const GROUP_BATCHES_MAX: usize = 16;
+/// Whether the peer port serves `kontiki status`, `member` and `snapshot`.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Operators {
+    Served,
+    Refused,
+}
 
 /// A node, its meters, and the state of its host.
 type Running<R> = (Handle<R>, Meters, Option<Arc<HostService>>);
@@ -54,32 +54,20 @@ pub(super) struct StartedApp {
     pub(super) host: Option<Arc<HostService>>,
 }
 
-/// The settings of a host that a node lacks.
-pub(super) struct HostSettings {
-    pub(super) factory: Arc<Factory>,
-    pub(super) limits: HostLimits,
-    pub(super) placement: Option<Placement>,
-    pub(super) on_removed: OnRemoved,
-}
-
 /// A node that has opened its log and bound its address, but does not take part in the group yet.
 #[derive(Debug)]
 pub struct Opened {
     pub(super) platform: Platform,
     pub(super) config: Config,
     pub(super) incarnation: Incarnation,
-    pub(super) network: Network,
-    /// Takes the place of `network`.
+    #[cfg(feature = "grpc-plaintext")]
+    pub(super) grpc: Grpc,
+    /// Takes the place of `grpc`.
     pub(super) own_transport: Option<StartOwnTransport>,
-    pub(super) has_open_admin: bool,
-    pub(super) policy: Policy,
     /// The id in the settings.
     pub(super) first_id: NodeId,
     /// The metadata in the settings of a node that has joined.
     pub(super) metadata: Option<String>,
-    /// Set if the log is provisional.
-    pub(super) newcomer: Option<Newcomer>,
-    pub(super) callers: Option<Arc<CallerService>>,
     pub(super) report: Report,
     pub(super) dir: PathBuf,
     pub(super) options: Options,
@@ -87,7 +75,6 @@ pub struct Opened {
     pub(super) recovered: Recovered,
     /// Set for an `App`.
     pub(super) database: Option<OpenDatabase>,
-    pub(super) app: Option<AppSlot>,
     pub(super) has_tables: bool,
     pub(super) table_cache_bytes: Option<usize>,
 }
@@ -125,8 +112,7 @@ impl Opened {
         self,
         machine: S,
     ) -> Result<(Handle<S::Response>, Meters), StartError> {
-        let access = self.access();
-        self.start_for(AnyMachine::new(machine), Some(access), None, None)
+        self.start_for(AnyMachine::new(machine), Operators::Served, None, None)
             .map(|(node, meters, _)| (node, meters))
     }
 
@@ -143,13 +129,8 @@ impl Opened {
         self,
         machine: S,
     ) -> Result<Handle<S::Response>, StartError> {
-        self.start_for(AnyMachine::new(machine), None, None, None).map(|(node, ..)| node)
-    }
-
-    /// Lets the built-in transport refuse peers of a lower revision. It is not a stable API.
-    #[doc(hidden)]
-    pub fn require_revision(&mut self, revision: Revision) {
-        self.network.revision_min = Some(revision);
+        self.start_for(AnyMachine::new(machine), Operators::Refused, None, None)
+            .map(|(node, ..)| node)
     }
 
     /// Returns the snapshot files beside the log.
@@ -174,7 +155,8 @@ impl Opened {
         machine: S,
         snapshots: Arc<dyn SnapshotStore>,
     ) -> Result<Handle<S::Response>, StartError> {
-        self.start_for(AnyMachine::new(machine), None, None, Some(snapshots)).map(|(node, ..)| node)
+        self.start_for(AnyMachine::new(machine), Operators::Refused, None, Some(snapshots))
+            .map(|(node, ..)| node)
     }
 
     /// Starts the node of an app, or the root of a host.
@@ -186,36 +168,15 @@ impl Opened {
     ) -> Result<StartedApp, StartError> {
         let deployment = Deployment::Node(OldEntries::Removed);
         let unstarted = Service::prepare(app, machine.view(), deployment);
-        let mut opened = self.load(&machine)?;
-        let slot = Arc::clone(opened.app.insert(AppSlot::default()));
-        let access = opened.access();
-        let callers = opened.callers.clone();
-        let hosting = host.map(|host| opened.hosting(host)).transpose()?;
+        let opened = self.load(&machine)?;
+        #[cfg(feature = "grpc-plaintext")]
+        let (opened, host, on_started) = opened.prepare_app(host)?;
         let (handle, _, host) =
-            opened.start_for(AnyMachine::new(machine), Some(access), hosting, None)?;
+            opened.start_for(AnyMachine::new(machine), Operators::Served, host, None)?;
         let service = unstarted.start(handle.link());
-        slot.get_or_init(|| Arc::downgrade(&service));
-        if let Some(host) = &host {
-            host.on_root_started(&service);
-        }
-        if let Some(callers) = callers {
-            callers.on_started(&service, host.as_ref().map(|host| host.local()));
-        }
+        #[cfg(feature = "grpc-plaintext")]
+        on_started(&service, host.as_ref());
         Ok(StartedApp { handle, service, host })
-    }
-
-    fn hosting(&self, settings: HostSettings) -> Result<Hosting, StartError> {
-        let HostSettings { factory, limits, placement, on_removed } = settings;
-        let database = self.database.as_ref().expect("the root is an app").database();
-        let states = StateFiles::open(
-            Arc::clone(&self.options.disk),
-            &self.dir,
-            Arc::clone(database),
-            self.aborts().map_err(self.report)?,
-            on_removed,
-        );
-        let states = states.map_err(storage_error).map_err(self.report)?;
-        Ok(Hosting { factory, limits, placement, states, rejoins: self.policy.rejoins })
     }
 
     fn root_snapshots(&self) -> Arc<dyn SnapshotStore> {
@@ -226,14 +187,10 @@ impl Opened {
         }
     }
 
-    fn access(&self) -> Access {
-        if self.has_open_admin { Access::Anyone } else { Access::Certified }
-    }
-
     fn start_for<R: Send + 'static>(
         self,
         machine: AnyMachine<R>,
-        operators: Option<Access>,
+        operators: Operators,
         host: Option<Hosting>,
         snapshots: Option<Arc<dyn SnapshotStore>>,
     ) -> Result<Running<R>, StartError> {
@@ -244,10 +201,26 @@ impl Opened {
             .map_err(report)
     }
 
+    #[cfg_attr(not(feature = "grpc-plaintext"), allow(unused_variables))]
+    fn connect<R: Send + 'static>(
+        &mut self,
+        snapshots: &Arc<dyn SnapshotStore>,
+        operators: Operators,
+        host: Option<Hosting>,
+    ) -> Result<Connected<R>, StartError> {
+        match &self.own_transport {
+            Some(own) => self.connect_own(own, snapshots),
+            #[cfg(feature = "grpc-plaintext")]
+            None => self.connect_built_in(Arc::clone(snapshots), operators, host),
+            #[cfg(not(feature = "grpc-plaintext"))]
+            None => unreachable!("the settings have a transport"),
+        }
+    }
+
     fn launch<R: Send + 'static>(
         self,
         machine: AnyMachine<R>,
-        operators: Option<Access>,
+        operators: Operators,
         host: Option<Hosting>,
         snapshots: Option<Arc<dyn SnapshotStore>>,
     ) -> Result<Running<R>, StartError> {
@@ -262,40 +235,13 @@ impl Opened {
         let id = opened.config.raft.id;
         let election_timeout = opened.config.raft.election_timeout;
 
-        let (groups_control, control) = mpsc::channel(GROUP_BATCHES_MAX);
-        let (groups_bulk, bulk) = mpsc::channel(GROUP_BATCHES_MAX);
-        let groups = host.is_some().then(|| HostInbound::new(groups_control, groups_bulk));
-        let Connected { peers, inbox, notices, kind } =
-            opened.connect(snapshots.clone(), groups)?;
-        let meters =
-            Meters { log: opened.log.built_in().map(Wal::meter), transport: kind.built_in() };
-        let hosted = host.map(|hosting| {
-            let cluster = opened.cluster_id();
-            let log = opened.log.built_in_mut().expect("a host has the built-in log");
-            let root = RootParts {
-                cluster,
-                id,
-                election_timeout,
-                saved: usable_groups(log, &hosting.states),
-                log: log.groups(),
-                is_restored: log.knowledge().is_restored,
-                transport: kind.built_in(),
-                control,
-                bulk,
-            };
-            HostService::new(hosting, root)
-        });
-        let (service, setup) = hosted.unzip();
-        let weak_host = service.as_ref().map(Arc::downgrade).unwrap_or_default();
+        let connected = opened.connect(&snapshots, operators, host)?;
+        let Connected { notices, meters, close: closing, attach, on_snapshot_damaged, .. } =
+            connected;
         let scrubber = opened.log.built_in().map(Wal::scrubber);
-        let scrubbing =
-            scrubber.map(|scrubber| scrub::run(scrubber, notices.downgrade(), weak_host.clone()));
-        let Services { close: closing, attach } = opened.serve(kind, notices, operators, weak_host);
+        let scrubbing = scrubber.map(|scrubber| scrub::run(scrubber, notices, on_snapshot_damaged));
         let Self { config, log, recovered, database, first_id, metadata, .. } = opened;
         let maintaining = database.as_ref().map(OpenDatabase::maintain);
-        let groups = setup.map(|setup| -> StartGroups {
-            Box::new(|root| Ok(Box::new(HostGroups::start(setup, root)?)))
-        });
         let close = async move {
             closing.await;
             if let Some(database) = database {
@@ -308,10 +254,10 @@ impl Opened {
             saved: recovered.into_saved(machine.applied()),
             log: log.for_engine(),
             snapshots,
-            transport: peers,
-            inbox,
+            transport: connected.peers,
+            inbox: connected.inbox,
             machine,
-            groups,
+            groups: connected.groups,
             close: Box::pin(close),
         };
         let node = launch.start()?;
@@ -346,6 +292,6 @@ impl Opened {
                 _ = stopped => {}
             }
         });
-        Ok((node, meters, service))
+        Ok((node, meters, connected.host))
     }
 }

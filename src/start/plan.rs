@@ -5,10 +5,14 @@ use std::time::Duration;
 
 use kontiki_core::{Change, ChangeError, Membership, NodeId};
 use kontiki_driver::life::Intent;
+#[cfg(feature = "grpc-plaintext")]
 use kontiki_grpc::internal::{is_address, is_wildcard};
+#[cfg(feature = "grpc-plaintext")]
 use kontiki_grpc::{CallerLimits, PeerTls};
 use kontiki_storage::{Options, StateKept};
 
+#[cfg(not(feature = "grpc-plaintext"))]
+use super::disabled::{is_address, is_wildcard};
 use super::settings::Settings;
 use crate::engine::config::Config;
 use crate::error::{StartError, StartErrorKind as Kind};
@@ -31,6 +35,7 @@ pub(super) struct Plan {
     /// The members of a new group, or the reason why the settings do not suit an empty directory. A node
     /// with a log takes only addresses from its list of members.
     founders: Result<Membership, String>,
+    #[cfg(feature = "grpc-plaintext")]
     transport: kontiki_grpc::Config,
 }
 
@@ -40,7 +45,9 @@ impl Plan {
         let config = settings.engine.config(id)?;
         check_parts(&settings, program)?;
         join_unless_founder(&mut settings)?;
+        #[cfg(feature = "grpc-plaintext")]
         let transport = transport(&settings, &config.raft)?;
+        #[cfg(feature = "grpc-plaintext")]
         check_program(&settings, program, config.raft.election_timeout)?;
         check_joining(&settings, config.raft.election_timeout)?;
         if settings.platform.simulated().is_none() {
@@ -55,7 +62,16 @@ impl Plan {
         options.state_kept = StateKept::Elsewhere;
         let intent = intent(&settings, id);
         let founders = founders(&settings, id);
-        Ok(Self { settings, program, intent, config, options, founders, transport })
+        Ok(Self {
+            settings,
+            program,
+            intent,
+            config,
+            options,
+            founders,
+            #[cfg(feature = "grpc-plaintext")]
+            transport,
+        })
     }
 
     /// Returns the members of a new group. Fails if the settings do not suit an empty directory.
@@ -64,6 +80,7 @@ impl Plan {
     }
 
     /// Returns the settings of all connections of the member `id`. Fails if the certificate names another.
+    #[cfg(feature = "grpc-plaintext")]
     pub(super) fn transport(&self, id: NodeId) -> Result<kontiki_grpc::Config, StartError> {
         let tls = self.settings.tls.as_ref().map(|tls| checked(tls, id)).transpose()?;
         Ok(kontiki_grpc::Config { tls, ..self.transport.clone() })
@@ -119,6 +136,13 @@ fn join_unless_founder(settings: &mut Settings) -> Result<(), StartError> {
 
 /// Refuses the settings that need the built-in log or transport, if the user has replaced it.
 fn check_parts(settings: &Settings, program: Program) -> Result<(), StartError> {
+    if cfg!(not(feature = "grpc-plaintext")) && settings.own_transport.is_none() {
+        return Err(StartError::Settings(
+            "kontiki was built without its feature `grpc-plaintext`; turn that on, or call \
+             Builder::transport"
+                .into(),
+        ));
+    }
     let of_log = [
         ("start_host", program == Program::Host),
         ("recover", settings.recovery.is_some()),
@@ -156,6 +180,7 @@ fn check_parts(settings: &Settings, program: Program) -> Result<(), StartError> 
 }
 
 /// Checks the settings that only some programs may have.
+#[cfg(feature = "grpc-plaintext")]
 fn check_program(
     settings: &Settings,
     program: Program,
@@ -269,6 +294,7 @@ fn founders(settings: &Settings, id: NodeId) -> Result<Membership, String> {
     }
 }
 
+#[cfg(feature = "grpc-plaintext")]
 fn transport(
     settings: &Settings,
     raft: &kontiki_core::Config,
@@ -317,7 +343,7 @@ fn checked(tls: &PeerTls, id: NodeId) -> Result<PeerTls, StartError> {
     Ok(tls)
 }
 
-#[cfg(not(feature = "tls"))]
+#[cfg(all(feature = "grpc-plaintext", not(feature = "tls")))]
 fn checked(tls: &PeerTls, _: NodeId) -> Result<PeerTls, StartError> {
     match *tls {}
 }

@@ -6,16 +6,22 @@ use std::time::Duration;
 use kontiki_core::{Index, Lease};
 use kontiki_driver::life::Recovery;
 use kontiki_driver::trace::Sink;
+#[cfg(feature = "grpc-plaintext")]
 use kontiki_grpc::internal::is_address;
+#[cfg(feature = "grpc-plaintext")]
 use kontiki_grpc::{CallerLimits, PeerPort, PeerTls};
 use kontiki_platform::Platform;
 
 use super::causes::Report;
+#[cfg(not(feature = "grpc-plaintext"))]
+use super::disabled::{CallerLimits, PeerPort, PeerTls, is_address};
+#[cfg(feature = "grpc-plaintext")]
 use super::encryption::Encryption;
 use super::own_log::OpenOwnLog;
 use super::own_transport::StartOwnTransport;
 use crate::engine::config::{Callers, Config};
 use crate::error::StartError;
+#[cfg(feature = "grpc-plaintext")]
 use crate::host::{HostLimits, OnRemoved, Placement};
 
 /// The delay of commit indexes for followers that do not wait for them. Under load, the next append
@@ -65,8 +71,11 @@ pub(super) struct Settings {
     pub(super) segment_bytes: Option<u64>,
     pub(super) table_cache_bytes: Option<usize>,
     pub(super) snapshot_bytes_per_second: Option<u64>,
+    #[cfg(feature = "grpc-plaintext")]
     pub(super) host_limits: HostLimits,
+    #[cfg(feature = "grpc-plaintext")]
     pub(super) on_removed: OnRemoved,
+    #[cfg(feature = "grpc-plaintext")]
     pub(super) placement: Option<Placement>,
     pub(super) caller_limits: Option<CallerLimits>,
     pub(super) own_log: Option<OpenOwnLog>,
@@ -122,8 +131,11 @@ impl Settings {
             segment_bytes: None,
             table_cache_bytes: None,
             snapshot_bytes_per_second: None,
+            #[cfg(feature = "grpc-plaintext")]
             host_limits: HostLimits::default(),
+            #[cfg(feature = "grpc-plaintext")]
             on_removed: OnRemoved::default(),
+            #[cfg(feature = "grpc-plaintext")]
             placement: None,
             caller_limits: None,
             own_log: None,
@@ -156,6 +168,7 @@ impl Settings {
         self.listen.is_empty() && self.port.is_none() && self.own_transport.is_none()
     }
 
+    #[cfg(feature = "grpc-plaintext")]
     pub(super) fn encryption(&self) -> Encryption {
         Encryption::new(self.tls.is_some(), &self.listen, self.given_address(), &self.seeds())
     }

@@ -30,6 +30,7 @@ const ENGINE: Layers = Layers {
         "admission",
         "scrub",
         "host",
+        "saved",
         "aborts",
         "database",
         "app",
@@ -93,6 +94,7 @@ const START: Layers = Layers {
         "encryption",
         "causes",
         "import",
+        "disabled",
     ],
     exported: &[],
 };

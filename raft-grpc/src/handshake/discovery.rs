@@ -7,7 +7,8 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use http::Uri;
-use kontiki_core::{Incarnation, Index, Membership, MembershipDecodeError, NodeId, Revision};
+pub use kontiki_core::handshake::mark;
+use kontiki_core::{Index, Membership, MembershipDecodeError, NodeId, Revision};
 use kontiki_platform::JoinSet;
 use tokio::time::timeout;
 use tonic::{Request, Status};
@@ -142,11 +143,6 @@ impl Found {
     fn outdates(&self, other: &Self) -> bool {
         self.may_be_same_group(other) && self.group.index > other.group.index
     }
-}
-
-/// Returns enough of an incarnation to tell disks apart, but too little to pose as one.
-pub fn mark(disk: Incarnation) -> u32 {
-    (disk.get() & 0xffff) as u32
 }
 
 /// Loads the certificates and parses the addresses of a process that is no member.

@@ -48,7 +48,6 @@ pub enum StartErrorKind {
     State,
 }
 
-#[cfg_attr(not(all(feature = "wal", feature = "grpc-plaintext")), allow(dead_code))]
 impl StartErrorKind {
     pub(crate) fn error(self, message: impl ToString) -> StartError {
         StartError::Failed { kind: self, message: message.to_string() }

@@ -54,7 +54,6 @@ pub(super) fn kind_of(message: &str) -> Option<StartErrorKind> {
     ENDINGS.iter().find(|(end, _)| message.ends_with(end)).map(|(_, kind)| *kind)
 }
 
-#[cfg_attr(not(all(feature = "wal", feature = "grpc-plaintext")), allow(dead_code))]
 impl StartError {
     /// Returns the variant with which earlier releases reported this error.
     pub(crate) fn into_textual(self) -> Self {

@@ -16,9 +16,8 @@ use kontiki_driver::{
 use kontiki_platform::Platform;
 use kontiki_storage::{Backup, BackupWriter, GroupReader, SnapshotFile};
 
+use crate::saved::write_backup;
 use crate::status::Status;
-
-const CHUNK_BYTES: usize = 256 << 10;
 
 pub(in crate::host) type Failure = Box<dyn Error + Send + Sync>;
 
@@ -120,17 +119,4 @@ pub(in crate::host) fn save(
 ) -> Result<Backup, Failure> {
     let disk = Platform::current().log_options().disk;
     write_backup(state, BackupWriter::create_on(disk, &path, snapshot)?)
-}
-
-pub(crate) fn write_backup(
-    mut state: impl Read,
-    mut writer: BackupWriter,
-) -> Result<Backup, Failure> {
-    let mut chunk = vec![0; CHUNK_BYTES];
-    loop {
-        match state.read(&mut chunk)? {
-            0 => return Ok(writer.finish()?),
-            count => writer.write(&chunk[..count])?,
-        }
-    }
 }

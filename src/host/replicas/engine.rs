@@ -141,7 +141,7 @@ impl HostGroups {
             tracing::warn!(groups = ?saved.damaged, "the log was damaged; these groups are repaired \
                 from their other members");
         }
-        let is_open = admission::was_admitted(&saved.replicas);
+        let is_open = crate::saved::was_admitted(&saved.replicas);
         let mut host = Host::new(
             root.config.raft.clone(),
             setup.limits,

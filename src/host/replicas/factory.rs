@@ -27,8 +27,9 @@ use crate::engine::replica::{Facilities, Replica, Seed};
 use crate::error::{StartError, StartErrorKind as Kind, StopReason};
 use crate::handle::{Handle, launch};
 use crate::host::cluster::Cluster;
-use crate::host::files::{Files, REBUILD, lacks_snapshot};
+use crate::host::files::{Files, REBUILD};
 use crate::host::table::{ReplicaTable, Running, StartFailure};
+use crate::saved::lacks_snapshot;
 use crate::sync::watch;
 
 const OTHER_GROUP: &str = "the function of start_host returned another group";

@@ -6,13 +6,13 @@ use kontiki_core::{GroupId, Index, ReplicaId};
 use kontiki_driver::protocol::{AnyApp, Database, Replica, Use};
 use kontiki_driver::{Runner, StateMachine};
 use kontiki_storage::internal::{take_back_log, witnessed};
-use kontiki_storage::{Identity, SavedGroups, SnapshotError, StateKept, Wal};
+use kontiki_storage::{Identity, SnapshotError, StateKept, Wal};
 
 use super::Opened;
 use crate::aborts::Aborts;
 use crate::database::{FILE_NAME, LogStart, Loss, OpenDatabase, SetAside};
 use crate::error::{StartError, StartErrorKind as Kind};
-use crate::host::{StateFiles, lacks_snapshot};
+use crate::saved::lacks_snapshot;
 use crate::start::causes::{open_error, storage_error};
 use crate::start::log::Log;
 
@@ -146,7 +146,9 @@ impl Opened {
         if let (SnapshotError::Missing { .. }, Some(_)) = (&error, kept) {
             return Err(StartError::StateLost { applied, base });
         }
-        let Self { dir, mut options, log, recovered, mut network, .. } = self;
+        #[cfg(feature = "grpc-plaintext")]
+        self.grpc.seed_with_members(&self.recovered);
+        let Self { dir, mut options, log, recovered, .. } = self;
         // Only the built-in log can give up its entries and keep its vote.
         let Log::BuiltIn(log) = log else {
             let reason = format!("that cannot be used ({error})");
@@ -156,42 +158,12 @@ impl Opened {
         if let SnapshotError::Damaged(_) = error {
             snapshots.set_aside(last).map_err(storage_error)?;
         }
-        // The new log may not name the current members, who must be able to vouch for each other.
-        let members = recovered.memberships.last().map_or(&[][..], |(_, newest)| newest.members());
-        let others = members.iter().filter(|member| member.id != recovered.identity.node_id);
-        let seeds =
-            others.map(|member| member.address.as_str()).chain([network.settings.seeds.as_str()]);
-        network.settings.seeds =
-            seeds.filter(|address| !address.is_empty()).collect::<Vec<_>>().join(",");
         log.close().map_err(storage_error)?;
         options.state_kept = StateKept::InSnapshot;
         let opened =
             Wal::open_for(&dir, recovered.identity.owner(), &options, |it| it == GroupId::ROOT);
         let (log, recovered) = opened.map_err(open_error)?;
         let log = Log::BuiltIn(Box::new(log));
-        Ok(Self { dir, options, log, recovered, network, ..self })
+        Ok(Self { dir, options, log, recovered, ..self })
     }
-}
-
-/// Returns the other groups of a host. A replica whose log begins after a damaged snapshot forgets that
-/// log, and gets the state from the other members. One without the snapshot may keep its state in other
-/// files, so it forgets its log only at the request of the operator.
-pub(super) fn usable_groups(log: &mut Wal, files: &StateFiles) -> SavedGroups {
-    let mut groups = log.saved_groups();
-    for replica in &mut groups.replicas {
-        files.resume(replica);
-        let has_snapshot = files.needs_snapshot(replica) && !lacks_snapshot(&log.groups(), replica);
-        if !has_snapshot && !files.begin_rebuild(replica) {
-            continue;
-        }
-        match log.repair_snapshot(replica.id) {
-            Ok(None) => {}
-            Ok(Some(repaired)) => *replica = repaired,
-            // Only this replica fails, when it starts.
-            Err(error) => {
-                tracing::error!(group = %replica.id.group, %error, "cannot check a snapshot")
-            }
-        }
-    }
-    groups
 }

@@ -1,17 +1,15 @@
-//! The metrics of the log and the transport of this crate.
+//! The metrics of the built-in transport.
 
 use kontiki_grpc::{LaneStats, PeerStats};
-use kontiki_storage::WriteCounts;
 use prometheus::proto::{LabelPair, Metric, MetricFamily, MetricType};
 
-use super::family::{counted, counter, distribution, family, gauge, gauged};
+use super::family::{counted, distribution, family, gauge, gauged};
 use super::{flag, peer_labels};
 use crate::engine::meters::Meters;
 use crate::status::Status;
 
 pub(super) fn families(meters: &Meters, status: &Status) -> Vec<MetricFamily> {
-    let of_log = meters.log.iter().flat_map(|meter| log(&meter.counts()));
-    let mut families: Vec<_> = of_log.chain(peers(meters, status)).collect();
+    let mut families = Vec::from(peers(meters, status));
     if let Some(transport) = meters.transport.upgrade() {
         families.push(gauge(
             "kontiki_conflicts",
@@ -27,23 +25,6 @@ pub(super) fn families(meters: &Meters, status: &Status) -> Vec<MetricFamily> {
         families.extend(super::certificates::families("peer", transport.expiries()));
     }
     families
-}
-
-fn log(counts: &WriteCounts) -> [MetricFamily; 2] {
-    let syncs = distribution(&counts.within, counts.syncs, counts.sync_time, Vec::new());
-    [
-        family(
-            "kontiki_log_sync_duration_seconds",
-            "The time that a sync of the log takes.",
-            MetricType::HISTOGRAM,
-            vec![syncs],
-        ),
-        counter(
-            "kontiki_log_written_bytes_total",
-            "The number of bytes written to the log.",
-            counts.written_bytes as f64,
-        ),
-    ]
 }
 
 fn peers(meters: &Meters, status: &Status) -> [MetricFamily; 5] {
