@@ -1,11 +1,11 @@
 //! Sizes at which the engine splits, defers or refuses work. It is not a stable API.
 //!
 //! A simulated load is too small to reach most of them, so a search shrinks them for some of its seeds.
+//! That needs the feature `shrink-thresholds`. Without it, each size is a constant.
 
-use std::cell::Cell;
-
+#[cfg(feature = "shrink-thresholds")]
 thread_local! {
-    static ARE_SHRUNK: Cell<bool> = const { Cell::new(false) };
+    static ARE_SHRUNK: std::cell::Cell<bool> = const { std::cell::Cell::new(false) };
 }
 
 /// A size with which every guarantee holds, whatever its value.
@@ -21,11 +21,21 @@ impl<T> Threshold<T> {
     /// Returns the size for the calling thread.
     #[inline]
     pub fn get(self) -> T {
-        if ARE_SHRUNK.get() { self.shrunk } else { self.usual }
+        #[cfg(feature = "shrink-thresholds")]
+        if ARE_SHRUNK.get() {
+            return self.shrunk;
+        }
+        self.usual
     }
 }
 
 /// Chooses the sizes for the calling thread, on which all machines of a simulation run.
+#[cfg(feature = "shrink-thresholds")]
 pub fn set_shrunk(are_shrunk: bool) {
     ARE_SHRUNK.set(are_shrunk);
 }
+
+/// Does nothing. The test kit of 0.1.5 calls this function without naming the feature.
+#[cfg(not(feature = "shrink-thresholds"))]
+#[deprecated(note = "has no effect without the feature `shrink-thresholds`")]
+pub fn set_shrunk(_: bool) {}
