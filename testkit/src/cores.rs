@@ -20,7 +20,9 @@
 //! | timers | do not fire | [`time_out`], [`elect`], [`run_for`] |
 //!
 //! [`Cores::setup`] starts from given terms and logs, and takes a seed. [`Cores::ballots`] lists the votes,
-//! with the reason for each refusal.
+//! with the reason for each refusal. A test can also [change the members](Cores::add_voter),
+//! [transfer the leadership](Cores::transfer_leadership), [take snapshots](Cores::snapshot), and give a node
+//! [settings of its own](Cores::reconfigure).
 //!
 //! The invariants of Raft are checked after every event, and a violation panics: one leader per
 //! term, matching logs, committed entries on a majority of the disks and in every later leader,
@@ -58,6 +60,7 @@
 //! [`run_for`]: Cores::run_for
 
 mod messages;
+mod operations;
 mod pattern;
 mod setup;
 #[cfg(test)]
