@@ -26,7 +26,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        part: [properties, simulator, model, engine, processes, api, benchmarks, mutations, etcd, fuzzers, peers, packages, portability]
+        part: [properties, simulator, model, engine, processes, api, benchmarks, mutations, etcd, fuzzers, peers, packages, portability, arm]
     runs-on: ubuntu-latest
     timeout-minutes: 90
     steps:

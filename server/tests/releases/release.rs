@@ -3,6 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
+use kontiki_harness::Program;
 use tempfile::TempDir;
 
 use crate::kit::{self, Node, Serve, until, web};
@@ -85,9 +86,11 @@ impl Release {
     }
 }
 
-/// Starts today's binary as a single node on `dir/node`, and waits until it is healthy.
+/// Starts today's binary as a single node on `dir/node`, and waits until it is healthy. `.ci/arm` names
+/// another build of that binary.
 pub(crate) async fn serve(dir: &Path) -> Node {
-    let serve = Serve::new(kit::program(), dir, "node");
+    let other = std::env::var_os("KONTIKI_TEST_STORE").map(|path| Program::Kontiki(path.into()));
+    let serve = Serve::new(other.unwrap_or_else(kit::program), dir, "node");
     let node = Serve { name: "recorded".to_owned(), ..serve }.start();
     until("the node is healthy", async || {
         let log = node.log();

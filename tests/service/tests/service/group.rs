@@ -57,9 +57,11 @@ impl Group {
         *self.nodes[id - 1].lock().expect("no panic") = None;
     }
 
-    /// Kills a node if it runs, and starts it in this release.
+    /// Kills a node if it runs, and starts it in this release. `.ci/arm` gives node 2 another binary.
     pub fn restart(&self, id: usize, release: &str) {
-        self.run(id, Path::new(env!("CARGO_BIN_EXE_bank")), release, None);
+        let other = std::env::var("KONTIKI_TEST_SECOND_BANK").ok().filter(|_| id == 2);
+        let program = other.as_deref().unwrap_or(env!("CARGO_BIN_EXE_bank"));
+        self.run(id, Path::new(program), release, None);
     }
 
     /// Kills all nodes, and starts them in this release.
