@@ -255,7 +255,10 @@ impl Sessions {
         }
         let outcome = match (SecretOpening::decode(bytes), Closing::decode(bytes)) {
             (Some(opening), _) => self.open_secret(entry.index, opening),
-            (_, Some(closing)) => self.close(closing),
+            (_, Some(closing)) => {
+                self.close(closing);
+                Outcome::Expired
+            }
             (None, None) => self.activate(bytes).unwrap_or(Outcome::Foreign),
         };
         Ok(Some(self.answer(outcome)))

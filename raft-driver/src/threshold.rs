@@ -35,8 +35,3 @@ impl<T> Threshold<T> {
 pub fn set_shrunk(are_shrunk: bool) {
     ARE_SHRUNK.set(are_shrunk);
 }
-
-/// Does nothing. The test kit of 0.1.5 calls this function without naming the feature.
-#[cfg(not(any(test, feature = "shrink-thresholds")))]
-#[deprecated(note = "has no effect without the feature `shrink-thresholds`")]
-pub fn set_shrunk(_: bool) {}

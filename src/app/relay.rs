@@ -9,6 +9,7 @@ use kontiki_core::NodeId;
 use kontiki_driver::protocol::{
     FormatNumber, Stamp, admit_key, has_key, is_command, is_in_format_4,
 };
+use kontiki_driver::sessions::client::queue::ApplyTimes;
 use kontiki_driver::sessions::client::{NoAnswer, Retry};
 use kontiki_driver::sessions::{Answer, needs_format_5};
 use kontiki_platform::Boxed;
@@ -171,13 +172,12 @@ pub(crate) trait Relay: Any + Send + Sync {
 }
 
 impl dyn Relay {
-    /// Proposes the entries that pass their checks, once. Returns a result for each entry, and the time
-    /// for which they have waited for `apply`.
-    pub(crate) async fn propose(&self, relayed: Relayed) -> (Vec<Attempt>, Duration) {
+    /// Proposes the entries that pass their checks, once. Returns a result for each entry.
+    pub(crate) async fn propose(&self, relayed: Relayed) -> (Vec<Attempt>, ApplyTimes) {
         let Relayed { sender, app, entries, linger, format, time_left } = relayed;
         if !sender.accepts(app, self.app_id()) {
             let refusal = Attempt::OtherApp(self.rust_type().1.to_owned());
-            return (vec![refusal; entries.len()], Duration::ZERO);
+            return (vec![refusal; entries.len()], ApplyTimes::default());
         }
         let link = self.session().link();
         let deadline = deadline(link.call_timeout.min(time_left.unwrap_or(Duration::MAX)));
@@ -208,7 +208,7 @@ impl dyn Relay {
             },
             Err(refusal) => refusal.into(),
         });
-        (attempts.collect(), replies.apply_wait)
+        (attempts.collect(), replies.times)
     }
 
     pub(crate) async fn query(&self, sender: Sender, app: AppId, call: QueryCall) -> Queried {

@@ -20,6 +20,10 @@ use crate::engine::link::Link;
 use crate::error::NotExecuted;
 use crate::handle::sessions::{Proposal, Replies, Route, Unanswered};
 
+/// Members before format 5 let their commands wait for this part of the call timeout. A session that aimed
+/// at less would leave `apply` to them.
+const EARLIER_WAIT_DIVISOR: u32 = 16;
+
 pub(super) struct ReplicaRoute {
     pub(super) link: Link<Answer>,
     pub(super) service: Weak<Service>,
@@ -67,6 +71,10 @@ impl Route for ReplicaRoute {
                 && results.iter().any(|result| response_in(result).is_some())
             {
                 Box::pin(service.confirm(results, discarded, deadline)).await;
+            }
+            if service.facts.borrow().format < FormatNumber::FIVE {
+                let earlier_wait = self.link.call_timeout / EARLIER_WAIT_DIVISOR;
+                replies.times.floor = replies.times.floor.max(earlier_wait);
             }
             replies
         })

@@ -1,7 +1,5 @@
 //! The waiting callers, and the conversion of results to their error types.
 
-use std::time::Duration;
-
 use kontiki_core::{Refusal, TransferError};
 use kontiki_driver::{NoSnapshot, RequestResult};
 
@@ -30,7 +28,9 @@ impl Caller {
     /// Reports the result of a request that was not applied here.
     pub(super) fn end<R>(self, result: RequestResult, runs: &mut OpenRuns<R>, clock: Clock) {
         match self {
-            Self::Propose(seat) => runs.answer(seat, Err(propose_error(result)), Duration::ZERO),
+            Self::Propose(seat) => {
+                runs.answer(seat, Err(propose_error(result)), Default::default())
+            }
             Self::Read(caller) | Self::LeasedRead(caller) => {
                 let _ = caller.send(match result {
                     RequestResult::Readable { index, until } => {

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use kontiki_driver::Applied;
+use kontiki_driver::sessions::client::queue::ApplyTimes;
 use slab::Slab;
 use tokio::sync::{OwnedSemaphorePermit, oneshot};
 use tokio::time::{Instant, timeout_at};
@@ -33,8 +34,8 @@ pub(super) struct RunCaller<R> {
 
 pub(crate) struct RunResults<R> {
     pub(crate) results: Vec<Proposed<R>>,
-    /// The longest time from the commit of one of the commands to its result.
-    pub(crate) apply_wait: Duration,
+    /// The times of the last command.
+    pub(crate) times: ApplyTimes,
 }
 
 /// The runs of a replica in which some command has no result yet.
@@ -81,7 +82,7 @@ impl<R: Send + 'static> Link<R> {
         };
         let failed = |reason| RunResults {
             results: (0..len).map(|_| Err(error_of(&reason))).collect(),
-            apply_wait: Duration::ZERO,
+            times: ApplyTimes::default(),
         };
         if len == 0 { failed(NoAnswer::NotSent) } else { proposing.await.unwrap_or_else(failed) }
     }
@@ -127,7 +128,7 @@ impl<R> OpenRuns<R> {
         count: usize,
     ) -> impl Iterator<Item = Seat> + use<R> {
         let results = (0..count).map(|_| Err(ProposeError::Unknown)).collect();
-        let results = RunResults { results, apply_wait: Duration::ZERO };
+        let results = RunResults { results, times: ApplyTimes::default() };
         self.relayed += if caller.is_relayed { count } else { 0 };
         // The mailbox and the driver limit the number of runs.
         let run = self.runs.insert(OpenRun { results, missing: count, caller }) as u32;
@@ -136,10 +137,10 @@ impl<R> OpenRuns<R> {
 
     /// Notes the result of a command. The last one of a run wakes its caller.
     #[inline]
-    pub(super) fn answer(&mut self, seat: Seat, result: Proposed<R>, apply_wait: Duration) {
+    pub(super) fn answer(&mut self, seat: Seat, result: Proposed<R>, times: ApplyTimes) {
         let OpenRun { results: run, missing, .. } = &mut self.runs[seat.run as usize];
         run.results[seat.position as usize] = result;
-        run.apply_wait = run.apply_wait.max(apply_wait);
+        run.times = times;
         *missing -= 1;
         if *missing == 0 {
             let OpenRun { results, caller, .. } = self.runs.remove(seat.run as usize);

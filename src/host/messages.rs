@@ -14,6 +14,7 @@ use bytes::Bytes;
 use kontiki_core::{ChangeSet, GroupId, Lane, MembershipDecodeError, NodeId};
 use kontiki_driver::codec::{CodecError, decode, encode};
 use kontiki_driver::host::planner::{ReplicaReport, Survey};
+use kontiki_driver::sessions::client::queue::ApplyTimes;
 use kontiki_driver::transfer::Incident;
 use serde::{Deserialize, Serialize};
 
@@ -138,7 +139,7 @@ pub(super) enum Reply {
     /// True if the root has format 4. `None` if the node may not know yet.
     Format(Option<bool>),
     /// Works like `ProposedRun`, with the time for which the entries have waited for `apply`.
-    ProposedTimed(Vec<Attempt>, Option<NodeId>, Duration),
+    ProposedTimed(Vec<Attempt>, Option<NodeId>, ApplyTimes),
     /// The format of the root. `None` if the node may not know yet.
     FormatNumber(Option<u8>),
 }

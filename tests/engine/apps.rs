@@ -164,15 +164,16 @@ async fn a_call_that_waits_behind_others_reports_overload() {
     // A start that is announced later would make the calls wait for a decode test, in any order.
     sleep(ELECTION).await;
     node.execute(note("open")).await.expect("a session is opened");
-    // A comparison follows the first command. Its entries would enlarge a window that is full.
-    sleep(ELECTION).await;
 
     // The first calls fill the session, and time out before the leader notices that it is alone.
     group.isolate(leader);
-    let early = node.execute_many((0..1024).map(|_| note("early")));
-    let (early, first, second) =
-        tokio::join!(biased; early, node.execute(note("late")), node.execute(note("late")));
-    assert_eq!(early, vec![Err(ExecuteError::Unknown); 1024]);
+    let early = node.execute_many((0..128).map(|_| note("early")));
+    let late = async || {
+        sleep(ELECTION / 100).await;
+        node.execute(note("late")).await
+    };
+    let (early, first, second) = tokio::join!(early, late(), late());
+    assert_eq!(early, vec![Err(ExecuteError::Unknown); 128]);
     assert_eq!(first, Err(NotExecuted::Overloaded.into()));
     assert_eq!(second, Err(NotExecuted::Overloaded.into()));
 }

@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use kontiki::{App, Builder, Caller, CallerLimits, Context, GroupId, Node, Remote};
+use kontiki::host::Remote;
+use kontiki::{App, Builder, Caller, CallerLimits, Context, GroupId, Node};
 use kontiki_testkit::world::{World, compute};
 use serde::{Deserialize, Serialize};
 use tokio::task::JoinSet;
@@ -35,6 +36,7 @@ async fn called_node(world: &World, bytes: usize) -> (Node<Source>, Vec<Remote<S
     let program =
         |builder: Builder| builder.serve_callers(CallerLimits::default()).start(Source(0));
     let node = world.start(1, program).await.get(1).await;
+    assert_eq!(kilobytes(&node).await, 0); // The first comparison begins the newest format.
     let mut remotes = Vec::new();
     for _ in 0..10 {
         let remote = connect(world).await.root::<Source>();

@@ -70,6 +70,8 @@ const QUICK_STATE_BYTES_MAX: Threshold<u64> = Threshold { usual: 16 << 10, shrun
 /// The state of an app, and everything that decides whether it may be served.
 pub struct Replica<A: ?Sized> {
     sessions: Sessions,
+    /// The size of their responses at the last check, less those of the sessions that were closed since.
+    response_bytes: u64,
     group: Group,
     applied: Index,
     /// The state with which this node was started.
@@ -281,6 +283,7 @@ impl<A: AnyApp> Replica<A> {
                 skips: Skips::default(),
             },
             sessions: Sessions::default(),
+            response_bytes: 0,
             group: Group::unfounded(),
             applied: Index::ZERO,
             first,
@@ -343,7 +346,7 @@ impl<A: AnyApp + ?Sized> Replica<A> {
             repairs: self.repairs,
             rejected: self.app.rejected,
             state_bytes: self.app.state_bytes
-                + self.sessions.response_bytes()
+                + self.response_bytes
                 + rows.map_or(0, |rows| rows.size().bytes),
             durable: self.durable(),
             failure: rows.and_then(|rows| rows.failure()).map(str::to_owned),
@@ -495,7 +498,12 @@ impl<A: AnyApp + ?Sized> Replica<A> {
                 outcome
             }
             Contents::Opening(opening) => self.sessions.open_secret(entry.index, opening),
-            Contents::Closing(closing) => self.sessions.close(closing),
+            Contents::Closing(closing) => {
+                let freed = self.sessions.close(closing);
+                self.response_bytes = self.response_bytes.saturating_sub(freed);
+                self.is_news = true;
+                Outcome::Expired
+            }
             Contents::SkipVote(vote) if vote.index < entry.index => {
                 self.is_news = true;
                 self.app.skips.on_vote(vote);

@@ -7,7 +7,7 @@
 use bytes::Bytes;
 
 use super::version::VERSION_SESSION;
-use super::{Outcome, SecretOpening, Sessions};
+use super::{SecretOpening, Sessions};
 
 const CLOSE: &[u8] = b"\xf5Kclose";
 
@@ -34,11 +34,14 @@ impl Closing {
 }
 
 impl Sessions {
-    pub(crate) fn close(&mut self, Closing { session }: Closing) -> Outcome {
-        if session != VERSION_SESSION {
-            self.remove(session);
-        }
-        Outcome::Expired
+    /// Removes a session, and returns the size of its responses.
+    pub(crate) fn close(&mut self, Closing { session: id }: Closing) -> u64 {
+        let Some(session) = self.sessions.get(&id).filter(|_| id != VERSION_SESSION) else {
+            return 0;
+        };
+        let freed = session.responses.size_bytes();
+        self.remove(id);
+        freed
     }
 
     /// Removes the session that was not used for the longest time, and of those the one with the lowest id.

@@ -23,6 +23,8 @@ use crate::handle::sessions::{Ticket, Unanswered};
 /// The most commands of one list or stream that have no outcome yet, and their size. They limit its memory.
 const COMMANDS_MAX: Threshold = Threshold { usual: 8192, shrunk: 100 };
 const BYTES_MAX: Threshold = Threshold { usual: 16 << 20, shrunk: 16 << 10 };
+/// The most pieces of one list or stream. With more, commands that trickle in would each get a batch.
+const PIECES_MAX: usize = 64;
 /// The most commands that go to the queue at once. They must fit into a batch.
 const PIECE_COMMANDS_MAX: Threshold = Threshold { usual: 1024, shrunk: 7 };
 /// The commands that a stream may take for each outcome. It begins with one command, because its commands
@@ -163,7 +165,7 @@ impl<'a, A: App, S: Stream<Item = A::Command>> Feed<'a, A, S> {
     /// Returns the number of commands that the next piece may have.
     fn room(&self) -> usize {
         let commands_max = match self.list_deadline {
-            _ if self.size_bytes >= BYTES_MAX.get() => 0,
+            _ if self.pieces.len() >= PIECES_MAX || self.size_bytes >= BYTES_MAX.get() => 0,
             Some(_) => usize::MAX,
             // Before format 4, the table would execute a command although an earlier one is lost.
             None if !self.format.is_some_and(FormatNumber::has_order_and_keys) => 1,

@@ -85,7 +85,9 @@ impl<R: Send + 'static> Replica<R> {
         let busy_for = ended_at.since(std::mem::replace(&mut self.busy_since, ended_at));
         let input = match done {
             TaskOutput::Applied { progress, answers } => {
-                let wait = self.apply_wait.after(self.driver.raft().applied_index(), ended_at);
+                let before = self.driver.raft().applied_index();
+                let times =
+                    self.apply_wait.on_applied(ended_at, before, progress.applied, busy_for);
                 if self.facilities.config.snapshots_follow_size() {
                     let snapshot_bytes = self.worker.applier.snapshot_bytes();
                     self.driver.follow_snapshot_size(snapshot_bytes, busy_for);
@@ -94,7 +96,7 @@ impl<R: Send + 'static> Replica<R> {
                 for (caller, applied) in answers {
                     if let Caller::Propose(seat) = caller {
                         // The response is lost if a snapshot has replaced the entry.
-                        self.runs.answer(seat, applied.ok_or(ProposeError::Unknown), wait);
+                        self.runs.answer(seat, applied.ok_or(ProposeError::Unknown), times);
                     }
                 }
                 if let Some(missing) = self.driver.missing_entry(progress) {

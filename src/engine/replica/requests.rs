@@ -1,7 +1,6 @@
 //! Passes the requests of callers to the driver.
 
 use std::mem;
-use std::time::Duration;
 
 use kontiki_core::{AdminRequest, Instant, Refusal};
 use kontiki_driver::threshold::Threshold;
@@ -112,7 +111,7 @@ impl<R: Send + 'static> Replica<R> {
         for (seat, command) in self.runs.add(caller, commands.len()).zip(commands) {
             if command.len() > entry_bytes_max {
                 let refusal = ProposeError::Refused(Refused::TooLarge);
-                self.runs.answer(seat, Err(refusal), Duration::ZERO);
+                self.runs.answer(seat, Err(refusal), Default::default());
             } else {
                 self.proposals.on_arrived(due_at, Size::of_callers(1, command.len()));
                 self.proposed.push((command, Caller::Propose(seat)));

@@ -6,6 +6,7 @@ use bytes::Bytes;
 use kontiki_core::Index;
 use kontiki_driver::sessions::Answer;
 use kontiki_driver::sessions::client::Client;
+use kontiki_driver::sessions::client::queue::ApplyTimes;
 use kontiki_driver::sessions::linger::LINGER_MAX;
 use kontiki_platform::Boxed;
 use tokio::time::Instant;
@@ -65,8 +66,7 @@ pub(crate) struct Proposal {
 #[derive(Default)]
 pub(crate) struct Replies {
     pub(crate) results: Vec<Result<Answer, Unanswered>>,
-    /// The time from the commit of the entries to their results. Zero if the replica does not report it.
-    pub(crate) apply_wait: Duration,
+    pub(crate) times: ApplyTimes,
     /// The index of each entry that is applied, and zero for the others. Empty for another process.
     pub(crate) indexes: Vec<Index>,
 }
@@ -131,7 +131,7 @@ impl Route for Link<Answer> {
             Replies {
                 indexes: indexes.collect(),
                 results: run.results.into_iter().map(|result| Ok(result?.response)).collect(),
-                apply_wait: run.apply_wait,
+                times: run.times,
             }
         })
     }

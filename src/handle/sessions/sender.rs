@@ -227,7 +227,7 @@ impl Sender {
         let State { queue, spans, has_task, is_poll_due } = &mut *lock(&self.state);
         for (batch, replies) in replies.drain(..) {
             spans.on_reply(queue, batch, &replies);
-            queue.on_reply(now, batch, replies.results, replies.apply_wait);
+            queue.on_reply(now, batch, replies.results, replies.times);
         }
         queue.set_lifetime(lifetime, can_close);
         if let Some(clock_ms) = root_clock_ms {
@@ -334,7 +334,7 @@ impl Ticket<'_> {
 
     /// Returns the number of commands that a stream should have in the queue.
     pub(crate) fn share(&self) -> usize {
-        lock(&self.sender.state).queue.share()
+        self.id.map_or(0, |id| lock(&self.sender.state).queue.share(id))
     }
 
     /// Waits for further outcomes, and appends them. The oldest command without one has this deadline.

@@ -10,6 +10,7 @@ use bytes::Bytes;
 use futures_util::future::join_all;
 use kontiki_core::{Index, NodeId, ReplicaId};
 use kontiki_driver::protocol::FormatNumber;
+use kontiki_driver::sessions::client::queue::ApplyTimes;
 use kontiki_driver::sessions::client::{Client, Failure, NoAnswer, Retry};
 use kontiki_driver::sessions::{Answer, Outcome};
 use kontiki_driver::transfer::time_on_slow_link;
@@ -42,8 +43,8 @@ struct Journey<'a> {
     deadline: Instant,
     /// The hosts whose answers are awaited.
     asked: Mutex<Vec<NodeId>>,
-    /// The longest wait for `apply` that a replica has reported.
-    apply_wait: Mutex<Duration>,
+    /// The times in the last reply.
+    times: Mutex<ApplyTimes>,
 }
 
 /// The reasons why hosts have passed entries on.
@@ -81,11 +82,11 @@ impl Route for RemoteCaller {
             linger,
             deadline,
             asked: Mutex::default(),
-            apply_wait: Mutex::default(),
+            times: Mutex::default(),
         };
         Box::pin(async move {
             let results = journey.run().await;
-            Replies { results, apply_wait: *lock(&journey.apply_wait), indexes: Vec::new() }
+            Replies { results, times: *lock(&journey.times), indexes: Vec::new() }
         })
     }
 
@@ -326,9 +327,8 @@ impl Journey<'_> {
             return failed(NoAnswer::Overloaded);
         };
         let reply = match timeout_at(deadline, caller.origin.ask(host, request)).await {
-            Ok(Ok(Reply::ProposedTimed(attempts, leader, wait))) => {
-                let mut longest = lock(&self.apply_wait);
-                *longest = wait.max(*longest);
+            Ok(Ok(Reply::ProposedTimed(attempts, leader, times))) => {
+                *lock(&self.times) = times;
                 Reply::ProposedRun(attempts, leader)
             }
             Ok(Ok(reply)) => reply,

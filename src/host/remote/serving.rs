@@ -158,9 +158,9 @@ async fn answer_with(
         | Request::ProposeTimed { app, run, time_left_ms, .. } => {
             let Some(run) = run.unpack() else { return invalid() };
             let time_left = Some(Duration::from_millis(time_left_ms.into()));
-            let (attempts, apply_wait) = propose(app, run, time_left).await;
+            let (attempts, times) = propose(app, run, time_left).await;
             if is_timed {
-                return Reply::ProposedTimed(run::fitting(attempts), leader(), apply_wait);
+                return Reply::ProposedTimed(run::fitting(attempts), leader(), times);
             }
             Reply::ProposedRun(run::fitting(attempts), leader())
         }

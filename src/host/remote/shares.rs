@@ -1,7 +1,7 @@
 //! Shares the connection to each host among the groups that call it.
 //!
-//! A call counts as its size. A group may hold three times as many bytes as are free. So a single group gets
-//! three quarters, and one whose calls hang leaves the rest to others.
+//! A call counts as its size. A group may hold three times as many bytes as remain free. So a single group
+//! gets three quarters, and groups whose calls hang always leave some bytes to others.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Mutex};
@@ -20,10 +20,10 @@ const BYTES_MAX: Threshold = Threshold { usual: 32 << 20, shrunk: 2 << 20 };
 const CALL_BYTES_MIN: usize = 8 << 10;
 const HELD_PER_FREE: usize = 3;
 
-/// Returns the size that so many commands of a caller that is no member count as. The default limit of a
-/// node then has room for a further batch of 1,024 commands, and for queries.
+/// Returns the size that so many commands of a caller that is no member count as. They then leave an eighth of
+/// a node's default limit to queries.
 pub(super) fn bytes_of_calls(calls: usize) -> usize {
-    calls * (BYTES_MAX.get() / (CallerLimits::default().calls / 8 * 5))
+    calls * (BYTES_MAX.get() / (CallerLimits::default().calls / 8 * 7))
 }
 
 /// The calls of this process to each host.
@@ -73,11 +73,16 @@ impl Connection {
         queue.push_back(waiter);
     }
 
-    /// Removes the next call that may be sent. The last one may exceed the free bytes.
+    /// Removes the next call that may be sent.
     fn next(&mut self) -> Option<(GroupId, Waiter)> {
-        let free = BYTES_MAX.get().checked_sub(self.total).filter(|free| *free > 0)?;
-        let held = |group| self.held.get(group).copied().unwrap_or(0);
-        let at = self.turns.iter().position(|group| held(group) < HELD_PER_FREE * free)?;
+        let free = BYTES_MAX.get().saturating_sub(self.total);
+        let fits = |group: &GroupId| {
+            let held = self.held.get(group).copied().unwrap_or(0);
+            // A very large call may exceed the free bytes. Otherwise it would wait for an idle connection.
+            let needed = self.waiting[group][0].bytes.min(BYTES_MAX.get() / HELD_PER_FREE);
+            held + needed <= HELD_PER_FREE * free.saturating_sub(needed)
+        };
+        let at = self.turns.iter().position(fits)?;
         let group = self.turns.remove(at)?;
         let queue = self.waiting.get_mut(&group)?;
         let waiter = queue.pop_front()?;
@@ -146,7 +151,8 @@ mod tests {
         for group in 1..=4 {
             taken.push(take_all(group, 1 << 20).await);
         }
-        assert_eq!(Vec::from_iter(taken.iter().map(Vec::len)), [24, 6, 2, 0]);
+        assert_eq!(Vec::from_iter(taken.iter().map(Vec::len)), [24, 6, 1, 0]);
+        assert_eq!(take_all(4, 16).await.len(), 96, "small calls still have room");
         drop(taken);
         assert_eq!(take_all(4, 16).await.len(), 3072, "all bytes were returned");
     }

@@ -99,17 +99,18 @@ async fn log_bytes(host: &Host<Root>) -> usize {
 async fn at_most_24_mib_of_a_group_are_in_flight_to_one_host() {
     /// Such a command is a batch by itself.
     const COMMAND_BYTES: usize = 1_000_000;
-    /// The last one may exceed the limit.
-    const IN_FLIGHT: usize = (24 << 20) / COMMAND_BYTES + 1;
+    const IN_FLIGHT: usize = (24 << 20) / COMMAND_BYTES;
     let site = Site::new(1);
     // A call is repeated after two election timeouts.
     let builder = site.founder(1).election_timeout(LIMIT / 4).disk_stall_timeout(LIMIT);
-    // The window follows the call timeout, and must not be the limit even on a busy machine.
+    // A replica sheds load after a part of the call timeout, which must not be the limit.
     let builder = builder.call_timeout(30 * LIMIT);
     let host = builder.start_host(Root, |group| group.start(Gated)).await.expect("starts");
     host.create(GroupId(7), [1], "").await.expect("created");
     let remote = host.remote::<Gated>(GroupId(7), []);
-    remote.execute("opens the session".into()).await.expect("executed");
+    let quick =
+        remote.execute_many(vec!["opens the session and its window".to_owned(); 5000]).await;
+    assert!(quick.iter().all(Result::is_ok));
 
     let closed = GATE.write();
     let mut calls = JoinSet::new();

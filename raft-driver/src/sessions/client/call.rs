@@ -164,7 +164,7 @@ impl<F: Failure> Call<F> {
         let Stage::Numbered(numbers @ Numbers { session, first, .. }) = self.stage else {
             return None;
         };
-        let is_ordered = self.free_order != Order::BeforeFormat4;
+        let is_ordered = self.is_ordered();
         let can_name = |earlier: CommandId| earlier.session == session && earlier.number < first;
         if earlier.is_some_and(|earlier| !is_ordered || !can_name(earlier)) {
             return None;
@@ -246,6 +246,11 @@ impl<F: Failure> Call<F> {
 
     pub(super) fn is_in_doubt(&self) -> bool {
         self.commands.iter().any(Progress::is_in_doubt)
+    }
+
+    /// Returns whether the table enforces the order of the commands.
+    pub(super) fn is_ordered(&self) -> bool {
+        self.free_order != Order::BeforeFormat4
     }
 
     pub(super) fn responses_max(&self) -> u64 {

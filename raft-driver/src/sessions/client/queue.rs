@@ -6,27 +6,31 @@
 //!                                │                  ▲                │
 //!                 refused or cancelled              └─ resend after a failure
 //! ```
-//! 1. **Waiting.** A command has no number yet, so it can still be refused or cancelled for certain. It is
-//!    refused as soon as it could no longer end by its deadline. Single [`calls`] linger for up to 2 ms, to
-//!    share a batch.
-//! 2. **Admission.** While the [`window`] has room, the sources take turns to fill a batch. The single calls
-//!    together are one source, and each list or stream is [another](sequences).
+//! 1. **Waiting.** A command has no number yet, so it is certainly not executed if its caller leaves. It is
+//!    refused once its deadline is nearer than the time that a full window takes. Single [`calls`] linger for
+//!    up to 2 ms, to share a batch. They go in order, but under a lasting overload the newest go first.
+//! 2. **Admission.** The [`window`] limits the commands in flight, so that they wait about 50 ms for `apply`.
+//!    While it has room, the sources take turns to fill a batch. The single calls together are one source,
+//!    and each list or stream is [another](sequences).
 //! 3. **Attempts.** A [`batch`] takes a range of numbers, and keeps them for every attempt, so the session
-//!    table executes each command once. The first batch opens the session. In a list or a stream, each
-//!    command names the number of the one before it, and the table enforces that order.
-//! 4. **Retries.** The commands without an outcome are sent again until their deadline, a list or a stream
-//!    from its first gap on. While all attempts fail, only one batch retries in each pause.
-//! 5. **Outcomes.** The queue keeps an outcome until its caller takes it, and hands out the caller's waker.
+//!    table executes each command once. The first batch opens the session, as does the next one after it has
+//!    expired. In a list or a stream, each command names the one before it, and the table enforces that order.
+//! 4. **Retries.** An attempt fails if the leader changes, or if a replica sheds the load of other processes.
+//!    The commands without an outcome are then sent again while they have a caller, a list or a stream from
+//!    its first gap on. While all attempts fail, only one batch retries in each pause.
+//! 5. **Outcomes.** By its deadline, each command is *executed*, *not executed*, or *unknown* if the log may
+//!    hold it. The queue keeps that outcome until its caller takes it, and hands out the caller's waker.
 //!
-//! The queue does no I/O, and reads no clock. Its owner calls [`Queue::poll`], proposes the attempts that
-//! come out, and passes each reply to [`Queue::on_reply`].
+//! The queue does no I/O, and reads no clock. Its owner calls [`Queue::poll`] after a submission, after a
+//! reply, and at the time that the last poll has named. It proposes the attempts that come out, and passes
+//! each reply to [`Queue::on_reply`].
 
 mod batch;
 mod calls;
 mod sequences;
 mod window;
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::mem;
 use std::task::{Poll, Waker};
 use std::time::Duration;
@@ -41,6 +45,7 @@ use crate::sessions::{Answer, Closing, Outcome};
 use batch::{Batch, Predecessor};
 use calls::Calls;
 use sequences::Sequenced;
+pub use window::ApplyTimes;
 use window::Window;
 
 /// An idle session is closed if the table keeps responses of this size for it. Smaller ones are not worth
@@ -58,6 +63,8 @@ pub struct Queue<F> {
     window: Window,
     calls: Calls<F>,
     sequences: BTreeMap<u64, Sequenced<F>>,
+    /// The ids of those that may have waiting commands. A poll ignores the others.
+    backlogged: BTreeSet<u64>,
     /// The source that has filled the last batch.
     turn: Source,
     /// In the order of their admission.
@@ -133,6 +140,7 @@ impl<F: Failure> Queue<F> {
             window: Window::new(call_timeout),
             calls: Calls::new(linger, call_timeout),
             sequences: BTreeMap::new(),
+            backlogged: BTreeSet::new(),
             turn: Source::Calls,
             batches: VecDeque::new(),
             last_id: 0,
@@ -165,13 +173,18 @@ impl<F: Failure> Queue<F> {
     /// Adds up to 1,024 commands to a list or a stream. The queue then needs a poll.
     pub fn extend(&mut self, caller: CallerId, submission: Submission) {
         let CallerId::Sequence(id) = caller else { panic!("a single call has one command") };
-        self.sequences.get_mut(&id).expect("it is not released").extend(submission);
+        self.sequences.get_mut(&id).expect("it is not released").waiting.push_back(submission);
+        self.backlogged.insert(id);
     }
 
-    /// Returns the number of commands that a stream should have in the queue: its share of the window.
-    pub fn share(&self) -> usize {
-        let sources = self.sequences.len() + usize::from(!self.calls.is_empty());
-        (self.window.size() / sources.max(1)).max(1)
+    /// Returns the number of commands that a stream should have in the queue: its share of the window, or
+    /// all that others do not use.
+    pub fn share(&self, caller: CallerId) -> usize {
+        let CallerId::Sequence(id) = caller else { return 1 };
+        let others = self.window.commands() - self.sequences[&id].admitted;
+        let sources = 1 + self.backlogged.len() + usize::from(!self.calls.is_empty());
+        let size = self.window.size();
+        size.saturating_sub(others).max(size / sources).max(1)
     }
 
     /// Passes the new outcomes of a caller to `take`, in their order. A single call is then released.
@@ -195,7 +208,10 @@ impl<F: Failure> Queue<F> {
     pub fn release(&mut self, caller: CallerId) {
         match caller {
             CallerId::Call(id) => self.calls.release(id, &self.window),
-            CallerId::Sequence(id) => drop(self.sequences.remove(&id)),
+            CallerId::Sequence(id) => {
+                self.backlogged.remove(&id);
+                self.sequences.remove(&id);
+            }
         }
     }
 
@@ -204,14 +220,13 @@ impl<F: Failure> Queue<F> {
         self.batches[self.position_of(batch)].open_callers()
     }
 
-    /// Handles the result of each entry of an attempt. `apply_wait` is the time from their commit to their
-    /// results, or zero if it is unknown. The queue then needs a poll.
+    /// Handles the result of each entry of an attempt. The queue then needs a poll.
     pub fn on_reply(
         &mut self,
         now: Instant,
         batch: u64,
         results: Vec<Result<Answer, F>>,
-        apply_wait: Duration,
+        times: ApplyTimes,
     ) {
         self.retry_at = self.retry_at.or(Some(now)).filter(|_| results.iter().all(Result::is_err));
         for answer in results.iter().flatten() {
@@ -221,7 +236,7 @@ impl<F: Failure> Queue<F> {
         }
         let position = self.position_of(batch);
         let batch = &mut self.batches[position];
-        batch.measure(&mut self.window, now, &results, apply_wait);
+        batch.measure(&mut self.window, now, &results, times);
         let source = batch.source;
         let sequence = source.find(&mut self.sequences);
         batch.on_reply(&mut self.client, now, results, sequence.map(|it| &it.interruption));
@@ -252,27 +267,30 @@ impl<F: Failure> Queue<F> {
         self.refuse_waiting(Instant(u64::MAX), NoAnswer::Stopped.into(), effects);
         self.batches.iter_mut().for_each(|batch| batch.abort(&mut self.client));
         self.advance_batches(Instant(0), effects);
+        self.calls.end_linger(Instant(u64::MAX));
     }
 
     /// Gives the session up, and returns the entry that frees its responses. The next command opens another.
     pub fn close(&mut self) -> Option<Bytes> {
         self.kept_bytes = 0;
-        self.client.session.take_if(|_| self.can_close).map(|session| Closing { session }.encode())
+        self.client.session.take().map(|session| Closing { session }.encode())
     }
 
     /// Refuses the waiting commands whose deadlines are not after `limit`.
     fn refuse_waiting(&mut self, limit: Instant, failure: F, effects: &mut Effects) {
         self.calls.refuse_until(limit, &failure, &self.window, &mut effects.wakers);
         // These commands become batches, so that their outcomes come after those of earlier ones.
-        for (id, sequence) in &mut self.sequences {
+        self.backlogged.retain(|id| {
+            let Some(sequence) = self.sequences.get_mut(id) else { return false };
             while let Some((submission, failure)) = sequence.take_refused(limit, &failure) {
                 self.last_id += 1;
-                let mut batch = Batch::of_sequence(self.last_id, *id, submission, sequence.kind);
+                let mut batch = Batch::of_sequence(self.last_id, *id, submission, sequence);
                 self.window.on_admitted(batch.size);
                 batch.end(&mut self.client, failure);
                 self.batches.push_back(batch);
             }
-        }
+            !sequence.waiting.is_empty()
+        });
     }
 
     /// Fills the window. Returns whether there is a new batch.
@@ -292,7 +310,7 @@ impl<F: Failure> Queue<F> {
                 }
                 Source::Sequence(id) => {
                     let sequence = self.sequences.get_mut(&id).expect("it has commands");
-                    Batch::of_sequence(self.last_id, id, sequence.take(room), sequence.kind)
+                    Batch::of_sequence(self.last_id, id, sequence.take(room), sequence)
                 }
             };
             if self.batches.is_empty() {
@@ -311,8 +329,8 @@ impl<F: Failure> Queue<F> {
     /// Returns the next source with waiting commands, in round-robin order.
     fn next_source(&self) -> Option<Source> {
         let first_after = |last: u64| {
-            let mut later = self.sequences.range(last + 1..);
-            later.find(|(_, sequence)| sequence.has_due()).map(|(id, _)| Source::Sequence(*id))
+            let mut later = self.backlogged.range(last + 1..).copied();
+            later.find(|id| self.sequences[id].has_due()).map(Source::Sequence)
         };
         let calls = self.calls.has_due().then_some(Source::Calls);
         match self.turn {
@@ -323,8 +341,10 @@ impl<F: Failure> Queue<F> {
 
     /// Sends the batches that are due, and delivers the outcomes that are known.
     fn advance_batches(&mut self, now: Instant, effects: &mut Effects) {
-        for sequence in self.sequences.values_mut() {
-            sequence.predecessor = Predecessor::None;
+        for batch in &self.batches {
+            if let Some(sequence) = batch.source.find(&mut self.sequences) {
+                sequence.predecessor = Predecessor::None;
+            }
         }
         let mut batches = mem::take(&mut self.batches);
         // Batches get their numbers in order, so a large one is not starved.
@@ -386,7 +406,9 @@ impl<F: Failure> Queue<F> {
             (_, None) => {}
             (_, Some(sequence)) if sequence.predecessor == Predecessor::None => {
                 batch.take_outcomes(|_, _, outcome| sequence.deliver(outcome, wakers));
-                if !batch.has_ended() {
+                if batch.has_ended() {
+                    sequence.admitted -= batch.size.commands;
+                } else {
                     sequence.predecessor = batch.as_predecessor();
                 }
             }
@@ -401,10 +423,11 @@ impl<F: Failure> Queue<F> {
     }
 
     fn next_poll(&mut self, now: Instant, effects: &mut Effects) -> NextPoll {
-        let first_deadline = self.sequences.values().filter_map(Sequenced::first_deadline);
+        let backlogged = || self.backlogged.iter().map(|id| &self.sequences[id]);
+        let first_deadline = backlogged().filter_map(Sequenced::first_deadline);
         let first_deadline = first_deadline.chain(self.calls.first_deadline()).min();
         let has_room = self.window.room() > 0 && !self.batches.iter().any(Batch::needs_numbers);
-        let has_refusals = self.sequences.values().any(Sequenced::has_refusals);
+        let has_refusals = backlogged().any(Sequenced::has_refusals);
         if self.calls.needs_turn() || has_refusals || (has_room && self.next_source().is_some()) {
             return NextPoll::AfterYield;
         }

@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use kontiki_core::Instant;
 
-use super::window::{Size, Window};
+use super::sequences::Sequenced;
+use super::window::{ApplyTimes, Size, Window};
 use super::{Attempt, CallerId, CommandResult, Source, Submission};
 use crate::sessions::Answer;
 use crate::sessions::client::call::RETRY_AFTER;
@@ -52,7 +53,7 @@ pub(super) enum Predecessor {
     None,
     /// All are in flight, in their order. This is their last command.
     Sent(CommandId),
-    /// One is not in flight, or is bound to fail. The table would refuse a later one.
+    /// One is not in flight, is bound to fail, or has a format in which no command can name it.
     Unsent,
 }
 
@@ -66,8 +67,18 @@ impl<F: Failure> Batch<F> {
         Self { calls, linger, ..Self::new(id, Source::Calls, submission, Sequence::Independent) }
     }
 
-    pub(super) fn of_sequence(id: u64, of: u64, submission: Submission, kind: Sequence) -> Self {
-        Self::new(id, Source::Sequence(of), submission, kind)
+    pub(super) fn of_sequence(
+        id: u64,
+        sequence_id: u64,
+        submission: Submission,
+        sequence: &mut Sequenced<F>,
+    ) -> Self {
+        let batch = Self::new(id, Source::Sequence(sequence_id), submission, sequence.kind);
+        sequence.admitted += batch.size.commands;
+        if !batch.call.is_ordered() {
+            sequence.predecessor = Predecessor::Unsent;
+        }
+        batch
     }
 
     fn new(id: u64, source: Source, submission: Submission, kind: Sequence) -> Self {
@@ -154,8 +165,8 @@ impl<F: Failure> Batch<F> {
         }
         let mut last = None;
         if self.source != Source::Calls && self.call.is_numbered() {
-            // No later batch may follow one that is broken.
-            last = Some(self.call.follow(earlier)?).filter(|_| !self.call.is_broken());
+            let may_be_followed = self.call.is_ordered() && !self.call.is_broken();
+            last = Some(self.call.follow(earlier)?).filter(|_| may_be_followed);
         }
         self.state = State::Sent { at: now, in_flight, last };
         Some(Attempt {
@@ -173,16 +184,15 @@ impl<F: Failure> Batch<F> {
         window: &mut Window,
         now: Instant,
         results: &[Result<Answer, F>],
-        apply_wait: Duration,
+        times: ApplyTimes,
     ) {
         let State::Sent { at, in_flight, .. } = self.state else { return };
         let is_late = self.deadline.since(now) <= RETRY_AFTER;
         match results.last() {
             Some(Ok(_)) if self.call.is_waiting() => window.on_round_trip(now.since(at)),
-            Some(Ok(_)) => window.on_applied(now, in_flight, now.since(at), apply_wait),
-            // The log may still hold the commands, so they must not make room for as many others.
+            Some(Ok(_)) => window.on_applied(now, in_flight, now.since(at), times),
             Some(Err(failure)) if is_late && failure.retry() == Retry::Needed => {
-                window.on_applied(now, in_flight, now.since(at), now.since(at));
+                window.on_timeout()
             }
             _ => {}
         }

@@ -18,7 +18,9 @@ pub(super) struct Sequenced<F> {
     pub(super) interruption: F,
     /// Describes the batches that the current pass over the queue has seen.
     pub(super) predecessor: Predecessor,
-    waiting: VecDeque<Submission>,
+    pub(super) waiting: VecDeque<Submission>,
+    /// The number of commands in its batches.
+    pub(super) admitted: usize,
     outcomes: Vec<CommandResult<F>>,
     waker: Option<Waker>,
 }
@@ -31,13 +33,10 @@ impl<F: Failure> Sequenced<F> {
             interruption,
             predecessor: Predecessor::None,
             waiting: VecDeque::new(),
+            admitted: 0,
             outcomes: Vec::new(),
             waker: None,
         }
-    }
-
-    pub(super) fn extend(&mut self, submission: Submission) {
-        self.waiting.push_back(submission);
     }
 
     /// Returns whether commands wait that could be sent at once.

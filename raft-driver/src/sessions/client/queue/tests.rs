@@ -58,7 +58,7 @@ impl Group {
     /// Applies the entries of an attempt, and replies.
     fn serve(&mut self, queue: &mut Queue<NoAnswer>, now: Instant, attempt: &Attempt) {
         let results = attempt.entries.iter().map(|entry| Ok(self.apply(entry))).collect();
-        queue.on_reply(now, attempt.batch, results, Duration::ZERO);
+        queue.on_reply(now, attempt.batch, results, ApplyTimes::default());
     }
 }
 
@@ -110,7 +110,12 @@ fn while_all_attempts_fail_one_batch_retries_in_each_pause() {
     assert_eq!(attempts.len(), 5);
     for _ in 0..3 {
         for attempt in attempts {
-            queue.on_reply(now, attempt.batch, vec![Err(NoAnswer::LeaderChanged)], Duration::ZERO);
+            queue.on_reply(
+                now,
+                attempt.batch,
+                vec![Err(NoAnswer::LeaderChanged)],
+                ApplyTimes::default(),
+            );
         }
         now = now + RETRY_AFTER;
         attempts = settle(&mut queue, now).0.attempts;
@@ -129,7 +134,7 @@ fn the_executed_part_of_a_batch_is_delivered_before_the_rest_is_retried() {
     queue.extend(list, submission(1..=2, 4, Instant(0)));
     let attempt = settle(&mut queue, Instant(0)).0.attempts.remove(0);
     let results = vec![Ok(group.apply(&attempt.entries[0])), Err(NoAnswer::Unknown)];
-    queue.on_reply(Instant(0), attempt.batch, results, Duration::ZERO);
+    queue.on_reply(Instant(0), attempt.batch, results, ApplyTimes::default());
     settle(&mut queue, Instant(0));
     let mut outcomes = Vec::new();
     assert!(queue.poll_outcomes(list, Waker::noop(), |it| outcomes.push(it)).is_ready());

@@ -1,8 +1,9 @@
 //! The congestion window of a session: limits the commands that are admitted and have no outcome.
 //!
 //! Each reply says how long its commands have waited for `apply` after their commit. The window is sized so
-//! that this wait is 50 ms plus a round trip, which includes the sync. So a slow disk or a long link gets a
-//! large window, and a slow state machine a small one. The wait includes the commands of other sessions, so
+//! that this wait is 50 ms plus the times that a smaller window would not shorten: a round trip with its sync,
+//! and a batch with one command. So a slow disk or a long link gets a large window, and a slow state machine
+//! a small one. The wait includes the commands of other sessions, so
 //! all sessions of a group share that time.
 //!
 //! A new load may be slower than the last one. So the window begins small, and grows only while it is used,
@@ -11,6 +12,7 @@
 use std::time::Duration;
 
 use kontiki_core::Instant;
+use serde::{Deserialize, Serialize};
 
 use crate::threshold::Threshold;
 
@@ -26,12 +28,24 @@ const FIRST_FACTOR_MAX: f64 = 8.0;
 const GROWTH: usize = 3;
 /// The largest size. The session table keeps no more responses.
 const COMMANDS_MAX: Threshold = Threshold { usual: 16_384, shrunk: 256 };
-/// The size of the commands at which no further batch is admitted. It fills 1 Gbit/s at a round trip of 130 ms.
-const BYTES_MAX: Threshold = Threshold { usual: 16 << 20, shrunk: 64 << 10 };
+/// The size of the commands at which no further batch is admitted. It fills 1 Gbit/s at a round trip of 0.5 s.
+const BYTES_MAX: Threshold = Threshold { usual: 64 << 20, shrunk: 64 << 10 };
 /// The time without a use of the window after which the next load counts as new.
 const RESTART_TIME: Duration = Duration::from_secs(2);
+/// The number of such waits that fit into a call timeout, at least. A retry after an election needs the rest.
+const WAITS_PER_TIMEOUT: u32 = 8;
 /// The margin in the time that a command needs, because `apply` varies.
 const MARGIN: f64 = 1.25;
+
+/// The times that a replica reports with its results. Both are zero if they are unknown.
+// Hosts exchange it in bincode, so never change it.
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
+pub struct ApplyTimes {
+    /// The time from the commit of the entries to their results.
+    pub wait: Duration,
+    /// The part of such a wait that fewer commands would not shorten.
+    pub floor: Duration,
+}
 
 #[derive(Clone, Copy, Default)]
 pub(super) struct Size {
@@ -45,7 +59,11 @@ pub(super) struct Window {
     /// The size to which the load has let the window grow, and the last time that it needed a quarter of that.
     grown: usize,
     needed_at: Instant,
-    round_trip: Duration,
+    /// The last two round trips. One may have spanned an election.
+    round_trips: [Option<Duration>; 2],
+    apply_floor: Duration,
+    /// True from an attempt that has timed out until the next answer.
+    has_timed_out: bool,
     /// The waits of recent batches, and the commands that were in flight with them. Each batch counts half as
     /// much as the next one.
     seconds: f64,
@@ -61,7 +79,9 @@ impl Window {
             used: Size::default(),
             grown: 0,
             needed_at: Instant(0),
-            round_trip: Duration::ZERO,
+            round_trips: [None; 2],
+            apply_floor: Duration::ZERO,
+            has_timed_out: false,
             seconds: 0.0,
             commands: 0.0,
             last_costs: [0.0; 2],
@@ -73,8 +93,12 @@ impl Window {
     }
 
     pub(super) fn size(&self) -> usize {
+        if self.has_timed_out {
+            return 1;
+        }
         let wait = self.wait_max();
-        let factor = wait.div_duration_f64(APPLY_WAIT).clamp(1.0, FIRST_FACTOR_MAX);
+        let factor = 1.0 + self.round_trip().div_duration_f64(APPLY_WAIT);
+        let factor = factor.min(FIRST_FACTOR_MAX);
         let tried = self.grown.max((FIRST_COMMANDS.get() as f64 * factor) as usize);
         // Rounding up lets a session with a small window gain on the others.
         let in_time = (wait.as_secs_f64() * self.commands / self.seconds).ceil();
@@ -90,7 +114,7 @@ impl Window {
         self.size().saturating_sub(self.used.commands)
     }
 
-    /// Returns the time that a command needs if it fills the window. A new call always has more.
+    /// Returns the time that a command needs if it fills the window. A new call always has a third more.
     pub(super) fn time_needed(&self) -> Duration {
         // One slow batch says nothing about the commands after it.
         let cost = self.last_costs[0].min(self.last_costs[1]);
@@ -115,7 +139,13 @@ impl Window {
     }
 
     pub(super) fn on_round_trip(&mut self, time: Duration) {
-        self.round_trip = time;
+        self.round_trips = [self.round_trips[1], Some(time)];
+        self.has_timed_out = false;
+    }
+
+    /// The log may still hold the commands of the attempt, so they must not make room for as many others.
+    pub(super) fn on_timeout(&mut self) {
+        self.has_timed_out = true;
     }
 
     /// Notes the times of a batch that was sent with so many commands in flight, including its own.
@@ -124,10 +154,11 @@ impl Window {
         now: Instant,
         in_flight: usize,
         latency: Duration,
-        apply_wait: Duration,
+        times: ApplyTimes,
     ) {
-        let apply_wait = apply_wait.min(latency);
-        self.round_trip = latency - apply_wait;
+        let apply_wait = times.wait.min(latency);
+        self.on_round_trip(latency - apply_wait);
+        self.apply_floor = times.floor.min(self.call_timeout);
         self.seconds = self.seconds / 2.0 + apply_wait.as_secs_f64();
         self.commands = self.commands / 2.0 + in_flight as f64;
         self.last_costs = [self.last_costs[1], apply_wait.as_secs_f64() / in_flight as f64];
@@ -137,8 +168,13 @@ impl Window {
         }
     }
 
-    /// Returns the wait for `apply` that the window allows. An election makes one round trip very long.
+    fn round_trip(&self) -> Duration {
+        self.round_trips.into_iter().flatten().min().unwrap_or_default()
+    }
+
+    /// Returns the wait for `apply` that the window allows.
     fn wait_max(&self) -> Duration {
-        (APPLY_WAIT + self.round_trip).min(self.call_timeout / 8)
+        let wait = APPLY_WAIT + self.round_trip() + self.apply_floor;
+        wait.min(self.call_timeout / WAITS_PER_TIMEOUT)
     }
 }

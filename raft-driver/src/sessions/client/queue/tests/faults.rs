@@ -167,8 +167,13 @@ impl Run {
             });
         }
         self.delayed.push(delayed);
-        let apply_wait = [0, 0, 1, 200][self.rng.random_range(0..4)] * MILLI;
-        self.queue.on_reply(self.now, attempt.batch, results, apply_wait);
+        let wait = [0, 0, 1, 200][self.rng.random_range(0..4)] * MILLI;
+        self.queue.on_reply(
+            self.now,
+            attempt.batch,
+            results,
+            ApplyTimes { wait, floor: Duration::ZERO },
+        );
         self.needs_poll = true;
     }
 

@@ -9,6 +9,8 @@ struct Load {
     group: Group,
     round_trip: Duration,
     each: Duration,
+    /// The further time of each attempt.
+    each_batch: Duration,
     busy_until: Instant,
     /// The attempts, with the time of their commit and of their results.
     attempts: VecDeque<(Attempt, Instant, Instant)>,
@@ -26,6 +28,7 @@ impl Load {
             group: Group::default(),
             round_trip,
             each,
+            each_batch: Duration::ZERO,
             busy_until: Instant(0),
             attempts: VecDeque::new(),
             calls: Vec::new(),
@@ -46,12 +49,15 @@ impl Load {
         let Self { now, queue, group, .. } = self;
         while let Some((attempt, committed_at, _)) = self.attempts.pop_front_if(|it| it.2 <= *now) {
             let results = attempt.entries.iter().map(|entry| Ok(group.apply(entry))).collect();
-            queue.on_reply(*now, attempt.batch, results, now.since(committed_at));
+            let floor = 2 * (self.each_batch + self.each);
+            let times = ApplyTimes { wait: now.since(committed_at), floor };
+            queue.on_reply(*now, attempt.batch, results, times);
         }
         for attempt in settle(queue, *now).0.attempts {
             let committed_at = *now + self.round_trip;
             let commands = if attempt.has_commands { attempt.entries.len() as u32 } else { 0 };
-            self.busy_until = self.busy_until.max(committed_at) + self.each * commands;
+            self.busy_until =
+                self.busy_until.max(committed_at) + self.each_batch + self.each * commands;
             assert!(self.busy_until <= attempt.deadline, "an outcome would be unknown");
             self.attempts.push_back((attempt, committed_at, self.busy_until));
         }
@@ -131,16 +137,37 @@ fn a_slow_state_machine_behind_a_long_link_stays_busy() {
 }
 
 #[test]
+fn a_state_machine_with_a_fixed_time_for_each_batch_gets_large_batches() {
+    let mut load = Load::new(MILLI, Duration::ZERO);
+    load.each_batch = 100 * MILLI;
+    (0..5000).for_each(|_| load.call(2 * CALL_TIMEOUT));
+    load.finish();
+    assert_eq!(load.answered, 5000);
+}
+
+#[test]
+fn idle_streams_take_no_share_of_the_window() {
+    let mut queue = queue();
+    let [first, ..] = [(); 3].map(|()| queue.open_sequence(Sequence::Stream, NoAnswer::Stopped));
+    assert_eq!(queue.share(first), queue.window.size());
+}
+
+#[test]
 fn slow_commands_after_quick_ones_are_executed_or_refused() {
     let mut load = Load::new(MILLI, Duration::ZERO);
     for _ in 0..10 {
         (0..100).for_each(|_| load.call(2 * CALL_TIMEOUT));
         load.finish();
     }
+    load.round_trip = 2000 * MILLI; // An election.
+    load.call(2 * CALL_TIMEOUT);
+    load.finish();
+    load.answered -= 1;
+    load.round_trip = MILLI;
     load.each = 15 * MILLI;
     (0..1000).for_each(|_| load.call(2 * CALL_TIMEOUT));
     load.finish();
-    assert!((1440..1467).contains(&load.answered), "{}", load.answered);
+    assert!((1430..1467).contains(&load.answered), "{}", load.answered);
     assert_eq!(load.failures, vec![NoAnswer::Overloaded; 2000 - load.answered]);
 }
 
