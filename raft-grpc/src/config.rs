@@ -24,10 +24,10 @@ pub use {
 pub enum PeerTls {}
 
 /// The longest wait for a step of a handshake, in handshake timeouts.
-pub(crate) const PATIENCE_MAX: u32 = 8;
+pub(crate) const TIMEOUT_FACTOR_MAX: u32 = 8;
 /// The longest wait for a connection, in connect timeouts. Within a longer attempt, TCP would retry
 /// too rarely to notice the end of a partition.
-pub(crate) const CONNECT_PATIENCE_MAX: u32 = 4;
+pub(crate) const CONNECT_TIMEOUT_FACTOR_MAX: u32 = 4;
 
 /// Identifies a cluster. Generated once, when the cluster is created, and stored on disk.
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]

@@ -30,7 +30,7 @@ use tonic::{Request, Response, Status};
 
 use self::foreign::ForeignClusters;
 use self::moved::OwnAddress;
-use crate::config::{Config, ConfigError, Identity, PATIENCE_MAX};
+use crate::config::{Config, ConfigError, Identity, TIMEOUT_FACTOR_MAX};
 use crate::log_limit::LogLimiter;
 use crate::net::Expected;
 use crate::net::dialer::{Channel, Dialer};
@@ -121,7 +121,7 @@ impl Handshaker {
     /// Opens a connection to `peer` beside its two lanes, for snapshots or calls.
     pub(crate) async fn dial(&self, peer: &Arc<Peer>, address: &Uri) -> Result<Channel, Failure> {
         let watchdog = peer.watchdog(self.config());
-        self.dialer.keep(Expected::Node(peer.id), address, watchdog, PATIENCE_MAX).await
+        self.dialer.keep(Expected::Node(peer.id), address, watchdog, TIMEOUT_FACTOR_MAX).await
     }
 
     /// Returns a request to `peer` with this node's `Hello`.

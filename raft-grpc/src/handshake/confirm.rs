@@ -39,12 +39,12 @@ use crate::protocol::hello::Hello;
 use crate::protocol::proto::{self, confirm_response::Answer, discovery_client::DiscoveryClient};
 
 /// The size limit of an answer.
-const ANSWER_BYTES_MAX: usize = 4 << 10;
+const REPLY_BYTES_MAX: usize = 4 << 10;
 /// The most addresses that are queried to confirm one handshake.
 const ADDRESSES_MAX: usize = 32;
 /// The time for an answer, in handshake timeouts. A late answer serves the caller's next handshake.
 /// Without it, overloaded nodes would begin their searches again and again, and never connect.
-const PATIENCE: u32 = 10;
+const TIMEOUT_FACTOR: u32 = 10;
 
 /// The reason why a handshake is not confirmed.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -57,18 +57,18 @@ pub(crate) enum Unconfirmed {
 
 impl Handshaker {
     /// Answers another node's request to confirm a handshake.
-    pub(crate) fn answer_confirm(&self, question: &proto::ConfirmRequest) -> Option<Answer> {
-        if question.from == self.identity.node.get() {
-            let session = match question.to == question.from {
+    pub(crate) fn answer_confirm(&self, request: &proto::ConfirmRequest) -> Option<Answer> {
+        if request.from == self.identity.node.get() {
+            let session = match request.to == request.from {
                 true => self.own_address.session,
-                false => self.peers.get(NodeId::new(question.to)?)?.session,
+                false => self.peers.get(NodeId::new(request.to)?)?.session,
             };
-            let is_sent = session == question.session;
+            let is_sent = session == request.session;
             // A foreign node with the same id must not deny the handshake of a member that has moved.
-            let is_meant = question.mark.is_none_or(|it| it == mark(self.identity.incarnation));
+            let is_meant = request.mark.is_none_or(|it| it == mark(self.identity.incarnation));
             return (is_sent || is_meant).then_some(Answer::Sent(is_sent));
         }
-        let from = self.peers.get(NodeId::new(question.from)?)?;
+        let from = self.peers.get(NodeId::new(request.from)?)?;
         let is_member = from.kind() == Kind::Member;
         is_member.then(|| Answer::Addresses(address::list(&from.addresses())))
     }
@@ -148,7 +148,7 @@ type Answered = (Role, Uri, Result<Option<Answer>, Failure>);
 /// Concurrent requests about one handshake, to several addresses.
 struct Search<'a> {
     handshaker: &'a Arc<Handshaker>,
-    question: proto::ConfirmRequest,
+    request: proto::ConfirmRequest,
     asked: Vec<(Role, Uri)>,
     answers: JoinSet<Answered>,
     failures: Vec<String>,
@@ -156,14 +156,14 @@ struct Search<'a> {
 
 impl<'a> Search<'a> {
     fn new(handshaker: &'a Arc<Handshaker>, hello: &Hello) -> Self {
-        let question = proto::ConfirmRequest {
+        let request = proto::ConfirmRequest {
             from: hello.from.node.get(),
             to: handshaker.identity.node.get(),
             session: hello.session,
             mark: handshaker.peers.get(hello.from.node).and_then(|peer| peer.disk()).map(mark),
         };
         let (asked, answers, failures) = (Vec::new(), JoinSet::new(), Vec::new());
-        Self { handshaker, question, asked, answers, failures }
+        Self { handshaker, request, asked, answers, failures }
     }
 
     /// Asks the node at `address`, unless it was asked before or the limit is reached.
@@ -174,12 +174,12 @@ impl<'a> Search<'a> {
         }
         self.asked.push(asked);
         let dialer = Arc::clone(&self.handshaker.dialer);
-        let question = self.question;
+        let request = self.request;
         // Another member may have been replaced at its address, so any node there may answer.
-        let node = NodeId::new(question.from).filter(|_| role == Role::Caller);
+        let node = NodeId::new(request.from).filter(|_| role == Role::Caller);
         let expected = node.map_or(Expected::Host, Expected::Node);
         self.answers.spawn(async move {
-            let answer = ask(&dialer, expected, &address, question).await;
+            let answer = ask(&dialer, expected, &address, request).await;
             (role, address, answer)
         });
     }
@@ -207,12 +207,12 @@ pub(super) async fn ask(
     dialer: &Dialer,
     expected: Expected,
     address: &Uri,
-    question: proto::ConfirmRequest,
+    request: proto::ConfirmRequest,
 ) -> Result<Option<Answer>, Failure> {
-    let channel = dialer.call(expected, address, PATIENCE).await?;
-    let mut client = DiscoveryClient::new(channel).max_decoding_message_size(ANSWER_BYTES_MAX);
-    let max_wait = dialer.config.handshake_timeout * PATIENCE;
-    let Ok(answer) = timeout(max_wait, client.confirm(question)).await else {
+    let channel = dialer.call(expected, address, TIMEOUT_FACTOR).await?;
+    let mut client = DiscoveryClient::new(channel).max_decoding_message_size(REPLY_BYTES_MAX);
+    let max_wait = dialer.config.handshake_timeout * TIMEOUT_FACTOR;
+    let Ok(answer) = timeout(max_wait, client.confirm(request)).await else {
         return Err("connected, but the request timed out".to_owned().into());
     };
     Ok(answer?.into_inner().answer)

@@ -28,7 +28,7 @@ use tokio::time::{Instant, interval, sleep, timeout};
 use tonic::Streaming;
 
 use super::Handshaker;
-use crate::config::{Config, PATIENCE_MAX};
+use crate::config::{Config, TIMEOUT_FACTOR_MAX};
 use crate::net::Expected;
 use crate::net::dialer::Channel;
 use crate::net::failure::Failure;
@@ -70,8 +70,8 @@ async fn run(handshaker: Arc<Handshaker>, peer: Arc<Peer>, lane: Lane) {
         for address in &addresses {
             let outgoing = peer.queues.of(lane).begin();
             let opening = async {
-                let channel = dial(&handshaker, &peer, lane, address, backoff.patience()).await?;
-                open(&handshaker, &peer, lane, channel, outgoing, backoff.patience()).await
+                let channel = dial(&handshaker, &peer, lane, address, backoff.timeout_factor()).await?;
+                open(&handshaker, &peer, lane, channel, outgoing, backoff.timeout_factor()).await
             };
             match opening.await {
                 Ok(stream) => {
@@ -83,7 +83,7 @@ async fn run(handshaker: Arc<Handshaker>, peer: Arc<Peer>, lane: Lane) {
                     break;
                 }
                 Err(failure) => {
-                    let failure = handshaker.judge(&peer, address, failure);
+                    let failure = handshaker.screen_rejection(&peer, address, failure);
                     peer.on_failed(lane, address, failure, &handshaker.events);
                 }
             }
@@ -127,9 +127,9 @@ async fn keep_open(
         let outgoing = peer.queues.of(lane).hand_over();
         // Ignore the outcome: the old address may lead nowhere by now.
         let _ = timeout(handshaker.config().handshake_timeout, closed).await;
-        stream = match open(handshaker, peer, lane, channel, outgoing, PATIENCE_MAX).await {
+        stream = match open(handshaker, peer, lane, channel, outgoing, TIMEOUT_FACTOR_MAX).await {
             Ok(stream) => stream,
-            Err(failure) => return (address.clone(), handshaker.judge(peer, &address, failure)),
+            Err(failure) => return (address.clone(), handshaker.screen_rejection(peer, &address, failure)),
         };
     }
 }
@@ -163,10 +163,10 @@ async fn reach(
     lane: Lane,
     address: &Uri,
 ) -> Result<Channel, Failure> {
-    let channel = dial(handshaker, peer, lane, address, PATIENCE_MAX).await?;
+    let channel = dial(handshaker, peer, lane, address, TIMEOUT_FACTOR_MAX).await?;
     let mut client = DiscoveryClient::new(channel.clone());
     let asked = client.introduce(proto::IntroduceRequest {});
-    match timeout(handshaker.config().handshake_timeout * PATIENCE_MAX, asked).await {
+    match timeout(handshaker.config().handshake_timeout * TIMEOUT_FACTOR_MAX, asked).await {
         Err(_) => Err("connected, but the request timed out".to_owned().into()),
         Ok(Err(status)) if status.source().is_some() => Err(status.into()),
         Ok(Ok(answer)) if answer.get_ref().node != peer.id.get() => {
@@ -177,29 +177,29 @@ async fn reach(
     }
 }
 
-/// Opens the connection of a lane. `patience` multiplies the timeouts.
+/// Opens the connection of a lane. `timeout_factor` multiplies the timeouts.
 async fn dial(
     handshaker: &Handshaker,
     peer: &Arc<Peer>,
     lane: Lane,
     address: &Uri,
-    patience: u32,
+    timeout_factor: u32,
 ) -> Result<Channel, Failure> {
     let watchdog = match lane {
         Lane::Control => Watchdog::strict(handshaker.config()),
         Lane::Bulk => peer.watchdog(handshaker.config()),
     };
-    handshaker.dialer.keep(Expected::Node(peer.id), address, watchdog, patience).await
+    handshaker.dialer.keep(Expected::Node(peer.id), address, watchdog, timeout_factor).await
 }
 
-/// Opens a stream. `patience` multiplies the timeout.
+/// Opens a stream. `timeout_factor` multiplies the timeout.
 async fn open(
     handshaker: &Handshaker,
     peer: &Arc<Peer>,
     lane: Lane,
     channel: Channel,
     outgoing: Outgoing,
-    patience: u32,
+    timeout_factor: u32,
 ) -> Result<OpenStream, Failure> {
     let mut client = client(handshaker.config(), channel.clone());
     let session = outgoing.session();
@@ -207,7 +207,7 @@ async fn open(
     handshaker.announce_address(request.metadata_mut());
     // The queue yields no message before it is opened, which is after the handshake.
     let handshake = client.talk(request);
-    let Ok(response) = timeout(handshaker.config().handshake_timeout * patience, handshake).await
+    let Ok(response) = timeout(handshaker.config().handshake_timeout * timeout_factor, handshake).await
     else {
         return Err("connected, but the handshake timed out".to_owned().into());
     };
@@ -270,8 +270,8 @@ impl Backoff {
 
     /// Returns the factor for the timeouts of the next attempt, which grows with the pauses. Distant or
     /// overloaded nodes would otherwise spend all of their time on handshakes that they give up.
-    fn patience(&self) -> u32 {
-        (self.next.div_duration_f64(self.min) as u32).min(PATIENCE_MAX)
+    fn timeout_factor(&self) -> u32 {
+        (self.next.div_duration_f64(self.min) as u32).min(TIMEOUT_FACTOR_MAX)
     }
 
     pub(crate) fn pause(&mut self) -> Duration {
@@ -290,11 +290,11 @@ mod tests {
     fn each_failure_doubles_the_time_for_a_handshake_up_to_a_limit() {
         let mut backoff = Backoff::new(&Config::default());
         for factor in [1, 2, 4, 8, 8] {
-            assert_eq!(backoff.patience(), factor);
+            assert_eq!(backoff.timeout_factor(), factor);
             backoff.pause();
         }
         backoff.reset();
-        assert_eq!(backoff.patience(), 1);
+        assert_eq!(backoff.timeout_factor(), 1);
     }
 
     #[test]

@@ -22,10 +22,10 @@ use crate::protocol::VERSION;
 use crate::protocol::proto::{self, discovery_client::DiscoveryClient};
 
 /// The size limit of an answer.
-const ANSWER_BYTES_MAX: usize = 4 << 20;
+const REPLY_BYTES_MAX: usize = 4 << 20;
 /// The factor for the timeouts. Each step may then take an election timeout, and no group works over a
 /// longer round trip.
-const PATIENCE: u32 = 2;
+const TIMEOUT_FACTOR: u32 = 2;
 
 /// A member's description of its cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -158,7 +158,7 @@ pub(crate) fn prepare(
 }
 
 pub(crate) async fn ask_from_outside(dialer: Arc<Dialer>, address: Uri) -> Result<Found, String> {
-    let found = ask(&dialer, Expected::Host, &address, PATIENCE).await;
+    let found = ask(&dialer, Expected::Host, &address, TIMEOUT_FACTOR).await;
     found.map_err(|failure| format!("{address}: {}", failure.message))
 }
 
@@ -166,12 +166,12 @@ pub(super) async fn ask(
     dialer: &Dialer,
     expected: Expected,
     address: &Uri,
-    patience: u32,
+    timeout_factor: u32,
 ) -> Result<Found, Failure> {
-    let channel = dialer.call(expected, address, patience).await?;
-    let mut client = DiscoveryClient::new(channel).max_decoding_message_size(ANSWER_BYTES_MAX);
+    let channel = dialer.call(expected, address, timeout_factor).await?;
+    let mut client = DiscoveryClient::new(channel).max_decoding_message_size(REPLY_BYTES_MAX);
     let asked = client.introduce(Request::new(proto::IntroduceRequest {}));
-    match timeout(dialer.config.handshake_timeout * PATIENCE, asked).await {
+    match timeout(dialer.config.handshake_timeout * TIMEOUT_FACTOR, asked).await {
         Ok(answer) => Ok(Found { address: address.clone(), ..read(answer?.into_inner())? }),
         Err(_) => Err("connected, but the request timed out".to_owned().into()),
     }

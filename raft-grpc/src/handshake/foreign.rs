@@ -133,11 +133,11 @@ impl Handshaker {
     }
 
     /// Reports the rejection of a foreign node, and takes away its power to stop this node.
-    pub(crate) fn judge(&self, peer: &Peer, address: &Uri, mut failure: Failure) -> Failure {
+    pub(crate) fn screen_rejection(&self, peer: &Peer, address: &Uri, mut failure: Failure) -> Failure {
         let Some(rejection) = &mut failure.rejection else { return failure };
         match rejection.reason {
             Refused::Removed | Refused::Incarnation { .. } | Refused::NotMember
-                if !self.believes(peer, rejection.is_named_disk) =>
+                if !self.trusts_rejection(peer, rejection.is_named_disk) =>
             {
                 rejection.reason = Refused::Other;
                 failure.message = format!(
@@ -154,7 +154,7 @@ impl Handshaker {
     }
 
     /// Returns whether a final rejection is the word of this node's group.
-    fn believes(&self, peer: &Peer, is_named_disk: Option<bool>) -> bool {
+    fn trusts_rejection(&self, peer: &Peer, is_named_disk: Option<bool>) -> bool {
         // A node without any evidence of a group has nothing to lose, and must not found a second one.
         if matches!(self.foreign.standing(), Standing::Unspecified | Standing::Founding) {
             return true;

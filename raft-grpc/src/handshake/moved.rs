@@ -16,7 +16,7 @@ use tonic::metadata::{MetadataMap, MetadataValue};
 
 use super::discovery::{self, mark};
 use super::{Handshaker, confirm};
-use crate::config::PATIENCE_MAX;
+use crate::config::TIMEOUT_FACTOR_MAX;
 use crate::net::{Expected, address};
 use crate::protocol::hello::Hello;
 use crate::protocol::proto::{ConfirmRequest, confirm_response::Answer};
@@ -91,8 +91,8 @@ impl Handshaker {
 
     /// Returns whether the process at this address recognizes `session` as its own.
     pub(crate) async fn finds(&self, node: NodeId, session: u64, address: &Uri) -> bool {
-        let question = ConfirmRequest { from: node.get(), to: node.get(), session, mark: None };
-        let answer = confirm::ask(&self.dialer, Expected::Node(node), address, question).await;
+        let request = ConfirmRequest { from: node.get(), to: node.get(), session, mark: None };
+        let answer = confirm::ask(&self.dialer, Expected::Node(node), address, request).await;
         matches!(answer, Ok(Some(Answer::Sent(true))))
     }
 
@@ -146,7 +146,7 @@ impl Handshaker {
 
     async fn look_at(self: Arc<Self>, seed: Uri) -> Option<()> {
         let found =
-            discovery::ask(&self.dialer, Expected::AnyNode, &seed, PATIENCE_MAX).await.ok()?;
+            discovery::ask(&self.dialer, Expected::AnyNode, &seed, TIMEOUT_FACTOR_MAX).await.ok()?;
         let peer = self.peers.get(found.group.node)?;
         let differs = |(id, theirs): &(NodeId, u32)| {
             *id == peer.id && peer.disk().is_some_and(|disk| mark(disk) != *theirs)

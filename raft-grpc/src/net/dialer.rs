@@ -20,7 +20,7 @@ use super::sockets::Runtime;
 use super::stream::Stream;
 use super::tls::Tls;
 use super::{Expected, address};
-use crate::config::{CONNECT_PATIENCE_MAX, Config, ConfigError};
+use crate::config::{CONNECT_TIMEOUT_FACTOR_MAX, Config, ConfigError};
 use crate::protocol::proto::peer_client::PeerClient;
 
 /// One connection for gRPC calls. It does not reconnect. Keep a clone until all calls have ended.
@@ -36,7 +36,7 @@ type Ticking = oneshot::Sender<Infallible>;
 
 /// Opens connections with the settings and the certificates of one node or caller.
 ///
-/// The argument `patience` multiplies the [time](Config::connect_timeout) for TCP's handshake, and for the
+/// The argument `timeout_factor` multiplies the [time](Config::connect_timeout) for TCP's handshake, and for the
 /// handshake of TLS. Resolving a name does not count.
 #[derive(Debug)]
 pub(crate) struct Dialer {
@@ -93,10 +93,10 @@ impl Dialer {
         &self,
         expected: Expected,
         address: &Uri,
-        patience: u32,
+        timeout_factor: u32,
     ) -> Result<Channel, Failure> {
-        let watchdog = Watchdog::patient(&self.config);
-        let connected = self.connect(expected, address, watchdog, patience).await;
+        let watchdog = Watchdog::lenient(&self.config);
+        let connected = self.connect(expected, address, watchdog, timeout_factor).await;
         connected.map_err(|error| Failure::caused_by(&*error))
     }
 
@@ -106,9 +106,9 @@ impl Dialer {
         expected: Expected,
         address: &Uri,
         watchdog: Watchdog,
-        patience: u32,
+        timeout_factor: u32,
     ) -> Result<Channel, Failure> {
-        let connected = self.connect(expected, address, watchdog, patience).await;
+        let connected = self.connect(expected, address, watchdog, timeout_factor).await;
         let channel = connected.map_err(|error| Failure::caused_by(&*error))?;
         let ticking = self.start_ticking(channel.clone());
         Ok(Channel { _ticking: Some(Arc::new(ticking)), ..channel })
@@ -133,10 +133,10 @@ impl Dialer {
         expected: Expected,
         address: &Uri,
         watchdog: Watchdog,
-        patience: u32,
+        timeout_factor: u32,
     ) -> Result<Channel, StdError> {
         let address = &if self.upgrades(address) { encrypted(address) } else { address.clone() };
-        let max_wait = self.config.connect_timeout * patience.min(CONNECT_PATIENCE_MAX);
+        let max_wait = self.config.connect_timeout * timeout_factor.min(CONNECT_TIMEOUT_FACTOR_MAX);
         let socket = watchdog.watch(self.runtime.connect(address, expected, max_wait).await?);
         // An address with https was accepted only because this node has certificates.
         let stream = match self.tls.as_ref().filter(|_| !is_plain(address)) {

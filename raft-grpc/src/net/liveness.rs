@@ -86,7 +86,7 @@ impl Watchdog {
     }
 
     /// Returns a watchdog that only frees resources, because another timeout decides first.
-    pub(crate) fn patient(config: &Config) -> Self {
+    pub(crate) fn lenient(config: &Config) -> Self {
         Self { silent_max: 2 * CHECKS_MAX, ..Self::strict(config) }
     }
 

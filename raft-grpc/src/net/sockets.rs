@@ -59,23 +59,23 @@ impl Runtime {
         self.platform.spawn(future)
     }
 
-    /// Opens a connection. The time for resolving a name does not count towards `patience`.
+    /// Opens a connection. The time for resolving a name does not count towards `max_wait`.
     pub(crate) async fn connect(
         &self,
         address: &Uri,
         expected: Expected,
-        patience: Duration,
+        max_wait: Duration,
     ) -> Result<Box<dyn Socket>, StdError> {
         if let Some(process) = self.platform.simulated() {
             let port = address.port_u16().unwrap_or_default();
             let host = process.resolve(address::host(address)).await?;
-            return Ok(timeout(patience, process.connect(&host, port)).await??);
+            return Ok(timeout(max_wait, process.connect(&host, port)).await??);
         }
         let mut connector = HttpConnector::new_with_resolver(Resolver {
             turn: if matches!(expected, Expected::Node(_)) { 0 } else { self.next_turn(address) },
         });
         connector.set_nodelay(true);
-        connector.set_connect_timeout(Some(patience));
+        connector.set_connect_timeout(Some(max_wait));
         connector.enforce_http(false);
         Ok(Box::new(connector.call(address.clone()).await?.into_inner()))
     }

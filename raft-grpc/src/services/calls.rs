@@ -79,16 +79,16 @@ impl Calls {
         &self,
         to: NodeId,
         lane: Lane,
-        question: Bytes,
+        request: Bytes,
     ) -> Result<Bytes, QuestionError> {
         let Some(peer) = self.handshaker.peers.get(to) else {
             return Err(QuestionError::Failed(format!("node {to:#} is not a peer")));
         };
         match self.connection_to(&peer, lane).await? {
             CallConnection::Stream(stream, free_bytes) => {
-                let bytes = question.len().clamp(CALL_BYTES_MIN, PENDING_BYTES_MAX);
+                let bytes = request.len().clamp(CALL_BYTES_MIN, PENDING_BYTES_MAX);
                 let _in_flight = free_bytes.acquire_many(bytes as u32).await;
-                stream.call(question).await.map_err(|error| {
+                stream.call(request).await.map_err(|error| {
                     if let CallError::TooLarge(limit) = error {
                         return QuestionError::TooLarge(limit);
                     }
@@ -98,7 +98,7 @@ impl Calls {
                 })
             }
             CallConnection::Unary(channel) => {
-                let answer = unary::call(&self.handshaker, &peer, channel, Some(question)).await;
+                let answer = unary::call(&self.handshaker, &peer, channel, Some(request)).await;
                 if answer.is_err() {
                     *peer.calls.of(lane).lock().await = None;
                 }

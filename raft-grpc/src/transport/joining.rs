@@ -18,7 +18,7 @@ use crate::protocol::proto::{JoinRequest, JoinResponse};
 /// The size limit of a response, which has an address twice.
 const RESPONSE_BYTES_MAX: usize = 16 << 10;
 /// The factor for the time to connect.
-const CONNECT_PATIENCE: u32 = 2;
+const CONNECT_TIMEOUT_FACTOR: u32 = 2;
 /// The most addresses at which a node is called back.
 const CALL_BACKS_MAX: usize = 4;
 /// The time for a call back, in handshake timeouts.
@@ -92,7 +92,7 @@ pub(crate) async fn ask(
     let tls_first = |address| dialer.with_tls(&address).into_iter().chain([address]);
     let addresses: Vec<_> = dialer.parse(addresses)?.into_iter().flat_map(tls_first).collect();
     for address in addresses {
-        match dialer.call(Expected::Host, &address, CONNECT_PATIENCE).await {
+        match dialer.call(Expected::Host, &address, CONNECT_TIMEOUT_FACTOR).await {
             Ok(channel) => {
                 let max_wait = dialer.config.handshake_timeout * RESPONSE_TIMEOUTS;
                 let late = "the group has not answered in time; check that a majority runs";

@@ -18,7 +18,7 @@ use tokio::sync::Notify;
 use tokio::time::{sleep, timeout};
 use tonic::{Code, Status};
 
-use crate::config::{Config, PATIENCE_MAX};
+use crate::config::{Config, TIMEOUT_FACTOR_MAX};
 use crate::handshake::discovery::{self, DiscoverError, Found};
 use crate::net::Expected;
 use crate::net::dialer::Dialer;
@@ -53,10 +53,10 @@ struct State {
     /// The members that have had a stream.
     reached: BTreeSet<NodeId>,
     /// The last failure at each address that has no stream.
-    obstacles: BTreeMap<String, Obstacle>,
+    failures: BTreeMap<String, FailureCause>,
 }
 
-enum Obstacle {
+enum FailureCause {
     Unreachable(String),
     /// The node runs, but the settings of TLS differ.
     Mismatch(String),
@@ -101,31 +101,31 @@ impl CallerTransport {
 
     /// Returns a node's reason to refuse this caller, if all addresses have failed.
     pub fn refusal(&self) -> Option<String> {
-        let State { streams, obstacles, .. } = &*self.cluster.state();
-        let has_failed = |seed: &Uri| obstacles.contains_key(&seed.to_string());
+        let State { streams, failures, .. } = &*self.cluster.state();
+        let has_failed = |seed: &Uri| failures.contains_key(&seed.to_string());
         if streams.values().any(CallStream::is_open) || !self.cluster.seeds.iter().all(has_failed) {
             return None;
         }
-        obstacles.iter().find(|(_, it)| matches!(it, Obstacle::Refused(_))).map(describe)
+        failures.iter().find(|(_, it)| matches!(it, FailureCause::Refused(_))).map(describe)
     }
 
     /// Describes a node whose TLS does not fit that of this caller, unless any node is connected.
     pub fn mismatch(&self) -> Option<String> {
-        let State { streams, obstacles, .. } = &*self.cluster.state();
+        let State { streams, failures, .. } = &*self.cluster.state();
         let found =
-            obstacles.iter().find(|(_, obstacle)| matches!(obstacle, Obstacle::Mismatch(_)));
+            failures.iter().find(|(_, cause)| matches!(cause, FailureCause::Mismatch(_)));
         found.filter(|_| !streams.values().any(CallStream::is_open)).map(describe)
     }
 
     /// Describes the last failure at each address.
     pub fn obstacles(&self) -> Vec<String> {
-        self.cluster.state().obstacles.iter().map(describe).collect()
+        self.cluster.state().failures.iter().map(describe).collect()
     }
 }
 
-fn describe((address, obstacle): (&String, &Obstacle)) -> String {
-    let (Obstacle::Unreachable(reason) | Obstacle::Mismatch(reason) | Obstacle::Refused(reason)) =
-        obstacle;
+fn describe((address, cause): (&String, &FailureCause)) -> String {
+    let (FailureCause::Unreachable(reason) | FailureCause::Mismatch(reason) | FailureCause::Refused(reason)) =
+        cause;
     format!("{}: {reason}", address.trim_end_matches('/'))
 }
 
@@ -140,7 +140,7 @@ impl Cluster {
         let mut taken = BTreeSet::new();
         loop {
             let addresses = self.addresses();
-            self.state().obstacles.retain(|name, _| addresses.contains_key(name));
+            self.state().failures.retain(|name, _| addresses.contains_key(name));
             for (name, address) in addresses {
                 if taken.insert(name) {
                     tasks.spawn(Arc::clone(&self).try_address(address));
@@ -163,24 +163,24 @@ impl Cluster {
     }
 
     async fn try_address(self: Arc<Self>, address: Uri) -> Uri {
-        if let Err(obstacle) = self.run_stream(&address).await {
-            let (Obstacle::Unreachable(error)
-            | Obstacle::Mismatch(error)
-            | Obstacle::Refused(error)) = &obstacle;
-            if !self.state().obstacles.contains_key(&address.to_string()) {
+        if let Err(cause) = self.run_stream(&address).await {
+            let (FailureCause::Unreachable(error)
+            | FailureCause::Mismatch(error)
+            | FailureCause::Refused(error)) = &cause;
+            if !self.state().failures.contains_key(&address.to_string()) {
                 tracing::warn!(%address, error, "the caller cannot reach a member");
             }
-            self.state().obstacles.insert(address.to_string(), obstacle);
+            self.state().failures.insert(address.to_string(), cause);
         }
         sleep(self.dialer.config.backoff_max).await;
         address
     }
 
     /// Returns when the node at this address has no stream any more.
-    async fn run_stream(&self, address: &Uri) -> Result<(), Obstacle> {
+    async fn run_stream(&self, address: &Uri) -> Result<(), FailureCause> {
         let opened =
-            timeout(self.dialer.config.handshake_timeout * PATIENCE_MAX, self.open(address));
-        let late = |_| Obstacle::Unreachable("there is no answer".to_owned());
+            timeout(self.dialer.config.handshake_timeout * TIMEOUT_FACTOR_MAX, self.open(address));
+        let late = |_| FailureCause::Unreachable("there is no answer".to_owned());
         let (node, stream, mut replies) = opened.await.map_err(late)??;
         if self.adopt(address, node, stream) {
             while let Some(greeting) = replies.next_greeting().await {
@@ -194,17 +194,17 @@ impl Cluster {
         Ok(())
     }
 
-    async fn open(&self, address: &Uri) -> Result<(NodeId, CallStream, Replies), Obstacle> {
+    async fn open(&self, address: &Uri) -> Result<(NodeId, CallStream, Replies), FailureCause> {
         let watchdog = Watchdog::strict(&self.dialer.config);
-        let channel = self.dialer.keep(Expected::AnyNode, address, watchdog, PATIENCE_MAX).await;
+        let channel = self.dialer.keep(Expected::AnyNode, address, watchdog, TIMEOUT_FACTOR_MAX).await;
         let channel = channel.map_err(|failure| match failure.is_mismatch {
-            true => Obstacle::Mismatch(failure.message),
-            false => Obstacle::Unreachable(failure.message),
+            true => FailureCause::Mismatch(failure.message),
+            false => FailureCause::Unreachable(failure.message),
         })?;
         let (mut stream, calls) = CallStream::new(0);
         let response = client(&channel).of_caller(calls).await?;
         let mut replies = stream.replies(response.into_inner(), channel);
-        let ended = || Obstacle::Unreachable("the node has closed the connection".to_owned());
+        let ended = || FailureCause::Unreachable("the node has closed the connection".to_owned());
         let greeting = replies.next_greeting().await.ok_or_else(ended)?;
         stream.call_bytes_max = greeting.call_bytes_max.try_into().unwrap_or(usize::MAX);
         Ok((self.on_greeting(greeting)?, stream, replies))
@@ -212,10 +212,10 @@ impl Cluster {
 
     /// Returns false if the node has a stream through another address.
     fn adopt(&self, address: &Uri, node: NodeId, stream: CallStream) -> bool {
-        let State { streams, reached, obstacles, members, .. } = &mut *self.state();
+        let State { streams, reached, failures, members, .. } = &mut *self.state();
         reached.retain(|id| members.member(*id).is_some());
         reached.insert(node);
-        obstacles.remove(&address.to_string());
+        failures.remove(&address.to_string());
         streams.retain(|_, stream| stream.is_open());
         let is_new = !streams.contains_key(&node);
         streams.entry(node).or_insert(stream);
@@ -227,9 +227,9 @@ impl Cluster {
     }
 
     /// Returns the sender of the greeting.
-    fn on_greeting(&self, greeting: Greeting) -> Result<NodeId, Obstacle> {
+    fn on_greeting(&self, greeting: Greeting) -> Result<NodeId, FailureCause> {
         let found = discovery::read(greeting.introduction.unwrap_or_default());
-        let found = found.map_err(|failure| Obstacle::Refused(failure.message))?;
+        let found = found.map_err(|failure| FailureCause::Refused(failure.message))?;
         let node = found.group.node;
         let state = &mut *self.state();
         let cluster = &state.cluster;
@@ -237,7 +237,7 @@ impl Cluster {
         // neither of the known cluster nor of another one.
         if found.group.joined.is_empty() {
             let reason = "the node's cluster has never had a leader; start the other founders";
-            return Err(Obstacle::Unreachable(reason.to_owned()));
+            return Err(FailureCause::Unreachable(reason.to_owned()));
         }
         if cluster.as_ref().is_some_and(|known| !known.may_be_same_group(&found))
             && !self.is_continued_by(state, &found)
@@ -245,7 +245,7 @@ impl Cluster {
             let reason = "the node belongs to another cluster than the one that this caller has \
                           connected to; connect again if you have restored the cluster, and otherwise \
                           stop that node";
-            return Err(Obstacle::Refused(reason.to_owned()));
+            return Err(FailureCause::Refused(reason.to_owned()));
         }
         let State { cluster, members, .. } = state;
         if cluster.as_ref().is_none_or(|known| known.group.index < found.group.index) {
@@ -277,7 +277,7 @@ impl Cluster {
     }
 }
 
-impl From<Status> for Obstacle {
+impl From<Status> for FailureCause {
     fn from(status: Status) -> Self {
         match status.code() {
             Code::Unimplemented => Self::Refused(

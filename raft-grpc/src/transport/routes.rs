@@ -9,7 +9,7 @@ use tonic::Status;
 use tonic::body::Body;
 use tonic::codegen::{BoxFuture, Service};
 
-use crate::config::PATIENCE_MAX;
+use crate::config::TIMEOUT_FACTOR_MAX;
 use crate::handshake::Handshaker;
 use crate::net::incoming::{Client, IncomingConnections};
 use crate::protocol::proto::discovery_server::{self, DiscoveryServer};
@@ -59,7 +59,7 @@ impl Routes {
         Self {
             handshaker: Arc::clone(handshaker),
             connections: IncomingConnections::new(
-                handshaker.config().handshake_timeout * PATIENCE_MAX,
+                handshaker.config().handshake_timeout * TIMEOUT_FACTOR_MAX,
             ),
             messages: Arc::new(messages),
             snapshots,

@@ -73,7 +73,7 @@ impl Server {
                 () = &mut shutdown => break,
                 Some(_) = connections.join_next() => {}
                 (socket, remote) = poll_fn(|context| listener.poll_accept(context)) => {
-                    let socket = Watchdog::patient(self.routes.handshaker.config()).watch(socket);
+                    let socket = Watchdog::lenient(self.routes.handshaker.config()).watch(socket);
                     let connection = self.routes.connections.receive(socket, remote);
                     connections.spawn(Arc::clone(&self).serve(connection));
                 }

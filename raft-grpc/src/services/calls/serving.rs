@@ -122,9 +122,9 @@ impl Lines for Calls {
         let service = Service {
             limits: CallerLimits { calls: usize::MAX, call_bytes, ..CallerLimits::default() },
             count: |_| 1,
-            answer: Arc::new(move |question| {
+            answer: Arc::new(move |payload| {
                 let answer = Arc::clone(&answer);
-                Box::pin(in_task(async move { answer(id, question).await }))
+                Box::pin(in_task(async move { answer(id, payload).await }))
             }),
             bytes: permits(PENDING_BYTES_MAX),
         };

@@ -19,13 +19,13 @@ pub(super) async fn call(
     handshaker: &Handshaker,
     peer: &Peer,
     channel: Channel,
-    question: Option<Bytes>,
+    message: Option<Bytes>,
 ) -> Result<Bytes, QuestionError> {
     let bytes_max = handshaker.config().message_bytes_max;
     let mut client = QuestionsClient::new(channel)
         .max_encoding_message_size(bytes_max)
         .max_decoding_message_size(bytes_max);
-    let body = tokio_stream::iter(question.map(|payload| Question { payload }));
+    let body = tokio_stream::iter(message.map(|payload| Question { payload }));
     let response = client.ask(handshaker.request(peer, STREAM, body)).await.map_err(error_of)?;
     handshaker.check_response(peer, &response).map_err(Failure::from)?;
     Ok(response.into_inner().payload)
@@ -37,7 +37,7 @@ impl Questions for Calls {
         let (_, peer) = self.handshaker.accept(&request).await?;
         let answer = self.peer_function()?;
         let payload = match request.into_inner().message().await? {
-            Some(question) => answer(peer.id, question.payload).await,
+            Some(message) => answer(peer.id, message.payload).await,
             None => Bytes::new(),
         };
         Ok(self.handshaker.response(&peer, STREAM, Answer { payload }))

@@ -12,7 +12,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Status, Streaming};
 
 use super::{Snapshots, blocking, check};
-use crate::config::PATIENCE_MAX;
+use crate::config::TIMEOUT_FACTOR_MAX;
 use crate::peers::event::PeerEvent;
 use crate::peers::transfer::Progress;
 use crate::protocol::offer::decode_offer;
@@ -134,7 +134,7 @@ impl Connection {
     }
 
     async fn read_offer(&mut self, from: NodeId) -> Result<(Arc<SnapshotOffer>, Extent), Status> {
-        let max_wait = self.snapshots.handshaker.config().handshake_timeout * PATIENCE_MAX;
+        let max_wait = self.snapshots.handshaker.config().handshake_timeout * TIMEOUT_FACTOR_MAX;
         let late = |_| Status::deadline_exceeded("no offer received in time");
         let first = timeout(max_wait, self.parts.message()).await.map_err(late)??;
         let (offer, extent) = match first.and_then(|first| first.part) {

@@ -16,7 +16,7 @@ use tonic::Streaming;
 
 use super::Snapshots;
 use super::chunks::Chunks;
-use crate::config::PATIENCE_MAX;
+use crate::config::TIMEOUT_FACTOR_MAX;
 use crate::handshake::connect::{Backoff, client};
 use crate::net::failure::Failure;
 use crate::peers::peer::Peer;
@@ -96,13 +96,13 @@ impl Snapshots {
             let _ = done.send(Err(SnapshotSendError::NotAPeer(to))); // Cannot fail: `result` is open.
             return SnapshotSending(result);
         };
-        let patience = self.handshaker.config().snapshot_stall_timeout;
+        let max_wait = self.handshaker.config().snapshot_stall_timeout;
         let sender = Sender::new(
             self.handshaker.identity.node,
             term,
             kontiki_platform::random(),
             source,
-            patience,
+            max_wait,
         );
         let last = sender.offer().snapshot.last;
         let progress = Progress::new(last, sender.offer().len_bytes);
@@ -205,7 +205,7 @@ impl Transfer {
         let (parts, outgoing) = mpsc::channel(1);
         let request =
             handshaker.request(&self.peer, StreamKind::Snapshot, ReceiverStream::new(outgoing));
-        let handshake = timeout(config.handshake_timeout * PATIENCE_MAX, client.ship(request));
+        let handshake = timeout(config.handshake_timeout * TIMEOUT_FACTOR_MAX, client.ship(request));
         let response =
             handshake.await.map_err(|_| "connected, but the handshake timed out".to_owned())??;
         handshaker.check_response(&self.peer, &response)?;
@@ -257,8 +257,8 @@ impl Transfer {
         &mut self,
         receipts: &mut Streaming<proto::SnapshotReceipt>,
     ) -> Result<Option<u64>, AttemptError> {
-        let patience = self.sender.deadline().saturating_sub(self.began.elapsed());
-        let Ok(receipt) = timeout(patience, receipts.message()).await else {
+        let max_wait = self.sender.deadline().saturating_sub(self.began.elapsed());
+        let Ok(receipt) = timeout(max_wait, receipts.message()).await else {
             return Err("the receiver does not respond".to_owned().into());
         };
         match receipt?.map(|receipt| receipt.state) {
