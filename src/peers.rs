@@ -97,8 +97,8 @@ pub trait Peers: Transport {
     ///
     /// # Errors
     /// Fails with [`AskError::Unsupported`] or [`AskError::Unreachable`].
-    fn ask(&self, peer: NodeId, question: Bytes) -> Asking {
-        let _ = question;
+    fn ask(&self, peer: NodeId, request: Bytes) -> Asking {
+        let _ = request;
         Box::pin(ready(Err(AskError::Unsupported(peer))))
     }
 
@@ -113,7 +113,7 @@ pub trait Peers: Transport {
 #[cfg(all(feature = "wal", feature = "grpc-plaintext"))]
 pub(crate) trait HostPeers: Peers {
     /// Does the same as [`Peers::ask`]. Questions on one lane never wait for those on the other.
-    fn ask_on_lane(&self, host: NodeId, lane: kontiki_core::Lane, question: Bytes) -> Asking;
+    fn ask_on_lane(&self, host: NodeId, lane: kontiki_core::Lane, request: Bytes) -> Asking;
 
     /// Returns whether a host's machine answers with another disk.
     fn has_other_disk(&self, host: NodeId) -> bool;

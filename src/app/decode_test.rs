@@ -19,7 +19,7 @@ use crate::error::NotExecuted;
 use crate::peers::wire::ReplicaQuestion;
 
 /// The time that a member has to answer, unless the call timeout is short.
-const PATIENCE: Duration = Duration::from_millis(500);
+const REPLY_TIMEOUT: Duration = Duration::from_millis(500);
 /// The most fields that are remembered. Beyond it, commands are not shown to the members.
 const FIELDS_MAX: usize = 4096;
 
@@ -28,7 +28,7 @@ pub(super) struct DecodeTests {
     /// The number of starts of members, and the fields that were accepted after the last one.
     accepted: RwLock<(u64, BTreeSet<u64>)>,
     /// Held during a decode test, so that concurrent commands of one kind cause only one.
-    turn: tokio::sync::Mutex<()>,
+    running: tokio::sync::Mutex<()>,
 }
 
 impl DecodeTests {
@@ -66,36 +66,36 @@ impl Service {
     }
 
     async fn ask_members(&self, command: &Prepared, starts: u64) -> Result<(), NotExecuted> {
-        let patience = PATIENCE.min(self.link.call_timeout / 8);
-        let turn = timeout(patience, self.decode_tests.turn.lock()).await;
+        let reply_timeout = REPLY_TIMEOUT.min(self.link.call_timeout / 8);
+        let running = timeout(reply_timeout, self.decode_tests.running.lock()).await;
         if self.decode_tests.is_accepted(command, starts) {
             return Ok(());
         }
         let is_sample_accepted = match self.app.sample(command) {
-            Some(sample) => self.show(&sample, patience).await.is_ok(),
+            Some(sample) => self.send_decode_test(&sample, reply_timeout).await.is_ok(),
             None => false,
         };
         if !is_sample_accepted {
-            self.show(command, patience).await?;
+            self.send_decode_test(command, reply_timeout).await?;
         }
         self.decode_tests.accept(command, starts);
-        drop(turn);
+        drop(running);
         Ok(())
     }
 
-    async fn show(&self, command: &Prepared, patience: Duration) -> Result<(), NotExecuted> {
-        let question = ReplicaQuestion::DecodeTest(command.labelled());
-        let mut answers = JoinSet::new();
+    async fn send_decode_test(&self, command: &Prepared, reply_timeout: Duration) -> Result<(), NotExecuted> {
+        let request = ReplicaQuestion::DecodeTest(command.labelled());
+        let mut replies = JoinSet::new();
         for node in self.peers() {
-            let (link, question) = (self.link.clone(), question.clone());
-            answers.spawn(async move {
-                let answer = timeout(patience, link.questions.ask_replica(node, &question)).await;
-                let reason = answer.ok()?.ok().filter(|reason| !reason.is_empty())?;
+            let (link, request) = (self.link.clone(), request.clone());
+            replies.spawn(async move {
+                let reply = timeout(reply_timeout, link.questions.ask_replica(node, &request)).await;
+                let reason = reply.ok()?.ok().filter(|reason| !reason.is_empty())?;
                 Some((node, reason))
             });
         }
-        while let Some(answer) = answers.join_next().await {
-            if let Ok(Some((node, reason))) = answer {
+        while let Some(reply) = replies.join_next().await {
+            if let Ok(Some((node, reason))) = reply {
                 return Err(self.deployment.unreadable(node, String::from_utf8_lossy(&reason)));
             }
         }

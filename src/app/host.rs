@@ -19,11 +19,11 @@ use tokio::sync::Notify;
 use crate::clock::Clock;
 
 /// The longest time that the next change waits for the woken readers.
-const READERS_TURN: Duration = Duration::from_millis(2);
+const READERS_WAIT_MAX: Duration = Duration::from_millis(2);
 
 pub(super) struct TokioHost {
     /// Notified when the overview of the replica may have changed.
-    pub(super) news: Notify,
+    pub(super) overview_changed: Notify,
     /// The size of the keys, which a call reads without waiting for `apply`.
     pub(super) key_bytes: AtomicU64,
     /// [`Replica::is_in_doubt`]. It is set before the responses of a batch are delivered.
@@ -40,7 +40,7 @@ pub(super) struct TokioHost {
 #[derive(Default)]
 struct Readers {
     /// The number of turns that readers were given.
-    turn: u64,
+    round: u64,
     /// The number of readers that wait for the next turn.
     waiting: usize,
     /// The number of readers of the current turn that have not read yet.
@@ -48,12 +48,12 @@ struct Readers {
 }
 
 /// The registration of a reader for the turn after this one.
-pub(super) struct Ticket<'a>(&'a TokioHost, u64);
+pub(super) struct WaitingReader<'a>(&'a TokioHost, u64);
 
 impl TokioHost {
     pub(super) fn new() -> Self {
         Self {
-            news: Notify::new(),
+            overview_changed: Notify::new(),
             key_bytes: AtomicU64::new(0),
             is_in_doubt: AtomicBool::new(false),
             discarded_states: AtomicU64::new(0),
@@ -71,27 +71,27 @@ impl TokioHost {
         view: &View<dyn AnyApp>,
         look: impl FnOnce(&Replica<dyn AnyApp>) -> T,
     ) -> T {
-        self.look_and_keep_turn(view, look).await.0
+        self.look_and_keep_priority(view, look).await.0
     }
 
     /// Works like [`look`](Self::look). Also returns the ticket of the turn in which it has looked, if it had
     /// to wait for one.
-    pub(super) async fn look_and_keep_turn<T>(
+    pub(super) async fn look_and_keep_priority<T>(
         &self,
         view: &View<dyn AnyApp>,
         look: impl FnOnce(&Replica<dyn AnyApp>) -> T,
-    ) -> (T, Option<Ticket<'_>>) {
+    ) -> (T, Option<WaitingReader<'_>>) {
         let mut look = match view.try_look(look) {
             Ok(seen) => return (seen, None),
             Err(look) => look,
         };
-        let mut ticket = None;
+        let mut waiter = None;
         loop {
             let unlocked = self.unlocked.notified();
             // The ticket of the current turn is returned only after the attempt.
-            let current = ticket.replace(self.register());
+            let current = waiter.replace(self.register());
             look = match view.try_look(look) {
-                Ok(seen) => return (seen, current.or(ticket)),
+                Ok(seen) => return (seen, current.or(waiter)),
                 Err(look) => look,
             };
             drop(current);
@@ -100,10 +100,10 @@ impl TokioHost {
     }
 
     /// Makes the next change wait a moment after its end, until the result is dropped.
-    pub(super) fn register(&self) -> Ticket<'_> {
+    pub(super) fn register(&self) -> WaitingReader<'_> {
         let mut readers = self.readers();
         readers.waiting += 1;
-        Ticket(self, readers.turn)
+        WaitingReader(self, readers.round)
     }
 
     /// Returns whether the replica may use the threads that the whole process shares.
@@ -116,10 +116,10 @@ impl TokioHost {
     }
 }
 
-impl Drop for Ticket<'_> {
+impl Drop for WaitingReader<'_> {
     fn drop(&mut self) {
         let mut readers = self.0.readers();
-        match readers.turn - self.1 {
+        match readers.round - self.1 {
             0 => readers.waiting -= 1,
             1 => readers.woken -= 1,
             _ => return,
@@ -133,19 +133,19 @@ impl Drop for Ticket<'_> {
 impl Host for TokioHost {
     fn on_unlock(&self, is_news: bool) {
         if is_news {
-            self.news.notify_one();
+            self.overview_changed.notify_one();
         }
         let mut readers = self.readers();
         if readers.waiting == 0 {
             return;
         }
-        *readers = Readers { turn: readers.turn + 1, waiting: 0, woken: readers.waiting };
+        *readers = Readers { round: readers.round + 1, waiting: 0, woken: readers.waiting };
         drop(readers);
         self.unlocked.notify_waiters();
         if tokio::task::try_id().is_some() {
             return; // The readers may need this thread, and the engine leaves them time anyway.
         }
-        drop(self.have_read.wait_timeout_while(self.readers(), READERS_TURN, |it| it.woken > 0));
+        drop(self.have_read.wait_timeout_while(self.readers(), READERS_WAIT_MAX, |it| it.woken > 0));
     }
 
     fn note_key_bytes(&self, bytes: u64) {

@@ -5,9 +5,9 @@
 //! and a restart proposes nothing: the replica is compared with its group before its first call. The futures
 //! that an idle replica does not await are boxed for the same reason.
 
+mod checkpoint;
 mod poison;
 mod repair;
-mod saving;
 mod source;
 
 use std::io;
@@ -36,7 +36,7 @@ use source::Source;
 /// The pause after a proposal has failed.
 const RETRY_AFTER: Duration = Duration::from_millis(50);
 /// The time for which a node waits for the reports of others, besides the time for their digests.
-const PATIENCE: Duration = Duration::from_secs(2);
+const REPORT_TIMEOUT: Duration = Duration::from_secs(2);
 /// The longest pause between the snapshots that the maintenance task asks for. It doubles with each one.
 const SNAPSHOT_PAUSE_MAX: Duration = Duration::from_secs(60);
 
@@ -59,7 +59,7 @@ impl Service {
     /// Performs all duties until the node stops.
     pub(super) async fn maintain(self: Arc<Self>) {
         let source = Arc::new(Source::default());
-        let answer = self.answerer(&source);
+        let answer = self.rpc_handler(&source);
         self.link.questions.answer_for_replica(&answer);
         let duties = async {
             if let Deployment::Node(_) = self.deployment {
@@ -84,7 +84,7 @@ impl Service {
         };
         tokio::select! {
             biased;
-            _ = async { tokio::join!(self.follow(), source.expire(), duties) } => {}
+            _ = async { tokio::join!(self.publish_changes(), source.expire(), duties) } => {}
             _ = self.link.stopped() => {}
         }
     }
@@ -111,14 +111,14 @@ impl Service {
     }
 
     /// Returns the function that answers the questions of other replicas.
-    fn answerer(self: &Arc<Self>, source: &Arc<Source>) -> Arc<AnswerFn> {
+    fn rpc_handler(self: &Arc<Self>, source: &Arc<Source>) -> Arc<AnswerFn> {
         let service = Arc::clone(self);
         let source = Arc::clone(source);
-        Arc::new(move |from, question: Bytes| {
+        Arc::new(move |from, request: Bytes| {
             let service = Arc::clone(&service);
             let source = Arc::clone(&source);
             Box::pin(async move {
-                match ReplicaQuestion::decode(question) {
+                match ReplicaQuestion::decode(request) {
                     Some(ReplicaQuestion::DecodeTest(command)) => {
                         service.answer_decode_test(&command)
                     }
@@ -144,7 +144,7 @@ impl Service {
             join,
             self.session.keep_time(),
             self.report(),
-            self.call_for_checks(),
+            self.propose_checks(),
             self.convert(),
             self.decide_panics(),
             self.decide_skips(),
@@ -207,13 +207,13 @@ impl Service {
     }
 
     /// Publishes every change of the replica, and lets a thread work on the copies of its state.
-    async fn follow(&self) {
+    async fn publish_changes(&self) {
         loop {
             Box::pin(self.publish()).await;
             if self.facts.borrow().has_background_work {
                 Box::pin(self.work_in_background()).await;
             } else {
-                self.host.news.notified().await;
+                self.host.overview_changed.notified().await;
             }
         }
     }
@@ -221,7 +221,7 @@ impl Service {
     async fn work_in_background(&self) {
         let publishing = async {
             loop {
-                self.host.news.notified().await;
+                self.host.overview_changed.notified().await;
                 self.publish().await;
             }
         };
@@ -329,7 +329,7 @@ impl Service {
             self.wait(|it| it.is_replay_verified).await;
             // Members of an unconverted group may not report. Others may be slow, or unable to.
             let confirmed = self.wait(|it| it.confirmed > caught_up || it.phase != Phase::Founded);
-            let _ = timeout(PATIENCE + 3 * self.digest_time(), confirmed).await;
+            let _ = timeout(REPORT_TIMEOUT + 3 * self.digest_time(), confirmed).await;
             self.facts.send_modify(|facts| facts.has_joined = true);
         };
         tokio::join!(announce, admit);
@@ -353,7 +353,7 @@ impl Service {
     }
 
     /// Proposes a check now and then, while commands are executed and this node leads.
-    async fn call_for_checks(&self) {
+    async fn propose_checks(&self) {
         let mut earliest = Instant::now();
         loop {
             self.wait_as_leader(|it| it.needs_check).await;

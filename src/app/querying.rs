@@ -63,7 +63,7 @@ pub(crate) enum Queried {
 }
 
 /// A query on this replica.
-struct Run {
+struct OpenQuery {
     /// The position among the queries of the app.
     query: usize,
     argument: Bytes,
@@ -72,7 +72,7 @@ struct Run {
 }
 
 /// The result of a query's job.
-enum Trial {
+enum JobResult {
     Ended(Queried),
     NoAnswerAt(Index),
     /// The state is being changed, or is in doubt.
@@ -100,9 +100,9 @@ impl Service {
         let mut applied = *self.link.applied.borrow();
         let mut leadership = self.link.leadership();
         let before = leadership.current();
-        let mut run = Run { query, argument: call.argument.clone(), seen: None };
-        let patience = call.patience.min(self.link.call_timeout);
-        if let Some(end) = self.ask(&mut run, call.consistency, Instant::now() + patience).await? {
+        let mut open = OpenQuery { query, argument: call.argument.clone(), seen: None };
+        let max_wait = call.patience.min(self.link.call_timeout);
+        if let Some(end) = self.ask(&mut open, call.consistency, Instant::now() + max_wait).await? {
             return Ok(end);
         }
         let until = Instant::now() + WAIT_MAX;
@@ -114,7 +114,7 @@ impl Service {
             };
             let Some(permit) = changed else { return Ok(Queried::Waiting) };
             applied = permit.index;
-            match self.ask(&mut run, Consistency::Stale { at_least: applied }, until).await {
+            match self.ask(&mut open, Consistency::Stale { at_least: applied }, until).await {
                 Ok(Some(end)) => return Ok(end),
                 Ok(None) => {}
                 Err(_) => return Ok(Queried::Waiting),
@@ -126,7 +126,7 @@ impl Service {
     /// because another replica would only repeat the work. `None` if the state has no answer yet.
     async fn ask(
         &self,
-        run: &mut Run,
+        open: &mut OpenQuery,
         consistency: Consistency,
         deadline: Instant,
     ) -> Result<Option<Queried>, ReadError> {
@@ -138,40 +138,40 @@ impl Service {
             let preparing = async {
                 let slot = Arc::clone(&self.queries).acquire_owned().await;
                 // Keeps a busy state machine from locking the state again before the thread does.
-                let mut ticket = self.host.register();
+                let mut waiter = self.host.register();
                 let changed_at = self.look_at_sound(decided, deadline, Replica::changed_at).await?;
                 // All groups share the threads, so a query waits for its state without one, and for a
                 // thread without holding up its commands.
                 let thread = match self.link.locking.reserve().now_or_never() {
                     Some(thread) => thread,
                     None => {
-                        drop(ticket);
+                        drop(waiter);
                         let thread = self.link.locking.reserve().await;
-                        ticket = self.host.register();
+                        waiter = self.host.register();
                         thread
                     }
                 };
-                Ok::<_, ReadError>((slot, thread, ticket, changed_at))
+                Ok::<_, ReadError>((slot, thread, waiter, changed_at))
             };
-            let (slot, thread, _ticket, changed_at) =
+            let (slot, thread, _waiter, changed_at) =
                 timeout_at(deadline, preparing).await.map_err(late)??;
-            if run.seen == Some(changed_at) {
+            if open.seen == Some(changed_at) {
                 return Ok(None);
             }
             let view = self.view.clone();
-            let Run { query, ref argument, .. } = *run;
+            let OpenQuery { query, ref argument, .. } = *open;
             let argument = argument.clone();
             let app = self.app;
             let job = move || (try_query(app, &view, query, &argument, permit, decided), slot);
             match thread.run(job).await.map_err(|_| ReadError::Stopped)?.0 {
-                Trial::Ended(end) => return Ok(Some(end)),
-                Trial::NoAnswerAt(changed_at) => {
-                    run.seen = Some(changed_at);
+                JobResult::Ended(end) => return Ok(Some(end)),
+                JobResult::NoAnswerAt(changed_at) => {
+                    open.seen = Some(changed_at);
                     return Ok(None);
                 }
-                Trial::Unready if Instant::now() >= deadline => return Err(ReadError::TimedOut),
-                Trial::Unready => {}
-                Trial::LeaseExpired => {
+                JobResult::Unready if Instant::now() >= deadline => return Err(ReadError::TimedOut),
+                JobResult::Unready => {}
+                JobResult::LeaseExpired => {
                     let confirming = self.admit_read(Consistency::Linearizable);
                     admission = timeout_at(deadline, confirming).await.map_err(late)??;
                 }
@@ -188,21 +188,21 @@ fn try_query(
     argument: &[u8],
     permit: ReadPermit,
     decided: Index,
-) -> Trial {
-    let run = |replica: &Replica<dyn AnyApp>| {
+) -> JobResult {
+    let attempt = |replica: &Replica<dyn AnyApp>| {
         // The state cannot change while it is locked, so a lease need not outlast the query.
         if !permit.still_valid() {
-            return Trial::LeaseExpired;
+            return JobResult::LeaseExpired;
         }
         if !is_sound(replica, decided) {
-            return Trial::Unready;
+            return JobResult::Unready;
         }
         match replica.guarded(|replica| app.answer(query, replica.state(), argument)) {
-            Ok(Ok(Some(answer))) => Trial::Ended(Queried::Answered(answer.into())),
-            Ok(Ok(None)) => Trial::NoAnswerAt(replica.changed_at()),
-            Ok(Err(reason)) => Trial::Ended(Queried::Refused(reason.to_string())),
-            Err(_) => Trial::Unready, // The tables have failed, which the next look reports.
+            Ok(Ok(Some(answer))) => JobResult::Ended(Queried::Answered(answer.into())),
+            Ok(Ok(None)) => JobResult::NoAnswerAt(replica.changed_at()),
+            Ok(Err(reason)) => JobResult::Ended(Queried::Refused(reason.to_string())),
+            Err(_) => JobResult::Unready, // The tables have failed, which the next look reports.
         }
     };
-    view.try_look(run).unwrap_or(Trial::Unready)
+    view.try_look(attempt).unwrap_or(JobResult::Unready)
 }

@@ -11,7 +11,7 @@ use kontiki_driver::{App, ReadKind};
 use tokio::time::{Instant, sleep, timeout_at};
 
 use super::Node;
-use super::host::Ticket;
+use super::host::WaitingReader;
 use super::service::Service;
 use crate::engine::reads::{Consistency, ReadPermit};
 use crate::error::{NotExecuted, ReadError};
@@ -198,7 +198,7 @@ impl Service {
         read: impl FnOnce(&Replica<dyn AnyApp>) -> T,
     ) -> Result<T, ReadError> {
         let mut read = Some(read);
-        let mut ticket = None;
+        let mut waiter = None;
         loop {
             let attempt = |replica: &Replica<dyn AnyApp>| {
                 read.take_if(|_| is_sound(replica, decided)).map(|read| replica.guarded(read))
@@ -207,11 +207,11 @@ impl Service {
             match self.view.try_look(attempt).ok().flatten() {
                 Some(Ok(seen)) => return Ok(seen),
                 Some(Err(_)) => break,
-                None => drop(ticket),
+                None => drop(waiter),
             }
-            ticket = self.wait_until_sound(decided, deadline).await?;
+            waiter = self.wait_until_sound(decided, deadline).await?;
         }
-        drop(ticket);
+        drop(waiter);
         Err(self.on_tables_failed(deadline).await)
     }
 
@@ -221,7 +221,7 @@ impl Service {
         &self,
         decided: Index,
         deadline: Instant,
-    ) -> SyncBoxed<'_, Result<Option<Ticket<'_>>, ReadError>> {
+    ) -> SyncBoxed<'_, Result<Option<WaitingReader<'_>>, ReadError>> {
         let attempts = async move {
             loop {
                 let mut facts = None;
@@ -235,11 +235,11 @@ impl Service {
                         None
                     }
                 };
-                let (result, ticket) = self.host.look_and_keep_turn(&self.view, attempt).await;
+                let (result, waiter) = self.host.look_and_keep_priority(&self.view, attempt).await;
                 if let Some(result) = result {
-                    return result.map(|()| ticket);
+                    return result.map(|()| waiter);
                 }
-                drop(ticket);
+                drop(waiter);
                 let mut facts = facts.expect("set unless there is a result");
                 tokio::select! {
                     biased;
@@ -254,7 +254,7 @@ impl Service {
 
     /// Waits until the failure has stopped the replica.
     fn on_tables_failed(&self, deadline: Instant) -> SyncBoxed<'_, ReadError> {
-        self.host.news.notify_one();
+        self.host.overview_changed.notify_one();
         Box::pin(async move {
             drop(timeout_at(deadline, self.link.stopped()).await);
             self.link.explain(ReadError::Stopped)

@@ -33,9 +33,9 @@ impl RootRegistry {
     pub(crate) async fn wait_for_format(&self, deadline: Instant) {
         let root = &self.0;
         let known = root.until(Facts::format_for_calls);
-        let patience = root.link.election_timeout.min((deadline - Instant::now()) / 2);
+        let max_wait = root.link.election_timeout.min((deadline - Instant::now()) / 2);
         // Ignore the error: the format of its log counts then.
-        _ = timeout(patience, known).await;
+        _ = timeout(max_wait, known).await;
     }
 
     /// Returns the number of starts of hosts that the root has seen.

@@ -32,9 +32,9 @@ impl Service {
         let mut rejectable = self.still_undecided(commands);
         rejectable.truncate(PROMISES_MAX);
         let peers = if rejectable.is_empty() { Vec::new() } else { self.peers() };
-        let question = ReplicaQuestion::MayReject(rejectable.clone());
+        let request = ReplicaQuestion::MayReject(rejectable.clone());
         let limit = self.reply_timeout();
-        let ask = |peer| timeout(limit, self.link.questions.ask_replica(peer, &question));
+        let ask = |peer| timeout(limit, self.link.questions.ask_replica(peer, &request));
         let answers = join_all(peers.iter().copied().map(ask)).await.into_iter();
         let replies =
             Vec::from_iter(answers.filter_map(|answer| RejectReply::decode(&answer.ok()?.ok()?)));

@@ -11,7 +11,7 @@ use tokio::task::JoinError;
 #[derive(Clone)]
 pub(crate) struct Blocking {
     platform: Platform,
-    places: Arc<Semaphore>,
+    permits: Arc<Semaphore>,
 }
 
 /// The right to run one job.
@@ -22,12 +22,12 @@ pub(crate) struct Reservation {
 
 impl Blocking {
     pub(crate) fn new(jobs_max: usize) -> Self {
-        Self { platform: Platform::current(), places: Arc::new(Semaphore::new(jobs_max)) }
+        Self { platform: Platform::current(), permits: Arc::new(Semaphore::new(jobs_max)) }
     }
 
     /// Waits until a further job may run.
     pub(crate) async fn reserve(&self) -> Reservation {
-        let permit = Arc::clone(&self.places).acquire_owned().await.expect("it is never closed");
+        let permit = Arc::clone(&self.permits).acquire_owned().await.expect("it is never closed");
         Reservation { platform: self.platform.clone(), permit }
     }
 

@@ -32,11 +32,11 @@ pub(crate) enum Completion<A> {
     SnapshotSent(Outgoing, Sent),
     /// The disk has reached its reserve during a transfer.
     DiskRunsLow,
-    Answer {
+    ReportReply {
         round: u64,
         report: PeerReport,
     },
-    Question(IncomingReport),
+    ReportRequest(IncomingReport),
     /// An event of the transport for a group of a host.
     Notice(Notice),
     /// The log of the host exceeds its budget, and this group is one of the largest.

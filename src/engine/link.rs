@@ -39,7 +39,7 @@ pub(crate) struct Link<R>(Arc<Shared<R>>);
 pub(crate) struct Shared<R> {
     pub(crate) requests: Arc<Mailbox<Request<R>>>,
     /// A permit for each request that may still wait for the engine, which returns it.
-    pub(crate) room: Arc<Semaphore>,
+    pub(crate) request_permits: Arc<Semaphore>,
     pub(crate) blocking: Blocking,
     /// Runs queries, and other jobs that lock a state and may therefore wait for a query.
     pub(crate) locking: Blocking,
@@ -337,7 +337,7 @@ impl<R: Send + 'static> Link<R> {
 
     /// Waits for room, and sends a request. Returns false if the node has stopped.
     pub(crate) async fn send(&self, request: Request<R>) -> bool {
-        self.room.acquire().await.is_ok_and(|place| send(&self.requests, place, request))
+        self.request_permits.acquire().await.is_ok_and(|permit| send(&self.requests, permit, request))
     }
 
     /// Returns when a call that begins now ends at the latest.
@@ -360,7 +360,7 @@ impl<R: Send + 'static> Link<R> {
         request: impl FnOnce(oneshot::Sender<T>) -> Request<R>,
         deadline: Instant,
     ) -> Result<oneshot::Receiver<T>, NoAnswer> {
-        submit(&self.requests, &self.room, request, deadline).await
+        submit(&self.requests, &self.request_permits, request, deadline).await
     }
 
     pub(crate) async fn request_shutdown(&self) {
@@ -453,16 +453,16 @@ pub(crate) fn deadline(call_timeout: Duration) -> Instant {
 /// Sends a request to the driver.
 async fn submit<R, T>(
     requests: &Mailbox<Request<R>>,
-    room: &Semaphore,
+    request_permits: &Semaphore,
     request: impl FnOnce(oneshot::Sender<T>) -> Request<R>,
     deadline: Instant,
 ) -> Result<oneshot::Receiver<T>, NoAnswer> {
     let (answer, answered) = oneshot::channel();
-    let place = match room.try_acquire() {
-        Ok(place) => Ok(place),
-        Err(_) => timeout_at(deadline, room.acquire()).await.map_err(|_| NoAnswer::NotSent)?,
+    let permit = match request_permits.try_acquire() {
+        Ok(permit) => Ok(permit),
+        Err(_) => timeout_at(deadline, request_permits.acquire()).await.map_err(|_| NoAnswer::NotSent)?,
     };
-    if !place.is_ok_and(|place| send(requests, place, request(answer))) {
+    if !permit.is_ok_and(|permit| send(requests, permit, request(answer))) {
         return Err(NoAnswer::Stopped);
     }
     Ok(answered)
@@ -480,12 +480,12 @@ pub(super) async fn answer_of<T>(
 
 fn send<R>(
     requests: &Mailbox<Request<R>>,
-    place: SemaphorePermit<'_>,
+    permit: SemaphorePermit<'_>,
     request: Request<R>,
 ) -> bool {
     let is_sent = requests.send(request);
     if is_sent {
-        place.forget();
+        permit.forget();
     }
     is_sent
 }
@@ -515,17 +515,17 @@ mod tests {
 
     #[tokio::test]
     async fn distinguishes_requests_that_were_not_sent() {
-        let (requests, room) =
+        let (requests, request_permits) =
             (Mailbox::<Request<()>>::new(&Arc::default(), None), Semaphore::new(1));
         let read = |answer| Request::Read(ReadKind::Confirmed, answer);
         let now = Instant::now();
-        let ask = async || answer_of(submit(&requests, &room, read, now).await?, now).await;
+        let ask = async || answer_of(submit(&requests, &request_permits, read, now).await?, now).await;
         assert_eq!(ask().await.err(), Some(NoAnswer::TimedOut));
         assert_eq!(ask().await.err(), Some(NoAnswer::NotSent));
         assert_eq!(requests.close().len(), 1, "one was sent");
-        room.add_permits(1);
+        request_permits.add_permits(1);
         assert_eq!(ask().await.err(), Some(NoAnswer::Stopped));
-        assert_eq!(room.available_permits(), 1);
+        assert_eq!(request_permits.available_permits(), 1);
     }
 
     #[test]

@@ -107,8 +107,8 @@ impl<S: LogStore, A: Send + 'static> Log for Writer<S, A> {
     fn flush(&self) -> Box<dyn FnOnce() + Send> {
         let jobs = mem::take(&mut *lock(&self.jobs));
         // Taken, so that a log that fails or panics is not closed as if it were intact.
-        let mut place = lock(&self.store);
-        let Some(mut store) = place.take() else { return Box::new(|| ()) };
+        let mut guard = lock(&self.store);
+        let Some(mut store) = guard.take() else { return Box::new(|| ()) };
         let (mut writes, mut groups, mut knowledge, mut tell_groups) = (vec![], vec![], None, None);
         let mut presence = Ok(());
         for job in jobs {
@@ -135,7 +135,7 @@ impl<S: LogStore, A: Send + 'static> Log for Writer<S, A> {
             self.root.send(Completion::StorageFailed(error.to_string()));
             return Box::new(|| ());
         }
-        *place = Some(store);
+        *guard = Some(store);
         let root = Arc::clone(&self.root);
         Box::new(move || {
             if let Some(newest) = writes.last() {

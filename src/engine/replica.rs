@@ -160,7 +160,7 @@ impl<R: Send + 'static> Replica<R> {
         }
         self.count_committed();
         let requests = mem::take(&mut self.taken_requests);
-        self.facilities.room.add_permits(requests.len());
+        self.facilities.request_permits.add_permits(requests.len());
         self.request(now, requests);
         if self.driver.deadline(now).is_some_and(|due| due <= now) {
             self.driver.handle(now, Input::Timer, &mut self.work);
@@ -175,7 +175,7 @@ impl<R: Send + 'static> Replica<R> {
         self.views.is_removed.send_replace(*reason == StopReason::Removed);
         let mut requests = mem::take(&mut self.taken_requests);
         requests.extend(self.requests.close());
-        self.facilities.room.add_permits(requests.len());
+        self.facilities.request_permits.add_permits(requests.len());
         requests.into_iter().for_each(|request| self.reject(request, RequestResult::Stopped));
         let now = self.now();
         self.proposals.on_left();
@@ -244,7 +244,7 @@ impl<R: Send + 'static> Replica<R> {
 impl<R> Drop for Replica<R> {
     fn drop(&mut self) {
         self.worker.is_stopping.store(true, Ordering::Relaxed);
-        self.facilities.room.add_permits(self.taken_requests.len() + self.requests.close().len());
+        self.facilities.request_permits.add_permits(self.taken_requests.len() + self.requests.close().len());
         self.worker.completions.close();
         let mut status = lock(&self.views.status);
         status.leadership =

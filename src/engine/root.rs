@@ -78,22 +78,22 @@ impl<R: Send + 'static> Engine<R> {
             }
             self.writes.send(Job::Remember(knowledge));
         }
-        if let Some(questions) = root.driver.take_questions() {
-            self.ask(questions);
+        if let Some(requests) = root.driver.take_questions() {
+            self.exchange_reports(requests);
         }
         self.root.dispatch();
     }
 
     /// Sends this node's report, which protects the group from a disk that went back in time.
     /// Failures are ignored, because the driver asks again.
-    fn ask(&self, Questions { to, report, round, .. }: Questions) {
-        let patience = self.root.config().raft.election_timeout;
+    fn exchange_reports(&self, Questions { to, report, round, .. }: Questions) {
+        let max_wait = self.root.config().raft.election_timeout;
         for peer in to {
-            let asking = timeout(patience, ask_for_report(&*self.root.transport, peer, &report));
+            let asking = timeout(max_wait, ask_for_report(&*self.root.transport, peer, &report));
             let completions = Arc::clone(self.root.completions());
             kontiki_platform::spawn(async move {
                 if let Ok(Some(report)) = asking.await {
-                    completions.send(Completion::Answer { round, report });
+                    completions.send(Completion::ReportReply { round, report });
                 }
             });
         }

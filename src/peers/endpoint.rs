@@ -225,11 +225,11 @@ impl AdmittedPeer {
     ///
     /// # Errors
     /// Fails if the peer is no longer admitted, or the node does not run yet.
-    pub async fn answer(&self, question: Bytes) -> Result<Bytes, PeerRefused> {
+    pub async fn answer(&self, request: Bytes) -> Result<Bytes, PeerRefused> {
         self.endpoint.check(&self.greeting)?;
         let starting = || PeerRefused(format!("node {:#} is starting; retry", self.endpoint.id()));
         let answerer = self.endpoint.0.answerer.get().ok_or_else(starting)?;
-        Ok(answerer.answer(self.id(), question).await)
+        Ok(answerer.answer(self.id(), request).await)
     }
 
     fn misrouted(&self, from: NodeId, to: NodeId) -> PeerRefused {

@@ -203,9 +203,9 @@ fn refuse(reason: String) -> Result<(), Rejection> {
     Err(Rejection { reason, stop: None })
 }
 
-fn lost_disk(member: NodeId, witness: NodeId) -> String {
+fn lost_disk(member: NodeId, reporter: NodeId) -> String {
     format!(
-        "node {witness:#} knows member {member:#} with another disk; put its log back, or remove the \
+        "node {reporter:#} knows member {member:#} with another disk; put its log back, or remove the \
          member and add a node with a new id"
     )
 }

@@ -67,22 +67,22 @@ impl Peers for kontiki_grpc::GrpcTransport {
         Self::cancel_snapshots(self);
     }
 
-    fn ask(&self, peer: NodeId, question: Bytes) -> Asking {
-        ask(self, peer, Lane::Control, question)
+    fn ask(&self, peer: NodeId, request: Bytes) -> Asking {
+        ask(self, peer, Lane::Control, request)
     }
 
     fn answer_with(&self, answerer: Answerer) {
-        Self::answer_with(self, move |from, question| {
+        Self::answer_with(self, move |from, request| {
             let answerer = answerer.clone();
-            async move { answerer.answer(from, question).await }
+            async move { answerer.answer(from, request).await }
         });
     }
 }
 
 #[cfg(feature = "wal")]
 impl super::HostPeers for kontiki_grpc::GrpcTransport {
-    fn ask_on_lane(&self, host: NodeId, lane: Lane, question: Bytes) -> Asking {
-        ask(self, host, lane, question)
+    fn ask_on_lane(&self, host: NodeId, lane: Lane, request: Bytes) -> Asking {
+        ask(self, host, lane, request)
     }
 
     fn has_other_disk(&self, host: NodeId) -> bool {
@@ -102,9 +102,9 @@ fn ask(
     transport: &kontiki_grpc::GrpcTransport,
     peer: NodeId,
     lane: Lane,
-    question: Bytes,
+    request: Bytes,
 ) -> Asking {
-    let asking = transport.ask_on_lane(peer, lane, question);
+    let asking = transport.ask_on_lane(peer, lane, request);
     Box::pin(async move {
         asking.await.map_err(|error| match error {
             QuestionError::Unsupported => AskError::Unsupported(peer),

@@ -64,8 +64,8 @@ impl Peers for OwnTransport {
         self.peers.cancel_snapshots();
     }
 
-    fn ask(&self, peer: NodeId, question: Bytes) -> Asking {
-        let asking = self.peers.ask(peer, question);
+    fn ask(&self, peer: NodeId, request: Bytes) -> Asking {
+        let asking = self.peers.ask(peer, request);
         let warning = Arc::clone(&self.warning);
         Box::pin(async move {
             let answer = asking.await;

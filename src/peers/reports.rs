@@ -32,8 +32,8 @@ impl ReportReceiver {
         Self { deliver: Box::new(deliver), permits: Arc::new(Semaphore::new(WAITING_MAX.get())) }
     }
 
-    pub(super) async fn answer(&self, from: NodeId, question: &[u8]) -> Option<Bytes> {
-        let report = decode(from, question)?;
+    pub(super) async fn answer(&self, from: NodeId, request: &[u8]) -> Option<Bytes> {
+        let report = decode(from, request)?;
         let _permit = Arc::clone(&self.permits).try_acquire_owned().ok()?;
         let (answer, answered) = oneshot::channel();
         (self.deliver)(IncomingReport { report, answer, _permit });

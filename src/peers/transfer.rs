@@ -96,8 +96,8 @@ impl Sequence {
     /// side has given up. The caller must still check the offset.
     pub(crate) fn turn_of(&self, offset: u64) -> impl Future<Output = ()> + use<> {
         let mut next = self.0.subscribe();
-        let patience = Window::patience_after(Window::CHUNK_BYTES_MAX);
-        async move { _ = timeout(patience, next.wait_for(|next| *next >= offset)).await }
+        let max_wait = Window::patience_after(Window::CHUNK_BYTES_MAX);
+        async move { _ = timeout(max_wait, next.wait_for(|next| *next >= offset)).await }
     }
 
     pub(crate) fn offset(&self) -> u64 {

@@ -5,7 +5,7 @@ use kontiki_core::{Index, NodeId};
 use kontiki_driver::protocol::{Control, Skip, SkipVote};
 use tokio::time::{sleep, timeout};
 
-use super::{PATIENCE, RETRY_AFTER};
+use super::{REPORT_TIMEOUT, RETRY_AFTER};
 use crate::app::service::{Facts, Service};
 
 impl Service {
@@ -36,7 +36,7 @@ impl Service {
         let decided = self.wait(|overview| {
             overview.undecided.first().is_none_or(|first| Some(first) > commands.last())
         });
-        let _ = timeout(PATIENCE.min(self.link.call_timeout / 3) + 3 * self.digest_time(), decided)
+        let _ = timeout(REPORT_TIMEOUT.min(self.link.call_timeout / 3) + 3 * self.digest_time(), decided)
             .await;
     }
 
@@ -51,7 +51,7 @@ impl Service {
             }
             // The removal of a member changes no fact of the replica.
             let changed = self.until(|facts| (facts.open_skips != skips).then_some(()));
-            let _ = timeout(PATIENCE, changed).await;
+            let _ = timeout(REPORT_TIMEOUT, changed).await;
         }
     }
 

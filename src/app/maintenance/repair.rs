@@ -214,7 +214,7 @@ impl Chunks for Fetch<'_> {
     async fn ask(&mut self, offset: u64, len: usize) -> Result<Option<Asked<Self>>, End> {
         let Self { protocol, peer, .. } = *self;
         let bytes = len as u32;
-        let (question, sizes) = match protocol {
+        let (request, sizes) = match protocol {
             Protocol::Parts => (ReplicaQuestion::FetchPart(self.received), 1..=QUESTION_BYTES_MAX),
             Protocol::Chunks => (ReplicaQuestion::FetchChunk { offset, bytes }, len..=len),
             Protocol::CheckedChunks => {
@@ -224,7 +224,7 @@ impl Chunks for Fetch<'_> {
         let link = self.service.link.clone();
         let bytes = *sizes.end();
         let answer = Box::pin(async move {
-            let answer = link.questions.ask_replica_without_timeout(peer, &question).await;
+            let answer = link.questions.ask_replica_without_timeout(peer, &request).await;
             let chunk = match granted(answer?) {
                 Ok(chunk) if protocol == Protocol::CheckedChunks => verified(chunk)?,
                 Ok(chunk) => chunk,

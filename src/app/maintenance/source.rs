@@ -82,12 +82,12 @@ impl Source {
         &self,
         service: &Service,
         from: NodeId,
-        question: Option<ReplicaQuestion>,
+        request: Option<ReplicaQuestion>,
     ) -> Bytes {
         let end_below = |bytes, chunk: &Vec<u8>| {
             drop(lock(&self.transfer).take_if(|it| it.to == from && chunk.len() < bytes));
         };
-        let answer = match question {
+        let answer = match request {
             Some(ReplicaQuestion::BeginFetch(index)) => self.begin(service, from, index).await,
             Some(ReplicaQuestion::FetchChunk { offset, bytes }) => {
                 let bytes = Window::CHUNK_BYTES_MAX.min(bytes as usize);

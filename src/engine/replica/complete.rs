@@ -19,13 +19,13 @@ impl<R: Send + 'static> Replica<R> {
         let input = match done {
             Completion::Persisted(ticket) => Input::Persisted(ticket),
             Completion::Loaded { peer, entries } => Input::Loaded { peer, entries },
-            Completion::Question(IncomingReport { report, answer, .. }) => {
+            Completion::ReportRequest(IncomingReport { report, answer, .. }) => {
                 // Ignore the error: the peer has cancelled its question.
                 let _ = answer.send(self.driver.answer(now, &report, &mut self.work));
                 return None;
             }
-            Completion::Answer { round, report } => {
-                self.on_answer(now, round, &report);
+            Completion::ReportReply { round, report } => {
+                self.on_report_reply(now, round, &report);
                 return None;
             }
             Completion::Task(Ok(done)) => return self.on_done(now, done),
@@ -68,7 +68,7 @@ impl<R: Send + 'static> Replica<R> {
                 return None;
             }
             Completion::DiskRunsLow => {
-                self.give_way(now);
+                self.abort_transfers(now);
                 return None;
             }
             Completion::StorageFailed(reason) => {
@@ -121,7 +121,7 @@ impl<R: Send + 'static> Replica<R> {
         reason
     }
 
-    fn on_answer(&mut self, now: Instant, round: u64, report: &PeerReport) {
+    fn on_report_reply(&mut self, now: Instant, round: u64, report: &PeerReport) {
         let has_waited = self.driver.raft().awaited_voters().is_some();
         self.driver.on_answer(now, round, report, &mut self.work);
         if has_waited && self.driver.raft().awaited_voters().is_none() {

@@ -65,14 +65,14 @@ impl<R: Send + 'static> Replica<R> {
 
     fn open_newest(&mut self, store: Arc<dyn SnapshotStore>, peer: NodeId, term: Term) {
         let transfer = self.transfers.begin(peer, self.driver.snapshot_file());
-        self.open_in_place(Outgoing { transfer, peer, term }, move || {
+        self.open_with_slot(Outgoing { transfer, peer, term }, move || {
             let newest = store.newest().map_err(|error| error.to_string())?;
             newest.map(Opened::File).ok_or_else(|| "no snapshot exists".into())
         });
     }
 
     /// Waits for a slot among the transfers before it calls `open`, so that waiting takes no descriptor.
-    pub(super) fn open_in_place(
+    pub(super) fn open_with_slot(
         &self,
         outgoing: Outgoing,
         open: impl FnOnce() -> Result<Opened, String> + Send + 'static,

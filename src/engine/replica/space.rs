@@ -43,7 +43,7 @@ impl<R: Send + 'static> Replica<R> {
         self.space_watch.take_if(|_| !self.driver.raft().keeps_log_for_peers());
     }
 
-    pub(super) fn give_way(&mut self, now: Instant) {
+    pub(super) fn abort_transfers(&mut self, now: Instant) {
         tracing::warn!(
             "the disk is nearly full, so transfers begin again; make room, or write less"
         );

@@ -65,7 +65,7 @@ pub(crate) struct Facilities {
     pub(super) building: Blocking,
     /// The slots for sending snapshots. The root needs none.
     pub(super) slots: Option<Slots>,
-    pub(super) room: Arc<Semaphore>,
+    pub(super) request_permits: Arc<Semaphore>,
     pub(crate) budget: Arc<Semaphore>,
     fetching: Arc<Semaphore>,
     checks: Pacer,
@@ -127,7 +127,7 @@ impl Facilities {
             building: Blocking::new(BUILDING_MAX),
             slots,
             stall_warning_at: Mutex::default(),
-            room: permits(REQUESTS_MAX.get()),
+            request_permits: permits(REQUESTS_MAX.get()),
             budget: permits(config.proposing_bytes_max),
             fetching: permits(FETCHING_MAX),
             checks: Pacer::new(CHECK_SPACING, CHECK_DELAY_MAX),
@@ -179,7 +179,7 @@ impl<R: Send + 'static> Replica<R> {
         let status = Arc::new(Mutex::new(Status::of(raft, &Transfers::default())));
         let queue = Arc::clone(&completions);
         let reports =
-            ReportReceiver::new(move |report| _ = queue.send(Completion::Question(report)));
+            ReportReceiver::new(move |report| _ = queue.send(Completion::ReportRequest(report)));
         let leader = LeadershipWatch(leadership_seen.clone());
         let commits = CommitTimer::new(raft.last().index);
         let (_alive, jobs_ended) = oneshot::channel();
@@ -194,7 +194,7 @@ impl<R: Send + 'static> Replica<R> {
         let weak = Arc::downgrade(&worker);
         let link = Link::new(Shared {
             requests: Arc::clone(&requests),
-            room: Arc::clone(&facilities.room),
+            request_permits: Arc::clone(&facilities.request_permits),
             budget: Arc::clone(&facilities.budget),
             budget_bytes: config.proposing_bytes_max,
             callers: config.callers,

@@ -28,7 +28,7 @@ impl<R: Send + 'static> Replica<R> {
             return;
         }
         let worker = Arc::downgrade(&self.worker);
-        self.open_in_place(Outgoing { transfer, peer, term }, move || {
+        self.open_with_slot(Outgoing { transfer, peer, term }, move || {
             let worker = worker.upgrade().ok_or("the replica has stopped")?;
             let captured =
                 panic::catch_unwind(AssertUnwindSafe(|| worker.capture().and_then(read_ahead)));

@@ -27,7 +27,7 @@ impl Service {
             let reason = tokio::select! {
                 biased;
                 reason = service.link.stopped() => reason,
-                () = service.report_savings() => return,
+                () = service.report_checkpoints() => return,
             };
             if reason == StopReason::Removed {
                 drop(service.blocking(|view| view.change(Replica::release_rows)).await);
@@ -35,14 +35,14 @@ impl Service {
         });
     }
 
-    async fn report_savings(&self) {
+    async fn report_checkpoints(&self) {
         let mut reported = None;
         loop {
-            let news = |Facts { overview, .. }: &Facts| {
+            let unreported = |Facts { overview, .. }: &Facts| {
                 let saved = overview.failure.clone().map(Err).or(overview.durable.map(Ok));
                 saved.filter(|it| Some(it) != reported.as_ref())
             };
-            let saved = self.until(news).await;
+            let saved = self.until(unreported).await;
             reported = Some(saved.clone());
             self.link.send(Request::Saved(saved)).await;
         }
