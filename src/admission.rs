@@ -168,7 +168,7 @@ impl<R: Send + 'static> Admissions<R> {
     async fn probe(&self, group: &Membership, own: NodeId) -> BTreeMap<NodeId, Duration> {
         let probes = group.voters().filter(|id| *id != own).map(|id| async move {
             let answer =
-                timeout(2 * self.link.election_timeout, self.link.questions.ask_for_time(id)).await;
+                timeout(2 * self.link.election_timeout, self.link.rpcs.ask_for_time(id)).await;
             let is_silent = matches!(answer, Err(_) | Ok(Err(AskError::Unreachable { .. })));
             is_silent.then_some((id, Duration::ZERO))
         });

@@ -124,7 +124,7 @@ impl<R: Send + 'static> Handle<R> {
     /// # }
     /// ```
     pub async fn ask_leader(&self, question: Bytes) -> Result<Bytes, AskError> {
-        self.link.questions.ask_leader(question).await
+        self.link.rpcs.ask_leader(question).await
     }
 
     /// Answers the questions of [`ask_leader`](Self::ask_leader) while this node leads, from this
@@ -147,7 +147,7 @@ impl<R: Send + 'static> Handle<R> {
     {
         let function: Arc<AnswerFn> =
             Arc::new(move |from, question| Box::pin(answer(from, question)));
-        self.link.questions.answer_with(&function);
+        self.link.rpcs.answer_with(&function);
         let stopped = self.stopped();
         async move {
             stopped.await;

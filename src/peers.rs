@@ -6,7 +6,7 @@ mod greeting;
 mod grpc;
 #[cfg(feature = "wal")]
 mod own;
-mod questions;
+mod rpc;
 mod reports;
 pub(crate) mod transfer;
 pub(crate) mod wire;
@@ -28,8 +28,8 @@ pub use endpoint::{AdmittedPeer, Endpoint, PeerRefused};
 pub(crate) use greeting::Records;
 #[cfg(feature = "wal")]
 pub(crate) use own::OwnTransport;
-pub(crate) use questions::{AnswerFn, Questions};
-pub use questions::{Answerer, AskError, Asking, QUESTION_BYTES_MAX};
+pub(crate) use rpc::{AnswerFn, Rpcs};
+pub use rpc::{Answerer, AskError, Asking, QUESTION_BYTES_MAX};
 pub(crate) use reports::{IncomingReport, ReportReceiver, ask_for_report};
 
 /// A transport that follows membership changes, sends snapshots and carries questions. The default

@@ -16,7 +16,7 @@ use tokio::time::{Instant, timeout, timeout_at};
 
 use super::service::Service;
 use crate::error::NotExecuted;
-use crate::peers::wire::ReplicaQuestion;
+use crate::peers::wire::ReplicaRpc;
 
 /// The time that a member has to answer, unless the call timeout is short.
 const REPLY_TIMEOUT: Duration = Duration::from_millis(500);
@@ -84,12 +84,12 @@ impl Service {
     }
 
     async fn send_decode_test(&self, command: &Prepared, reply_timeout: Duration) -> Result<(), NotExecuted> {
-        let request = ReplicaQuestion::DecodeTest(command.labelled());
+        let request = ReplicaRpc::DecodeTest(command.labelled());
         let mut replies = JoinSet::new();
         for node in self.peers() {
             let (link, request) = (self.link.clone(), request.clone());
             replies.spawn(async move {
-                let reply = timeout(reply_timeout, link.questions.ask_replica(node, &request)).await;
+                let reply = timeout(reply_timeout, link.rpcs.ask_replica(node, &request)).await;
                 let reason = reply.ok()?.ok().filter(|reason| !reason.is_empty())?;
                 Some((node, reason))
             });

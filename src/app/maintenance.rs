@@ -30,7 +30,7 @@ use crate::engine::link::Request;
 use crate::engine::reads::Consistency;
 use crate::error::ExecuteError;
 use crate::peers::AnswerFn;
-use crate::peers::wire::ReplicaQuestion;
+use crate::peers::wire::ReplicaRpc;
 use source::Source;
 
 /// The pause after a proposal has failed.
@@ -60,7 +60,7 @@ impl Service {
     pub(super) async fn maintain(self: Arc<Self>) {
         let source = Arc::new(Source::default());
         let answer = self.rpc_handler(&source);
-        self.link.questions.answer_for_replica(&answer);
+        self.link.rpcs.answer_for_replica(&answer);
         let duties = async {
             if let Deployment::Node(_) = self.deployment {
                 return Box::pin(self.maintain_node()).await;
@@ -118,12 +118,12 @@ impl Service {
             let service = Arc::clone(&service);
             let source = Arc::clone(&source);
             Box::pin(async move {
-                match ReplicaQuestion::decode(request) {
-                    Some(ReplicaQuestion::DecodeTest(command)) => {
+                match ReplicaRpc::decode(request) {
+                    Some(ReplicaRpc::DecodeTest(command)) => {
                         service.answer_decode_test(&command)
                     }
-                    Some(ReplicaQuestion::Version) => service.answer_version(),
-                    Some(ReplicaQuestion::MayReject(commands)) => {
+                    Some(ReplicaRpc::Version) => service.answer_version(),
+                    Some(ReplicaRpc::MayReject(commands)) => {
                         service.answer_poll(commands).await
                     }
                     other => source.answer(&service, from, other).await,

@@ -12,7 +12,7 @@ use tokio::time::{Instant, timeout};
 
 use super::service::Service;
 use crate::engine::reads::Consistency;
-use crate::peers::wire::ReplicaQuestion;
+use crate::peers::wire::ReplicaRpc;
 
 /// The time that a member has to reply, unless the call timeout is short. Other responses wait meanwhile.
 const REPLY_TIMEOUT: Duration = Duration::from_millis(500);
@@ -32,9 +32,9 @@ impl Service {
         let mut rejectable = self.still_undecided(commands);
         rejectable.truncate(PROMISES_MAX);
         let peers = if rejectable.is_empty() { Vec::new() } else { self.peers() };
-        let request = ReplicaQuestion::MayReject(rejectable.clone());
+        let request = ReplicaRpc::MayReject(rejectable.clone());
         let limit = self.reply_timeout();
-        let ask = |peer| timeout(limit, self.link.questions.ask_replica(peer, &request));
+        let ask = |peer| timeout(limit, self.link.rpcs.ask_replica(peer, &request));
         let answers = join_all(peers.iter().copied().map(ask)).await.into_iter();
         let replies =
             Vec::from_iter(answers.filter_map(|answer| RejectReply::decode(&answer.ok()?.ok()?)));
@@ -91,7 +91,7 @@ impl Service {
         REPLY_TIMEOUT.min(self.link.call_timeout / 8)
     }
 
-    /// Answers [`ReplicaQuestion::MayReject`]. The replica first tries the commands itself, so that their
+    /// Answers [`ReplicaRpc::MayReject`]. The replica first tries the commands itself, so that their
     /// execution does not rest on one member. It promises to skip them only if it lags.
     pub(super) async fn answer_poll(&self, commands: Vec<Index>) -> Bytes {
         let has_joined = self.facts.borrow().has_joined;

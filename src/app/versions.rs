@@ -17,7 +17,7 @@ use super::service::Service;
 use crate::engine::reads::Consistency;
 use crate::error::{ActivateError, ExecuteError, NotExecuted, ReadError};
 use crate::peers::AskError;
-use crate::peers::wire::ReplicaQuestion;
+use crate::peers::wire::ReplicaRpc;
 
 /// The time that members have to report their versions, besides that for their digests.
 const REPORTS_MAX: Duration = Duration::from_secs(1);
@@ -41,7 +41,7 @@ impl<A: App> Node<A> {
 }
 
 impl Service {
-    /// Answers [`ReplicaQuestion::Version`].
+    /// Answers [`ReplicaRpc::Version`].
     pub(super) fn answer_version(&self) -> Bytes {
         [&self.version().to_le_bytes()[..], &[FormatNumber::NEWEST.0]].concat().into()
     }
@@ -117,7 +117,7 @@ impl Service {
             let link = self.link.clone();
             timeout(REPORTS_MAX, async move {
                 loop {
-                    match link.questions.ask_replica(peer, &ReplicaQuestion::Version).await {
+                    match link.rpcs.ask_replica(peer, &ReplicaRpc::Version).await {
                         last @ (Ok(_)
                         | Err(AskError::Unreachable { .. } | AskError::Unsupported(_))) => {
                             return last;

@@ -26,7 +26,7 @@ use crate::error::{
     ChangeMembershipError, InGroup, NamesMember, NotExecuted, ReadError, ReplicaDown,
     SnapshotError, StopReason, Symptom, TransferLeadershipError,
 };
-use crate::peers::Questions;
+use crate::peers::Rpcs;
 use crate::status::{FencingToken, GivenId, Leadership, LeadershipWatch, Members, Status};
 use crate::sync::lock;
 use crate::sync::watch;
@@ -70,7 +70,7 @@ pub(crate) struct Shared<R> {
     pub(crate) election_timeout: Duration,
     pub(crate) stopped: watch::Receiver<Option<StopReason>>,
     pub(crate) status: Arc<Mutex<Status>>,
-    pub(crate) questions: Questions,
+    pub(crate) rpcs: Rpcs,
     pub(crate) snapshots: Arc<dyn SnapshotStore>,
     /// Captures the state machine between two of its tasks. The call blocks.
     pub(crate) capture: Box<dyn Fn() -> Result<Captured, String> + Send + Sync>,

@@ -122,7 +122,7 @@ impl Session {
     /// Works like [`idle`](Self::idle), with a route that ends at `link`.
     pub(crate) fn idle_on(route: Arc<dyn Route>, link: Link<Answer>) -> Self {
         link.time.start(link.host.get().and_then(|host| host.root_clock()).cloned());
-        link.questions.answer_for_clock(&link.time, link.clock);
+        link.rpcs.answer_for_clock(&link.time, link.clock);
         let linger = Linger::new(link.callers).within(link.host_load.clone());
         Self { sender: Sender::new(route, linger), link }
     }

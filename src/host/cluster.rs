@@ -72,7 +72,7 @@ impl Cluster {
         let started_at = Instant::now();
         let _receiver = Arc::clone(&receiver);
         self.root.get_or_init(|| Root { session, registry, started_at, answers, _receiver });
-        self.root().link().questions.answer_for_host(&receiver);
+        self.root().link().rpcs.answer_for_host(&receiver);
     }
 
     pub(super) fn has_root(&self) -> bool {
@@ -233,11 +233,11 @@ impl Cluster {
             return Ok(answer(self.started_root().answers.upgrade(), host, question).await);
         }
         let lane = question.lane();
-        let question = wire::Question::ForHost(encode(&question)?).encode();
+        let question = wire::Rpc::ForHost(encode(&question)?).encode();
         let asking =
             self.transport.upgrade().ok_or(NoReply::Stopped)?.ask_on_lane(host, lane, question);
-        match asking.await.map(wire::Answer::decode) {
-            Ok(Some(wire::Answer::Given(reply))) => Ok(decode(&reply)?),
+        match asking.await.map(wire::Reply::decode) {
+            Ok(Some(wire::Reply::Given(reply))) => Ok(decode(&reply)?),
             Ok(_) | Err(AskError::Unsupported(_)) => Ok(Refusal::NotAHost(host).into()),
             Err(AskError::Unreachable { reason, .. }) => Err(NoReply::Connection(reason)),
             Err(AskError::TooLarge) => Err(NoReply::TooLarge),

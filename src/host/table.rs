@@ -48,7 +48,7 @@ pub(super) struct Running {
 
 impl Running {
     pub(super) fn answerer(&self) -> &Answerer {
-        self.link.questions.answerer()
+        self.link.rpcs.answerer()
     }
 }
 

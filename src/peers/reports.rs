@@ -9,7 +9,7 @@ use kontiki_driver::threshold::Threshold;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 
 use super::Peers;
-use super::wire::Question;
+use super::wire::Rpc;
 
 /// The maximum number of reports that wait for the engine. Further ones get no answer.
 const WAITING_MAX: Threshold = Threshold { usual: 64, shrunk: 2 };
@@ -47,7 +47,7 @@ pub(crate) fn ask_for_report(
     peer: NodeId,
     own: &PeerReport,
 ) -> impl Future<Output = Option<PeerReport>> + use<> {
-    let asking = transport.ask(peer, Question::LogSummary(own.encode().into()).encode());
+    let asking = transport.ask(peer, Rpc::LogSummary(own.encode().into()).encode());
     async move { decode(peer, &asking.await.ok()?) }
 }
 

@@ -7,23 +7,23 @@ use bytes::{Buf, Bytes};
 use kontiki_core::Index;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Question {
-    /// A question of the application. The reply is an [`Answer`].
+pub(crate) enum Rpc {
+    /// A question of the application. The reply is an [`Reply`].
     ForLeader(Bytes),
     /// The sender's encoded log summary. The reply is that of the receiver, or empty.
     LogSummary(Bytes),
-    /// An encoded [`ReplicaQuestion`]. The reply is an [`Answer`].
+    /// An encoded [`ReplicaRpc`]. The reply is an [`Reply`].
     ForReplica(Bytes),
-    /// A question of a host, which applies limits of its own. The reply is an [`Answer`].
+    /// A question of a host, which applies limits of its own. The reply is an [`Reply`].
     ForHost(Bytes),
-    /// Asks for the replicated clock. The reply is an [`Answer`] with a reading, or without bytes if the
+    /// Asks for the replicated clock. The reply is an [`Reply`] with a reading, or without bytes if the
     /// receiver has none.
     Time,
 }
 
 /// A question to the replica of an `App`.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum ReplicaQuestion {
+pub(crate) enum ReplicaRpc {
     /// Asks whether the replica can read this command with its header. The answer is empty, or the
     /// error.
     DecodeTest(Bytes),
@@ -47,7 +47,7 @@ pub(crate) enum ReplicaQuestion {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Answer {
+pub(crate) enum Reply {
     Given(Bytes),
     Refused(Refusal),
 }
@@ -61,7 +61,7 @@ pub(crate) enum Refusal {
     TimedOut = 5,
 }
 
-impl Question {
+impl Rpc {
     pub(crate) fn encode(&self) -> Bytes {
         match self {
             Self::ForLeader(body) => tagged(0, body),
@@ -84,7 +84,7 @@ impl Question {
     }
 }
 
-impl ReplicaQuestion {
+impl ReplicaRpc {
     pub(crate) fn encode(&self) -> Bytes {
         match self {
             Self::DecodeTest(command) => tagged(0, command),
@@ -126,7 +126,7 @@ impl ReplicaQuestion {
     }
 }
 
-impl Answer {
+impl Reply {
     pub(crate) fn encode(&self) -> Bytes {
         match self {
             Self::Given(body) => tagged(0, body),
@@ -162,18 +162,18 @@ mod tests {
 
     #[test]
     fn the_bytes_are_those_of_earlier_releases() {
-        assert_bytes!(Question::ForLeader("x".into()), "\0x");
-        assert_bytes!(Question::LogSummary("x".into()), "\x01x");
-        assert_bytes!(Question::ForReplica("x".into()), "\x02x");
-        assert_bytes!(Question::ForHost("x".into()), "\x03x");
-        assert_bytes!(Question::Time, "\x04");
-        assert_bytes!(ReplicaQuestion::DecodeTest("x".into()), "\0x");
-        assert_bytes!(ReplicaQuestion::BeginFetch(Index(7)), "\x01\x07\0\0\0\0\0\0\0");
-        assert_bytes!(ReplicaQuestion::FetchPart(256), "\x02\0\x01\0\0\0\0\0\0");
-        assert_bytes!(ReplicaQuestion::Version, "\x03");
-        assert_bytes!(ReplicaQuestion::MayReject(vec![Index(7)]), "\x06\x07\0\0\0\0\0\0\0");
-        assert_bytes!(Answer::Given("x".into()), "\0x");
-        assert_bytes!(Answer::Refused(Refusal::NotLeader), "\x01");
-        assert_bytes!(Answer::Refused(Refusal::TimedOut), "\x05");
+        assert_bytes!(Rpc::ForLeader("x".into()), "\0x");
+        assert_bytes!(Rpc::LogSummary("x".into()), "\x01x");
+        assert_bytes!(Rpc::ForReplica("x".into()), "\x02x");
+        assert_bytes!(Rpc::ForHost("x".into()), "\x03x");
+        assert_bytes!(Rpc::Time, "\x04");
+        assert_bytes!(ReplicaRpc::DecodeTest("x".into()), "\0x");
+        assert_bytes!(ReplicaRpc::BeginFetch(Index(7)), "\x01\x07\0\0\0\0\0\0\0");
+        assert_bytes!(ReplicaRpc::FetchPart(256), "\x02\0\x01\0\0\0\0\0\0");
+        assert_bytes!(ReplicaRpc::Version, "\x03");
+        assert_bytes!(ReplicaRpc::MayReject(vec![Index(7)]), "\x06\x07\0\0\0\0\0\0\0");
+        assert_bytes!(Reply::Given("x".into()), "\0x");
+        assert_bytes!(Reply::Refused(Refusal::NotLeader), "\x01");
+        assert_bytes!(Reply::Refused(Refusal::TimedOut), "\x05");
     }
 }

@@ -7,7 +7,7 @@ use futures_util::FutureExt;
 use kontiki_core::NodeId;
 
 use crate::error::{StartError, StartErrorKind as Kind};
-use crate::peers::wire::Question;
+use crate::peers::wire::Rpc;
 use crate::peers::{AskError, Endpoint, OwnTransport, Peers};
 
 /// The function that starts the user's transport.
@@ -34,7 +34,7 @@ impl StartOwnTransport {
 
 /// Refuses a transport on which a rolled back node would wait for the reports of `peer` for ever.
 pub(super) fn check_questions(transport: &dyn Peers, peer: NodeId) -> Result<(), StartError> {
-    match transport.ask(peer, Question::Time.encode()).now_or_never() {
+    match transport.ask(peer, Rpc::Time.encode()).now_or_never() {
         Some(Err(AskError::Unsupported(_))) => Err(StartError::Settings(
             "rolled_back needs a transport that carries questions; implement Peers::ask".into(),
         )),

@@ -16,7 +16,7 @@ use super::source::{Refused, granted};
 use crate::app::service::{Facts, Service};
 use crate::engine::link::Request;
 use crate::peers::transfer::{self, Asked, Chunks, Stalled};
-use crate::peers::wire::ReplicaQuestion;
+use crate::peers::wire::ReplicaRpc;
 use crate::peers::{AskError, QUESTION_BYTES_MAX};
 
 /// The pause after no member has sent its state.
@@ -109,8 +109,8 @@ impl Service {
     }
 
     async fn fetch(&self, peer: NodeId, at_least: Index) -> Result<(), NotFetched> {
-        let begin = ReplicaQuestion::BeginFetch(at_least);
-        let begun = self.link.questions.ask_replica(peer, &begin).await;
+        let begin = ReplicaRpc::BeginFetch(at_least);
+        let begun = self.link.rpcs.ask_replica(peer, &begin).await;
         let mut begun = granted(begun?)?;
         let index = begun.try_get_u64_le()?;
         let (protocol, chunks_max) = match begun[..] {
@@ -193,12 +193,12 @@ impl Fetch<'_> {
             }
         };
         if can_resume {
-            let end = ReplicaQuestion::FetchCheckedChunk { offset: self.received, bytes: 0 };
+            let end = ReplicaRpc::FetchCheckedChunk { offset: self.received, bytes: 0 };
             let link = self.service.link.clone();
             let peer = self.peer;
             // Ignore the answer: the peer also drops its state after a while.
             kontiki_platform::spawn(
-                async move { drop(link.questions.ask_replica(peer, &end).await) },
+                async move { drop(link.rpcs.ask_replica(peer, &end).await) },
             );
         }
         result
@@ -215,16 +215,16 @@ impl Chunks for Fetch<'_> {
         let Self { protocol, peer, .. } = *self;
         let bytes = len as u32;
         let (request, sizes) = match protocol {
-            Protocol::Parts => (ReplicaQuestion::FetchPart(self.received), 1..=QUESTION_BYTES_MAX),
-            Protocol::Chunks => (ReplicaQuestion::FetchChunk { offset, bytes }, len..=len),
+            Protocol::Parts => (ReplicaRpc::FetchPart(self.received), 1..=QUESTION_BYTES_MAX),
+            Protocol::Chunks => (ReplicaRpc::FetchChunk { offset, bytes }, len..=len),
             Protocol::CheckedChunks => {
-                (ReplicaQuestion::FetchCheckedChunk { offset, bytes }, len..=len)
+                (ReplicaRpc::FetchCheckedChunk { offset, bytes }, len..=len)
             }
         };
         let link = self.service.link.clone();
         let bytes = *sizes.end();
         let answer = Box::pin(async move {
-            let answer = link.questions.ask_replica_without_timeout(peer, &request).await;
+            let answer = link.rpcs.ask_replica_without_timeout(peer, &request).await;
             let chunk = match granted(answer?) {
                 Ok(chunk) if protocol == Protocol::CheckedChunks => verified(chunk)?,
                 Ok(chunk) => chunk,

@@ -19,7 +19,7 @@ use crate::app::service::Service;
 use crate::engine::reads::Consistency;
 use crate::error::ReadError;
 use crate::peers::transfer::Sequence;
-use crate::peers::wire::ReplicaQuestion;
+use crate::peers::wire::ReplicaRpc;
 use crate::sync::lock;
 
 const GRANTED: u8 = 0;
@@ -82,29 +82,29 @@ impl Source {
         &self,
         service: &Service,
         from: NodeId,
-        request: Option<ReplicaQuestion>,
+        request: Option<ReplicaRpc>,
     ) -> Bytes {
         let end_below = |bytes, chunk: &Vec<u8>| {
             drop(lock(&self.transfer).take_if(|it| it.to == from && chunk.len() < bytes));
         };
         let answer = match request {
-            Some(ReplicaQuestion::BeginFetch(index)) => self.begin(service, from, index).await,
-            Some(ReplicaQuestion::FetchChunk { offset, bytes }) => {
+            Some(ReplicaRpc::BeginFetch(index)) => self.begin(service, from, index).await,
+            Some(ReplicaRpc::FetchChunk { offset, bytes }) => {
                 let bytes = Window::CHUNK_BYTES_MAX.min(bytes as usize);
                 self.read(service, from, offset, bytes).await.inspect(|it| end_below(bytes, it))
             }
-            Some(ReplicaQuestion::FetchCheckedChunk { bytes: 0, .. }) => {
+            Some(ReplicaRpc::FetchCheckedChunk { bytes: 0, .. }) => {
                 drop(lock(&self.transfer).take_if(|transfer| transfer.to == from));
                 Ok(Vec::new())
             }
-            Some(ReplicaQuestion::FetchCheckedChunk { offset, bytes }) => {
+            Some(ReplicaRpc::FetchCheckedChunk { offset, bytes }) => {
                 let bytes = Window::CHUNK_BYTES_MAX.min(bytes as usize);
                 self.read(service, from, offset, bytes).await.map(|mut chunk| {
                     chunk.extend(checksum(&chunk).to_le_bytes());
                     chunk
                 })
             }
-            Some(ReplicaQuestion::FetchPart(offset)) => {
+            Some(ReplicaRpc::FetchPart(offset)) => {
                 self.read(service, from, offset, PART_BYTES).await.inspect(|it| end_below(1, it))
             }
             _ => Err(Refusal::Unknown),
@@ -192,7 +192,7 @@ impl Source {
             transfer.sequence.advance_to(end.max(transfer.sequence.offset()));
             Some(())
         })?;
-        service.link.questions.pace_snapshot(chunk.len()).await;
+        service.link.rpcs.pace_snapshot(chunk.len()).await;
         Ok(chunk)
     }
 

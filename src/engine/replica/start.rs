@@ -27,7 +27,7 @@ use crate::engine::proposing::OpenRuns;
 use crate::engine::slots::Slots;
 use crate::engine::sources::Sources;
 use crate::error::{StartError, StopReason};
-use crate::peers::{Peers, Questions, ReportReceiver};
+use crate::peers::{Peers, Rpcs, ReportReceiver};
 use crate::status::transfers::Transfers;
 use crate::status::{Leadership, LeadershipWatch, Members, Status};
 use crate::sync::watch;
@@ -216,7 +216,7 @@ impl<R: Send + 'static> Replica<R> {
             time,
             election_timeout: config.raft.election_timeout,
             status: Arc::clone(&status),
-            questions: Questions::start(
+            rpcs: Rpcs::start(
                 raft.id(),
                 &transport,
                 leader,

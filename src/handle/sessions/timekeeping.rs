@@ -112,7 +112,7 @@ impl Session {
     async fn ask(&self, peer: NodeId) -> Result<Option<Reading>, AskError> {
         let link = &self.link;
         let asked_at = link.clock.now();
-        let reply = timeout(link.election_timeout, link.questions.ask_for_time(peer)).await;
+        let reply = timeout(link.election_timeout, link.rpcs.ask_for_time(peer)).await;
         let now = link.clock.now();
         let reply = reply.ok().filter(|_| now.since(asked_at) <= link.election_timeout);
         let reading = reply.ok_or(AskError::TimedOut(peer))??;

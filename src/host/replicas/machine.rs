@@ -25,7 +25,7 @@ use crate::error::{ActivateError, ExecuteError, NotExecuted, ReadError};
 use crate::handle::Handle;
 use crate::handle::sessions::Session;
 use crate::peers::AnswerFn;
-use crate::peers::wire::ReplicaQuestion;
+use crate::peers::wire::ReplicaRpc;
 
 /// A [`StateMachine`] for a group of a host; [`Group::start_machine`](crate::host::Group::start_machine)
 /// starts it. It embeds a table of [`Sessions`], which also keeps the group's active version.
@@ -129,7 +129,7 @@ impl MachineService {
     ) -> Self {
         let version = Bytes::copy_from_slice(&machine.version.to_le_bytes());
         let _answer: Arc<AnswerFn> = Arc::new(move |_, _| Box::pin(ready(version.clone())));
-        handle.link().questions.answer_for_replica(&_answer);
+        handle.link().rpcs.answer_for_replica(&_answer);
         let session = Session::idle(handle.link());
         Self { machine, handle, session, reader, active: 1.into(), _answer }
     }
@@ -162,7 +162,7 @@ impl MachineService {
         if member == self.handle.status().id {
             return Some(self.machine.version);
         }
-        let asking = link.questions.ask_replica(member, &ReplicaQuestion::Version);
+        let asking = link.rpcs.ask_replica(member, &ReplicaRpc::Version);
         timeout(link.call_timeout / 4, asking).await.ok()?.ok()?.try_get_u32_le().ok()
     }
 

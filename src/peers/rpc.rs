@@ -21,7 +21,7 @@ use tokio::time::timeout;
 
 use super::Peers;
 use super::reports::ReportReceiver;
-use super::wire::{Answer, Question, Refusal, ReplicaQuestion};
+use super::wire::{Reply, Rpc, Refusal, ReplicaRpc};
 use crate::clock::Clock;
 use crate::error::error_from;
 use crate::status::LeadershipWatch;
@@ -105,18 +105,18 @@ impl Answerer {
     /// Returns the reply to a question of the member `from`, within the call timeout. The transport
     /// passes the reply unchanged to the caller of [`Peers::ask`]. It has at most one byte more than
     /// [`QUESTION_BYTES_MAX`].
-    pub async fn answer(&self, from: NodeId, question: Bytes) -> Bytes {
-        let answer = match Question::decode(question) {
-            Some(Question::LogSummary(report)) => {
+    pub async fn answer(&self, from: NodeId, request: Bytes) -> Bytes {
+        let answer = match Rpc::decode(request) {
+            Some(Rpc::LogSummary(report)) => {
                 return self.0.reports.answer(from, &report).await.unwrap_or_default();
             }
-            Some(Question::ForLeader(_)) if !self.0.leadership.current().is_leader() => {
+            Some(Rpc::ForLeader(_)) if !self.0.leadership.current().is_leader() => {
                 Err(Refusal::NotLeader)
             }
-            Some(Question::ForLeader(body)) => self.call(&self.0.function, from, body).await,
-            Some(Question::ForReplica(body)) => self.call(&self.0.replica, from, body).await,
-            Some(Question::Time) => self.tell_time(),
-            Some(Question::ForHost(body)) => {
+            Some(Rpc::ForLeader(body)) => self.call(&self.0.function, from, body).await,
+            Some(Rpc::ForReplica(body)) => self.call(&self.0.replica, from, body).await,
+            Some(Rpc::Time) => self.tell_time(),
+            Some(Rpc::ForHost(body)) => {
                 let host = lock(&self.0.host).as_ref().and_then(Weak::upgrade);
                 match host.map(|host| host(from, body)) {
                     Some(reply) => Ok(reply.await),
@@ -125,7 +125,7 @@ impl Answerer {
             }
             None => Err(Refusal::NotAnswering),
         };
-        answer.map_or_else(Answer::Refused, Answer::Given).encode()
+        answer.map_or_else(Reply::Refused, Reply::Given).encode()
     }
 
     fn tell_time(&self) -> Result<Bytes, Refusal> {
@@ -137,18 +137,18 @@ impl Answerer {
         &self,
         function: &Mutex<Option<Weak<AnswerFn>>>,
         from: NodeId,
-        question: Bytes,
+        request: Bytes,
     ) -> Result<Bytes, Refusal> {
         let Answering { call_timeout, permits, .. } = &*self.0;
         let limited = |bytes: Bytes| match bytes.len() {
             ..=QUESTION_BYTES_MAX => Ok(bytes),
             _ => Err(Refusal::TooLarge),
         };
-        let question = limited(question)?;
+        let request = limited(request)?;
         let function = lock(function).as_ref().and_then(Weak::upgrade);
         let function = function.ok_or(Refusal::NotAnswering)?;
         let _permit = permits.try_acquire().map_err(|_| Refusal::Busy)?;
-        let answering = function(from, question);
+        let answering = function(from, request);
         drop(function);
         limited(timeout(*call_timeout, answering).await.map_err(|_| Refusal::TimedOut)?)
     }
@@ -161,7 +161,7 @@ impl fmt::Debug for Answerer {
 }
 
 /// Asks and answers the questions of one node.
-pub(crate) struct Questions {
+pub(crate) struct Rpcs {
     id: NodeId,
     /// Weak, because a transport closes its connections when it is dropped.
     transport: Weak<dyn Peers>,
@@ -169,7 +169,7 @@ pub(crate) struct Questions {
     permits: Semaphore,
 }
 
-impl Questions {
+impl Rpcs {
     /// Connects the transport to a new answerer.
     pub(crate) fn start(
         id: NodeId,
@@ -221,30 +221,30 @@ impl Questions {
 
     /// Takes no permit, so that the questions of the application cannot delay it.
     pub(crate) async fn ask_for_time(&self, peer: NodeId) -> Result<Option<Reading>, AskError> {
-        let question = Question::Time.encode();
-        let asking = self.transport.upgrade().ok_or(AskError::Stopped)?.ask(peer, question);
+        let request = Rpc::Time.encode();
+        let asking = self.transport.upgrade().ok_or(AskError::Stopped)?.ask(peer, request);
         Ok(Reading::decode(&decode(peer, &asking.await?)?))
     }
 
     pub(crate) async fn ask_replica(
         &self,
         peer: NodeId,
-        question: &ReplicaQuestion,
+        request: &ReplicaRpc,
     ) -> Result<Bytes, AskError> {
-        let asking = self.ask_replica_without_timeout(peer, question);
+        let asking = self.ask_replica_without_timeout(peer, request);
         timeout(self.answerer.0.call_timeout, asking).await.map_err(|_| AskError::TimedOut(peer))?
     }
 
     pub(crate) async fn ask_replica_without_timeout(
         &self,
         peer: NodeId,
-        question: &ReplicaQuestion,
+        request: &ReplicaRpc,
     ) -> Result<Bytes, AskError> {
-        let question = question.encode();
-        if question.len() > QUESTION_BYTES_MAX {
+        let request = request.encode();
+        if request.len() > QUESTION_BYTES_MAX {
             return Err(AskError::TooLarge);
         }
-        decode(peer, &self.send(peer, Question::ForReplica(question)).await?)
+        decode(peer, &self.send(peer, Rpc::ForReplica(request)).await?)
     }
 
     /// Waits until the rate limit of snapshots allows an answer of this size.
@@ -256,8 +256,8 @@ impl Questions {
         }
     }
 
-    pub(crate) async fn ask_leader(&self, question: Bytes) -> Result<Bytes, AskError> {
-        if question.len() > QUESTION_BYTES_MAX {
+    pub(crate) async fn ask_leader(&self, request: Bytes) -> Result<Bytes, AskError> {
+        if request.len() > QUESTION_BYTES_MAX {
             return Err(AskError::TooLarge);
         }
         let mut leadership = self.answerer.0.leadership.clone();
@@ -271,33 +271,33 @@ impl Questions {
                 changed = leadership.wait_for(|now| now.leader != Some(leader)) => {
                     Err(changed.map_or(AskError::Stopped, |_| AskError::LeaderChanged))
                 }
-                reply = self.send(leader, Question::ForLeader(question)) => decode(leader, &reply?),
+                reply = self.send(leader, Rpc::ForLeader(request)) => decode(leader, &reply?),
             }
         };
         let answer = timeout(self.answerer.0.call_timeout, asking).await;
         answer.unwrap_or_else(|_| Err(asked.map_or(AskError::NoLeader, AskError::TimedOut)))
     }
 
-    async fn send(&self, peer: NodeId, question: Question) -> Result<Bytes, AskError> {
+    async fn send(&self, peer: NodeId, request: Rpc) -> Result<Bytes, AskError> {
         let _permit = self.permits.acquire().await;
-        let question = question.encode();
+        let request = request.encode();
         if peer == self.id {
-            return Ok(self.answerer.answer(self.id, question).await);
+            return Ok(self.answerer.answer(self.id, request).await);
         }
-        let asking = self.transport.upgrade().ok_or(AskError::Stopped)?.ask(peer, question);
+        let asking = self.transport.upgrade().ok_or(AskError::Stopped)?.ask(peer, request);
         asking.await
     }
 }
 
 /// Returns the answer in a reply of `leader`.
 fn decode(leader: NodeId, reply: &Bytes) -> Result<Bytes, AskError> {
-    match Answer::decode(reply.clone()) {
-        Some(Answer::Given(answer)) if answer.len() <= QUESTION_BYTES_MAX => Ok(answer),
-        Some(Answer::Given(_) | Answer::Refused(Refusal::TooLarge)) => Err(AskError::TooLarge),
-        Some(Answer::Refused(Refusal::NotLeader)) => Err(AskError::LeaderChanged),
-        Some(Answer::Refused(Refusal::NotAnswering)) => Err(AskError::NotAnswering(leader)),
-        Some(Answer::Refused(Refusal::Busy)) => Err(AskError::Busy(leader)),
-        Some(Answer::Refused(Refusal::TimedOut)) => Err(AskError::TimedOut(leader)),
+    match Reply::decode(reply.clone()) {
+        Some(Reply::Given(answer)) if answer.len() <= QUESTION_BYTES_MAX => Ok(answer),
+        Some(Reply::Given(_) | Reply::Refused(Refusal::TooLarge)) => Err(AskError::TooLarge),
+        Some(Reply::Refused(Refusal::NotLeader)) => Err(AskError::LeaderChanged),
+        Some(Reply::Refused(Refusal::NotAnswering)) => Err(AskError::NotAnswering(leader)),
+        Some(Reply::Refused(Refusal::Busy)) => Err(AskError::Busy(leader)),
+        Some(Reply::Refused(Refusal::TimedOut)) => Err(AskError::TimedOut(leader)),
         None => {
             let reason = format!("its reply is of an unknown kind ({:?})", reply.first());
             Err(AskError::Unreachable { leader, reason })
@@ -341,7 +341,7 @@ mod tests {
 
     /// Node 1, whose function counts the questions and never answers.
     struct Node {
-        questions: Questions,
+        rpcs: Rpcs,
         leadership: watch::Sender<Leadership>,
         delivered: Arc<AtomicUsize>,
         kept: (Arc<dyn Peers>, Arc<AnswerFn>),
@@ -351,15 +351,15 @@ mod tests {
         let (leadership, seen) = watch::channel(led_by(leader));
         let transport: Arc<dyn Peers> = Arc::new(Plain);
         let (seen, reports) = (LeadershipWatch(seen), ReportReceiver::new(drop));
-        let questions = Questions::start(id(1), &transport, seen, call_timeout, reports);
+        let rpcs = Rpcs::start(id(1), &transport, seen, call_timeout, reports);
         let delivered = Arc::new(AtomicUsize::new(0));
         let count = Arc::clone(&delivered);
         let function: Arc<AnswerFn> = Arc::new(move |_, _| {
             count.fetch_add(1, Ordering::Relaxed);
             Box::pin(pending())
         });
-        questions.answer_with(&function);
-        Node { questions, leadership, delivered, kept: (transport, function) }
+        rpcs.answer_with(&function);
+        Node { rpcs, leadership, delivered, kept: (transport, function) }
     }
 
     /// Polls a future once, and checks that it has to wait.
@@ -373,39 +373,39 @@ mod tests {
     #[tokio::test]
     async fn every_question_ends_within_the_call_timeout() {
         let brief = Duration::from_millis(1);
-        let answer = node(0, brief).questions.ask_leader(Bytes::new()).await;
+        let answer = node(0, brief).rpcs.ask_leader(Bytes::new()).await;
         assert_eq!(answer, Err(AskError::NoLeader));
         let leader = node(1, brief);
-        let answer = leader.questions.ask_leader(Bytes::new()).await;
+        let answer = leader.rpcs.ask_leader(Bytes::new()).await;
         assert_eq!(answer, Err(AskError::TimedOut(id(1))));
-        let reply = leader.questions.answerer.answer(id(2), EMPTY_QUESTION).await;
+        let reply = leader.rpcs.answerer.answer(id(2), EMPTY_QUESTION).await;
         assert_eq!(decode(id(1), &reply), Err(AskError::TimedOut(id(1))));
     }
 
     #[tokio::test]
     async fn a_question_ends_when_the_leader_changes_or_the_node_stops() {
-        let Node { questions, leadership, kept: _kept, .. } = node(1, LONG);
-        let asking = begin(questions.ask_leader(Bytes::new())).await;
+        let Node { rpcs, leadership, kept: _kept, .. } = node(1, LONG);
+        let asking = begin(rpcs.ask_leader(Bytes::new())).await;
         leadership.send_replace(led_by(0));
         assert_eq!(asking.await, Err(AskError::LeaderChanged));
-        let reply = questions.answerer.answer(id(2), EMPTY_QUESTION).await;
+        let reply = rpcs.answerer.answer(id(2), EMPTY_QUESTION).await;
         assert_eq!(decode(id(1), &reply), Err(AskError::LeaderChanged));
-        let asking = begin(questions.ask_leader(Bytes::new())).await;
+        let asking = begin(rpcs.ask_leader(Bytes::new())).await;
         drop(leadership);
         assert_eq!(asking.await, Err(AskError::Stopped));
     }
 
     #[tokio::test]
     async fn answering_ends_when_the_function_is_dropped() {
-        let Node { questions, leadership: _leadership, kept, .. } = node(1, LONG);
+        let Node { rpcs, leadership: _leadership, kept, .. } = node(1, LONG);
         drop(kept);
-        assert_eq!(questions.ask_leader(Bytes::new()).await, Err(AskError::NotAnswering(id(1))));
+        assert_eq!(rpcs.ask_leader(Bytes::new()).await, Err(AskError::NotAnswering(id(1))));
     }
 
     #[tokio::test]
     async fn a_transport_need_not_carry_questions() {
         let follower = node(2, LONG);
-        let answer = follower.questions.ask_leader(Bytes::new()).await;
+        let answer = follower.rpcs.ask_leader(Bytes::new()).await;
         assert_eq!(answer, Err(AskError::Unsupported(id(2))));
     }
 
@@ -414,10 +414,10 @@ mod tests {
         let leader = node(1, LONG);
         let mut own = Vec::new();
         for _ in 0..=ASKING_MAX.get() {
-            own.push(begin(leader.questions.ask_leader(Bytes::new())).await);
+            own.push(begin(leader.rpcs.ask_leader(Bytes::new())).await);
         }
         assert_eq!(leader.delivered.load(Ordering::Relaxed), ASKING_MAX.get());
-        let receive = || leader.questions.answerer.answer(id(2), EMPTY_QUESTION);
+        let receive = || leader.rpcs.answerer.answer(id(2), EMPTY_QUESTION);
         let mut received = Vec::new();
         for _ in ASKING_MAX.get()..ANSWERING_MAX {
             received.push(begin(receive()).await);
@@ -430,13 +430,13 @@ mod tests {
     #[tokio::test]
     async fn rejects_invalid_questions_and_replies_of_peers() {
         let large = Bytes::from(vec![0; QUESTION_BYTES_MAX + 2]);
-        let reply = node(1, LONG).questions.answerer.answer(id(2), large.clone()).await;
+        let reply = node(1, LONG).rpcs.answerer.answer(id(2), large.clone()).await;
         for reply in [reply, large] {
             assert_eq!(decode(id(1), &reply), Err(AskError::TooLarge));
         }
-        let answerer = node(1, LONG).questions.answerer;
+        let answerer = node(1, LONG).rpcs.answerer;
         assert_eq!(
-            answerer.answer(id(2), Question::LogSummary("junk".into()).encode()).await,
+            answerer.answer(id(2), Rpc::LogSummary("junk".into()).encode()).await,
             Bytes::new()
         );
         for reply in [Bytes::new(), Bytes::from_static(&[99])] {
