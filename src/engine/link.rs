@@ -34,9 +34,9 @@ use kontiki_driver::sessions::linger::Callers;
 use kontiki_driver::sessions::linger::HostLoad;
 
 /// Sends requests to the driver of a node. Clones share the connection.
-pub(crate) struct Link<R>(Arc<Shared<R>>);
+pub(crate) struct Link<R>(Arc<LinkState<R>>);
 
-pub(crate) struct Shared<R> {
+pub(crate) struct LinkState<R> {
     pub(crate) requests: Arc<Mailbox<Request<R>>>,
     /// A permit for each request that may still wait for the engine, which returns it.
     pub(crate) request_permits: Arc<Semaphore>,
@@ -125,7 +125,7 @@ pub(crate) enum Request<R> {
     Transfer(Option<NodeId>, TransferCaller),
     Snapshot(SnapshotCaller),
     SnapshotFile(SnapshotCaller),
-    /// The two kinds of snapshots that keep the history, with [`Shared::changed_at`].
+    /// The two kinds of snapshots that keep the history, with [`LinkState::changed_at`].
     ExtraSnapshot(Index, SnapshotCaller),
     ExtraSnapshotFile(Index, SnapshotCaller),
     ReleaseLog(Index),
@@ -165,7 +165,7 @@ pub(super) enum NoAnswer {
 }
 
 impl<R: Send + 'static> Link<R> {
-    pub(crate) fn new(shared: Shared<R>) -> Self {
+    pub(crate) fn new(shared: LinkState<R>) -> Self {
         Self(Arc::new(shared))
     }
 
@@ -491,8 +491,8 @@ fn send<R>(
 }
 
 impl<R> Deref for Link<R> {
-    type Target = Shared<R>;
-    fn deref(&self) -> &Shared<R> {
+    type Target = LinkState<R>;
+    fn deref(&self) -> &LinkState<R> {
         &self.0
     }
 }

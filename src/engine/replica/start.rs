@@ -20,7 +20,7 @@ use crate::engine::commits::CommitTimer;
 use crate::engine::completion::Completion;
 use crate::engine::config::Config;
 use crate::engine::erased::{AnyMachine, AnyReader};
-use crate::engine::link::{Link, Shared};
+use crate::engine::link::{Link, LinkState};
 use crate::engine::mailbox::{Bell, Mailbox};
 use crate::engine::pacer::Pacer;
 use crate::engine::proposing::OpenRuns;
@@ -192,7 +192,7 @@ impl<R: Send + 'static> Replica<R> {
             _alive,
         });
         let weak = Arc::downgrade(&worker);
-        let link = Link::new(Shared {
+        let link = Link::new(LinkState {
             requests: Arc::clone(&requests),
             request_permits: Arc::clone(&facilities.request_permits),
             budget: Arc::clone(&facilities.budget),
