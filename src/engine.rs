@@ -181,7 +181,7 @@ impl<R: Send + 'static> Engine<R> {
             biased;
             _ = &mut self.handles, if !self.root.is_shutting_down() => is_abandoned = true,
             _ = urgent.recv_many(control, DRAIN_MAX.get()), if !urgent.is_closed() => {}
-            () = self.root.facilities.bell.rung.notified() => {}
+            () = self.root.facilities.wakeup.notify.notified() => {}
             _ = bulky.recv_many(bulk, DRAIN_MAX.get()), if !bulky.is_closed() => {}
             _ = told.recv_many(notices, DRAIN_MAX.get()), if !told.is_closed() => {}
             () = poll_fn(|context| self.groups.as_mut().map_or(Poll::Pending, |it| it.poll(context))) => {}

@@ -10,8 +10,8 @@ use crate::sync::lock;
 
 /// Wakes the engine, and lists the replicas that have mail.
 #[derive(Default)]
-pub(crate) struct Bell {
-    pub(crate) rung: Notify,
+pub(crate) struct Wakeup {
+    pub(crate) notify: Notify,
     replicas: Mutex<Vec<ReplicaId>>,
 }
 
@@ -19,12 +19,12 @@ pub(crate) struct Bell {
 pub(crate) struct Mailbox<T> {
     /// `None` once it is closed.
     items: Mutex<Option<Vec<T>>>,
-    bell: Arc<Bell>,
+    wakeup: Arc<Wakeup>,
     /// `None` if the engine looks into this mailbox in every turn.
     owner: Option<ReplicaId>,
 }
 
-impl Bell {
+impl Wakeup {
     #[cfg(all(feature = "wal", feature = "grpc-plaintext"))]
     pub(crate) fn take_replicas(&self) -> Vec<ReplicaId> {
         mem::take(&mut lock(&self.replicas))
@@ -32,8 +32,8 @@ impl Bell {
 }
 
 impl<T> Mailbox<T> {
-    pub(crate) fn new(bell: &Arc<Bell>, owner: Option<ReplicaId>) -> Arc<Self> {
-        Arc::new(Self { items: Mutex::new(Some(Vec::new())), bell: Arc::clone(bell), owner })
+    pub(crate) fn new(wakeup: &Arc<Wakeup>, owner: Option<ReplicaId>) -> Arc<Self> {
+        Arc::new(Self { items: Mutex::new(Some(Vec::new())), wakeup: Arc::clone(wakeup), owner })
     }
 
     /// Adds an item. Returns false, and drops the item, if the mailbox is closed.
@@ -44,17 +44,17 @@ impl<T> Mailbox<T> {
         let is_first = items.len() == 1;
         drop(guard);
         if is_first {
-            self.ring();
+            self.wake();
         }
         true
     }
 
     /// Requests a turn for the owner.
-    pub(crate) fn ring(&self) {
+    pub(crate) fn wake(&self) {
         if let Some(owner) = self.owner {
-            lock(&self.bell.replicas).push(owner);
+            lock(&self.wakeup.replicas).push(owner);
         }
-        self.bell.rung.notify_one();
+        self.wakeup.notify.notify_one();
     }
 
     pub(crate) fn take(&self) -> Vec<T> {

@@ -93,7 +93,7 @@ impl<R: Send + 'static> Link<R> {
         if deadline - Instant::now() >= leader_wait || self.leadership.borrow().leader.is_some() {
             return true;
         }
-        self.requests.ring(); // A replica with a caller does not wait for its turn to wake.
+        self.requests.wake(); // A replica with a caller does not wait for its turn to wake.
         let mut leadership = self.leadership();
         let elected = leadership.wait_for(|now| now.leader.is_some());
         matches!(timeout_at(deadline, elected).await, Ok(Some(_)))

@@ -44,7 +44,7 @@ use crate::sync::lock;
 use crate::sync::watch;
 use forwarded::Forwarded;
 use kontiki_driver::sessions::linger::Linger;
-pub(crate) use start::{Facilities, Seed};
+pub(crate) use start::{Facilities, ReplicaParts};
 use tasks::Worker;
 
 pub(crate) type AnswerOf<R> = (Caller, Option<Applied<R>>);

@@ -14,7 +14,7 @@ use crate::engine::completion::Completions;
 use crate::engine::config::Config;
 use crate::engine::erased::{AnyMachine, AnyReader};
 use crate::engine::persist::{Persist, Writes};
-use crate::engine::replica::{AnswerOf, Facilities, Replica, Seed};
+use crate::engine::replica::{AnswerOf, Facilities, Replica, ReplicaParts};
 use crate::engine::{Engine, Groups};
 use crate::error::{StartError, StopReason};
 use crate::handle::Handle;
@@ -116,12 +116,12 @@ impl<R: Send + 'static> Launch<R> {
         config.validate()?;
         let raft = config.raft.clone();
         let (id, disk) = (raft.id, raft.incarnation.map(Incarnation::get));
-        let recorder = config.trace.clone().map(|sink| Recorder::new(run(clock, disk), sink));
+        let recorder = config.trace.clone().map(|sink| Recorder::new(trace_identity(clock, disk), sink));
         let (facilities, apply_threads) =
             Facilities::start(config, clock, Arc::default(), 1, None)?;
-        let seed =
-            Seed { raft, saved, knowledge, reader, snapshots, transport, machine, hosted: None };
-        let (mut root, link, stopped) = Replica::new(&facilities, seed)?;
+        let parts =
+            ReplicaParts { raft, saved, knowledge, reader, snapshots, transport, machine, hosted: None };
+        let (mut root, link, stopped) = Replica::new(&facilities, parts)?;
         if let Some(voters) = root.driver.raft().awaited_voters() {
             let voters: Vec<_> = voters.map(|voter| format!("{voter:#}")).collect();
             tracing::warn!(
@@ -157,7 +157,7 @@ impl<R: Send + 'static> Launch<R> {
 }
 
 /// Returns the identity of this run for the trace: the time of day at its start.
-pub(crate) fn run(clock: Clock, disk: Option<u64>) -> Run {
+pub(crate) fn trace_identity(clock: Clock, disk: Option<u64>) -> Run {
     let since_1970 = Platform::current().unix_time();
     let now = u64::try_from(since_1970.as_nanos()).unwrap_or(u64::MAX);
     Run { number: now / 1000, disk, epoch_nanos: now.saturating_sub(clock.now().0) }

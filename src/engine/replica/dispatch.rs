@@ -56,7 +56,7 @@ impl<R: Send + 'static> Replica<R> {
             caller.end(result, &mut self.runs, self.facilities.clock);
         }
         if self.proposals.is_released() || self.reads.is_released() {
-            self.requests.ring();
+            self.requests.wake();
         }
     }
 

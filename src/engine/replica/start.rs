@@ -21,7 +21,7 @@ use crate::engine::completion::Completion;
 use crate::engine::config::Config;
 use crate::engine::erased::{AnyMachine, AnyReader};
 use crate::engine::link::{Link, LinkState};
-use crate::engine::mailbox::{Bell, Mailbox};
+use crate::engine::mailbox::{Wakeup, Mailbox};
 use crate::engine::pacer::Pacer;
 use crate::engine::proposing::OpenRuns;
 use crate::engine::slots::Slots;
@@ -55,7 +55,7 @@ const STALL_WARNING_PAUSE: Duration = Duration::from_secs(30);
 pub(crate) struct Facilities {
     pub(crate) config: Config,
     pub(crate) clock: Clock,
-    pub(crate) bell: Arc<Bell>,
+    pub(crate) wakeup: Arc<Wakeup>,
     pub(crate) pool: Pool,
     /// The maximum number of tasks of one replica in the pool. Only a single thread keeps several in
     /// order.
@@ -75,7 +75,7 @@ pub(crate) struct Facilities {
 }
 
 /// The durable state of a replica, and its connections.
-pub(crate) struct Seed<R> {
+pub(crate) struct ReplicaParts<R> {
     pub(crate) raft: kontiki_core::Config,
     pub(crate) saved: Saved,
     pub(crate) knowledge: Knowledge,
@@ -108,7 +108,7 @@ impl Facilities {
     pub(crate) fn start(
         config: Config,
         clock: Clock,
-        bell: Arc<Bell>,
+        wakeup: Arc<Wakeup>,
         threads: usize,
         slots: Option<Slots>,
     ) -> Result<(Arc<Self>, Threads), StartError> {
@@ -119,7 +119,7 @@ impl Facilities {
         let permits = |count: usize| Arc::new(Semaphore::new(count.min(Semaphore::MAX_PERMITS)));
         let facilities = Self {
             clock,
-            bell,
+            wakeup,
             pool,
             queued_max: if threads == 1 { usize::MAX } else { 1 },
             blocking: Blocking::new(BLOCKING_MAX),
@@ -142,11 +142,11 @@ impl<R: Send + 'static> Replica<R> {
     /// Restores a replica. This reads from its log and its snapshots.
     pub(crate) fn new(
         facilities: &Arc<Facilities>,
-        seed: Seed<R>,
+        parts: ReplicaParts<R>,
     ) -> Result<Created<R>, StartError> {
-        let Seed { raft, saved, knowledge, reader, snapshots, transport, mut machine, hosted } =
-            seed;
-        let Facilities { config, clock, bell, .. } = &**facilities;
+        let ReplicaParts { raft, saved, knowledge, reader, snapshots, transport, mut machine, hosted } =
+            parts;
+        let Facilities { config, clock, wakeup, .. } = &**facilities;
         let start = Start {
             kind: if hosted.is_some() { ReplicaKind::Hosted } else { ReplicaKind::Root },
             config: raft,
@@ -169,8 +169,8 @@ impl<R: Send + 'static> Replica<R> {
         let raft = driver.raft();
         transport.on_membership_changed(raft.membership());
 
-        let requests = Mailbox::new(bell, hosted);
-        let completions = Mailbox::new(bell, hosted);
+        let requests = Mailbox::new(wakeup, hosted);
+        let completions = Mailbox::new(wakeup, hosted);
         let (leadership, leadership_seen) = watch::channel(Leadership::of(raft));
         let (members, members_seen) = watch::channel(Members::of(raft));
         let (applied, applied_seen) = watch::channel(raft.applied_index());

@@ -45,7 +45,7 @@ pub(in crate::host) async fn answer(
         Err(error) => return Reply::Refused(error.to_string()),
     };
     if link.down().is_some() || link.leadership().current().leader.is_none() {
-        link.requests.ring();
+        link.requests.wake();
         return Reply::Busy;
     }
     match arrange_here(local, group, arrangement).await {

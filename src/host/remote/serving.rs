@@ -132,7 +132,7 @@ async fn answer_with(
     let leader = || link.leadership().current().leader;
     let is_leaderless = leader().is_none();
     if is_leaderless {
-        link.requests.ring(); // A replica with a caller does not wait for its turn to wake.
+        link.requests.wake(); // A replica with a caller does not wait for its turn to wake.
     }
     let propose = async |app, (entries, linger), time_left| {
         replica.propose(Relayed { sender, app, entries, linger, format, time_left }).await

@@ -134,9 +134,9 @@ impl HostGroups {
         };
         let saved = setup.saved;
         let threads = Platform::current().cores().clamp(THREADS.0, THREADS.1);
-        let (config, bell) = (root.config.clone(), Arc::clone(&root.bell));
+        let (config, wakeup) = (root.config.clone(), Arc::clone(&root.wakeup));
         let (facilities, threads) =
-            Facilities::start(config, root.clock, bell, threads, Some(Slots::default()))?;
+            Facilities::start(config, root.clock, wakeup, threads, Some(Slots::default()))?;
         if !saved.damaged.is_empty() {
             tracing::warn!(groups = ?saved.damaged, "the log was damaged; these groups are repaired \
                 from their other members");
@@ -166,7 +166,7 @@ impl HostGroups {
             calls: setup.calls,
             received: Vec::new(),
             called: Vec::new(),
-            events: Mailbox::new(&root.bell, None),
+            events: Mailbox::new(&root.wakeup, None),
             running: FxHashMap::default(),
             contradicted: BTreeSet::new(),
             changing: BTreeMap::new(),
@@ -438,7 +438,7 @@ impl Groups for HostGroups {
         drain(&mut self.bulk, &mut self.received, 2 * DRAIN_MAX.get());
         self.events.take().into_iter().for_each(|event| self.on_event(event));
         drain(&mut self.calls, &mut self.called, CALLS_MAX);
-        for id in self.facilities.bell.take_replicas() {
+        for id in self.facilities.wakeup.take_replicas() {
             if let Some(running) =
                 self.running.get_mut(&id.group).filter(|running| running.id == id)
             {

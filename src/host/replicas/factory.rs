@@ -23,7 +23,7 @@ use crate::app::typed::{self, Typed};
 use crate::app::{Deployment, Service};
 use crate::database::Loss;
 use crate::engine::erased::{AnyMachine, AnyReader};
-use crate::engine::replica::{Facilities, Replica, Seed};
+use crate::engine::replica::{Facilities, Replica, ReplicaParts};
 use crate::error::{StartError, StartErrorKind as Kind, StopReason};
 use crate::handle::{Handle, launch};
 use crate::host::cluster::Cluster;
@@ -273,7 +273,7 @@ impl Launch {
         let Self { saved, config, facilities, cluster, table, files } = self;
         let SavedReplica { id, founding, mut saved, knowledge, .. } = saved;
         saved.applied = machine.applied();
-        let seed = Seed {
+        let seed = ReplicaParts {
             raft: config,
             saved,
             knowledge,
@@ -285,7 +285,7 @@ impl Launch {
         };
         let (mut replica, link, stopped) = Replica::new(&facilities, seed)?;
         if let Some(sink) = options.trace {
-            replica.driver.observe(Box::new(Recorder::new(launch::run(link.clock, None), sink)));
+            replica.driver.observe(Box::new(Recorder::new(launch::trace_identity(link.clock, None), sink)));
         }
         let mut rules = GroupRules::new(&table, cluster.root().clone(), id.group);
         rules.names_group = options.names_group;
