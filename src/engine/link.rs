@@ -207,7 +207,7 @@ impl<R: Send + 'static> Link<R> {
 
     /// Returns the reason why a command has waited behind others until its time was up. Commands also pile
     /// up while there is no leader, or during a replay, and that is not overload.
-    pub(crate) fn obstacle(&self) -> NotExecuted {
+    pub(crate) fn delay_cause(&self) -> NotExecuted {
         let Status { applied, committed, leadership, replay_target, .. } = *lock(&self.status);
         match leadership.leader {
             _ if self.stopped.borrow().is_some() => NotExecuted::Stopped,
@@ -221,11 +221,11 @@ impl<R: Send + 'static> Link<R> {
     pub(crate) fn lag(&self) -> NotExecuted {
         let Status { applied, committed, missing, .. } = *lock(&self.status);
         let committed = missing.unwrap_or(committed);
-        match self.obstacle() {
+        match self.delay_cause() {
             NotExecuted::Overloaded if applied < committed => {
                 NotExecuted::Behind { applied, committed }
             }
-            obstacle => obstacle,
+            cause => cause,
         }
     }
 

@@ -137,7 +137,7 @@ impl Route for Link<Answer> {
     }
 
     fn obstacle(&self) -> NotExecuted {
-        Link::obstacle(self)
+        Link::delay_cause(self)
     }
 
     fn explain(&self, reason: NotExecuted) -> NotExecuted {
