@@ -1,4 +1,7 @@
-//! A node that runs an [`App`]: the typed [`Node`] around a [`Service`], which is the same code for every app.
+//! The typed API of a replicated state machine: a [`Node`] runs an [`App`].
+//!
+//! A `Node` is a thin wrapper around a [`Service`], which is the same code for every app. Commands
+//! go through `executing`, reads through `reading`, and the background work is in `maintenance`.
 
 #[cfg(all(feature = "wal", feature = "grpc-plaintext"))]
 mod arrivals;

@@ -1,4 +1,9 @@
-//! The engine: one task that gives each replica its turns.
+//! The event loop: one task that drives all replicas of a node. A *turn* is one pass over the
+//! waiting inputs of a replica.
+//!
+//! Each iteration waits for an input or a timer, passes the inputs to the Raft driver, and
+//! distributes the resulting writes, messages and tasks. The loop never waits for a disk: other
+//! threads do that, and report their [completions](completion).
 //!
 //! A node is an engine with one replica, the *root*. A [host](crate::Host) has other groups besides
 //! it. The root comes first in every turn, and has its own threads and budgets, so that the other
@@ -47,7 +52,7 @@ use crate::peers::Notice;
 const DRAIN_MAX: Threshold = Threshold { usual: 1024, shrunk: 2 };
 /// The delay of a timer that is accepted to avoid resetting it.
 const TIMER_SLACK: Duration = Duration::from_micros(50);
-/// The time between two checks that an idle log is still in its place.
+/// The time between two checks that an idle log has not been deleted or moved.
 const PRESENCE_INTERVAL: Duration = Duration::from_secs(1);
 
 pub(crate) struct Engine<R> {
@@ -57,7 +62,8 @@ pub(crate) struct Engine<R> {
     pub(crate) handles: oneshot::Receiver<Infallible>,
     pub(crate) inbox: Inbox,
     pub(crate) writes: Writes,
-    /// The root's knowledge, while the disk has to stay marked as restored for the other groups.
+    /// The root's [`Knowledge`], which is not stored yet: for rollback protection, the disk stays
+    /// marked as restored while other groups still need that mark.
     pub(crate) withheld: Option<Knowledge>,
     /// Set once all members were seen to run this release.
     pub(crate) is_upgraded: bool,
@@ -81,7 +87,7 @@ pub(crate) trait Groups: Send {
     /// group has had a turn.
     fn turn(&mut self, now: Instant, root: &Raft, gone: &[NodeId], writes: &Writes) -> bool;
 
-    /// Keeps the log within its limit. Returns whether the root must shed its entries.
+    /// Keeps the log within its limit. Returns whether the root must compact its entries.
     fn shed_log(&mut self, now: Instant) -> bool;
 
     /// Stops all groups. The future waits for their jobs and threads.

@@ -1,4 +1,5 @@
-//! The handle of a running node, whatever its state machine.
+//! [`Handle`]: the Raft API of a running node, for any state machine. It proposes, reads, changes
+//! the membership, transfers leadership and takes snapshots.
 
 pub(crate) mod backup;
 pub(crate) mod launch;
@@ -70,7 +71,7 @@ impl<R: Send + 'static> Handle<R> {
 
     /// Waits until the state machine of this node may be read. A permit under a
     /// [`Lease`](Consistency::Lease) must still be valid after the read;
-    /// [`read_with`](Self::read_with) sees to it.
+    /// [`read_with`](Self::read_with) checks that.
     ///
     /// # Errors
     /// See [`ReadError`]. A [`Stale`](Consistency::Stale) read fails only when the node has
@@ -98,8 +99,9 @@ impl<R: Send + 'static> Handle<R> {
         Ok(look())
     }
 
-    /// Sends a question to the leader, and returns the answer of the function that the leader has
-    /// passed to [`answer_questions`](Self::answer_questions). Any node accepts the call.
+    /// Sends a *question*, which is an RPC of your own, to the leader, and returns the answer of
+    /// the function that the leader has passed to [`answer_questions`](Self::answer_questions). Any
+    /// node accepts the call.
     ///
     /// Questions suit state that only the leader has and that is not worth an entry in the log, such
     /// as timers. They use the connections and certificates of peers, and write nothing to disk.
@@ -175,9 +177,9 @@ impl<R: Send + 'static> Handle<R> {
         self.link.change_membership(set).await.map_err(|error| self.link.name_group(error))
     }
 
-    /// Removes this node from its group for good, and waits until it has stopped. A leader first hands
-    /// over. The node can return only as its next [generation](crate::status::GivenId). For a host,
-    /// call [`Host::leave`](crate::Host::leave).
+    /// Removes this node from its group for good, and waits until it has stopped. A leader first
+    /// transfers its leadership. The node can return only as its next
+    /// [generation](crate::status::GivenId). For a host, call [`Host::leave`](crate::Host::leave).
     ///
     /// # Errors
     /// See [`change_membership`](Self::change_membership). The call can be repeated.

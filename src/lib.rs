@@ -57,8 +57,9 @@
 //!   second command: if your clients repeat requests, let them send a key for
 //!   [`Node::execute_with_key`].
 //! - **In order.** [`Node::execute_many`] and [`Node::execute_stream`] keep the order of their commands.
-//! - **Durable.** Once `execute` has returned a response, the effect survives a crash of all nodes,
-//!   and the loss of the disks of any minority.
+//! - **Durable.** Once `execute` has returned a response, the effect survives a crash of all nodes.
+//!   With [`never_found`](Builder::never_found), it also survives the loss of the disks of any
+//!   minority.
 //! - **Linearizable reads.** [`Node::read`] sees the effect of every command that completed on any
 //!   node before the read began.
 //! - **Available with a majority.** Three nodes tolerate the loss of one, and five nodes the loss
@@ -106,8 +107,9 @@
 //!
 //! # Run a group
 //!
-//! - **Start**: give the same [`members`](Builder::members) to all nodes of a new group. A node
-//!   without members forms a group of one, which suits development and tests.
+//! - **Start**: give the same [`members`](Builder::members) to all nodes of a new group, which they
+//!   then *found* (bootstrap). A node without members forms a group of one, which suits development
+//!   and tests.
 //! - **Restart**: start the node with the same directory. The other nodes keep serving meanwhile,
 //!   if they are a majority.
 //! - **Add and remove nodes**: let new nodes [ask to join](Builder::auto_join), and let old nodes
@@ -131,8 +133,8 @@
 //! One leader orders all commands of a group, which limits the group's throughput. To scale
 //! further, split the state into shards, and run one group for each shard. A [`Host`] runs replicas
 //! of thousands of groups in one process, with one shared log and one set of connections. Idle
-//! groups send no heartbeats. [`Builder::start_host`] starts a host. With a [`Placement`], the hosts
-//! replace lost replicas and balance the replicas among themselves.
+//! groups sleep (quiescence), and send no heartbeats. [`Builder::start_host`] starts a host. With a
+//! [`Placement`], the hosts replace lost replicas and balance the replicas among themselves.
 //!
 //! # Call from another process
 //!

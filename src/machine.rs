@@ -1,5 +1,5 @@
-//! State machines of your own, for a state that is too large for an [`App`](crate::App) or durable
-//! by itself.
+//! The low-level API: state machines of your own, for a state that is too large for an
+//! [`App`](crate::App) or durable by itself.
 //!
 //! Implement [`StateMachine`], and start it with
 //! [`Builder::start_machine`](crate::Builder::start_machine). Its [`Handle`] proposes commands as

@@ -1,4 +1,5 @@
-//! The interface to a transport, and the questions that members ask each other through it.
+//! The transport interface: [`Peers`] sends Raft messages, snapshots and RPCs, and an [`Inbox`]
+//! receives messages and events.
 
 mod endpoint;
 mod greeting;
@@ -32,8 +33,9 @@ pub(crate) use rpc::{AnswerFn, Rpcs};
 pub use rpc::{Answerer, AskError, Asking, QUESTION_BYTES_MAX};
 pub(crate) use reports::{IncomingReport, ReportReceiver, ask_for_report};
 
-/// A transport that follows membership changes, sends snapshots and carries questions. The default
-/// methods do none of this, which suffices for a group that needs none of it.
+/// A transport that follows membership changes, sends snapshots and carries RPCs, which the API
+/// also calls *questions*. The default methods do none of this, which suffices for a group that
+/// needs none of it.
 pub trait Peers: Transport {
     /// Called when a configuration comes into force. Connects to members that have no connection
     /// yet. Keeps all other connections, because the change may still be undone.
@@ -78,7 +80,7 @@ pub trait Peers: Transport {
         false
     }
 
-    /// Counts bytes of a state that travel in questions, as for a repair, against the rate limit of
+    /// Counts bytes of a state that travel in RPCs, as for a repair, against the rate limit of
     /// snapshots. The future waits until they may be sent. It is ready at once by default.
     fn pace_snapshot(&self, bytes: usize) -> Pin<Box<dyn Future<Output = ()> + Send>> {
         let _ = bytes;
@@ -88,12 +90,12 @@ pub trait Peers: Transport {
     /// Cancels all snapshot transfers.
     fn cancel_snapshots(&self) {}
 
-    /// Sends a question to `peer` at most once, and returns the reply of its [`Answerer`]. Must not
-    /// block. The node drops the future at its call timeout.
+    /// Sends an RPC request to `peer` at most once, and returns the reply of its [`Answerer`]. Must
+    /// not block. The node drops the future at its call timeout.
     ///
-    /// The nodes also ask each other about their logs. Without questions, a node that was restored
-    /// from an old copy is protected only by a leader's heartbeats, and a command that panics on one node
-    /// is rejected even if another has executed it.
+    /// The nodes also ask each other about their logs. Without RPCs, a node that was restored from
+    /// an old copy is protected only by a leader's heartbeats, and a command that panics on one
+    /// node is rejected even if another has executed it.
     ///
     /// # Errors
     /// Fails with [`AskError::Unsupported`] or [`AskError::Unreachable`].
@@ -102,7 +104,7 @@ pub trait Peers: Transport {
         Box::pin(ready(Err(AskError::Unsupported(peer))))
     }
 
-    /// Called once, when the node starts. The transport passes the questions of members to
+    /// Called once, when the node starts. The transport passes the requests of members to
     /// `answerer`.
     fn answer_with(&self, answerer: Answerer) {
         let _ = answerer;
@@ -112,7 +114,7 @@ pub trait Peers: Transport {
 /// A transport that also carries the messages of the other groups of a host.
 #[cfg(all(feature = "wal", feature = "grpc-plaintext"))]
 pub(crate) trait HostPeers: Peers {
-    /// Does the same as [`Peers::ask`]. Questions on one lane never wait for those on the other.
+    /// Does the same as [`Peers::ask`]. RPCs on one lane never wait for those on the other.
     fn ask_on_lane(&self, host: NodeId, lane: kontiki_core::Lane, request: Bytes) -> Asking;
 
     /// Returns whether a host's machine answers with another disk.
@@ -150,7 +152,7 @@ pub struct OutgoingSnapshot {
 
 type Ended = Box<dyn FnOnce(Sent) + Send>;
 
-/// The end of a transfer.
+/// The outcome of a transfer.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Sent {
     /// The last entry of the snapshot that the peer now has, or `None` if the transfer failed.
@@ -250,8 +252,9 @@ pub enum Notice {
     Damaged(String),
 }
 
-/// Returns whether a membership may be from the time before this node. A new member passes such ones while
-/// it catches up. It must not refuse a peer on their word, because a recovery frees ids for other disks.
+/// Returns whether a membership may be older than this node. A new member replays such memberships
+/// while it catches up. It must not refuse a peer because of them, since a recovery frees ids for
+/// other disks.
 fn predates(membership: &Membership, own: NodeId, own_disk: Incarnation) -> bool {
     match membership.member(own) {
         Some(member) => member.incarnation.is_some_and(|disk| disk != own_disk),

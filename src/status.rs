@@ -275,7 +275,8 @@ impl Status {
         }
     }
 
-    /// Returns whether the node is in doubt, and has no leader that could end that.
+    /// Returns whether the node is [in doubt](Self::is_in_doubt), and has no leader that could
+    /// resolve the doubt.
     pub(crate) fn is_unaided(&self) -> bool {
         self.is_in_doubt() && self.leadership.leader.is_none()
     }

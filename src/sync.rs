@@ -1,4 +1,4 @@
-//! Shares values between tasks.
+//! Synchronization helpers: a deterministic watch channel, and a lock that ignores poisoning.
 
 pub(crate) mod watch;
 

@@ -1,7 +1,8 @@
-//! Restores the order of the proposals that another process has sent one after the other.
+//! A reorder buffer: restores the order of the proposals that another process has pipelined.
 //!
-//! Each is checked in a task of its own, so it may overtake the one before it. The table would refuse it then,
-//! and its caller would repeat all later ones. So this only saves work, and no wait is long.
+//! Each proposal is checked in a task of its own, so it may overtake its predecessor. The session
+//! table would then refuse it, and its caller would repeat all later proposals. The buffer only
+//! saves that work and is not needed for safety, so every wait is short.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -18,7 +19,7 @@ const WAIT_MAX: Duration = Duration::from_millis(10);
 /// The most proposals that are remembered.
 const PROPOSALS_MAX: usize = 64;
 
-/// The last command of each recent proposal that no other has followed yet.
+/// The last command of each recent proposal whose successor has not arrived yet.
 #[derive(Default)]
 pub(crate) struct Arrivals(watch::Sender<VecDeque<CommandId>>);
 
@@ -34,7 +35,7 @@ impl Arrivals {
                 && arrivals.changed().await.is_ok()
             {}
         };
-        // Ignore the error: the table decides.
+        // Ignore the error: the session table enforces the order.
         _ = timeout(WAIT_MAX, arrived).await;
         self.0.send_if_modified(|recent| {
             recent.retain(|last| *last != earlier);

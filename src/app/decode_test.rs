@@ -1,9 +1,13 @@
-//! Asks the other members whether they can read a command, before it is proposed.
+//! A compatibility check for rolling upgrades: before a command is proposed, the other members try
+//! to decode it (a *decode test*).
 //!
-//! A member that cannot read a committed command must stop, so a new variant that is used too early
-//! could stop a majority. Only a command with a field or a variant that the members have not
-//! accepted since the last start of any of them is shown to them. A member that does not answer in
-//! time is left to stop. Of a long command, the members see a short sample, unless one refuses that.
+//! A member that cannot decode a committed command must stop, so a new variant that is used too
+//! early could stop a majority. The test is an RPC to every member. It runs only if the command has
+//! a field or a variant that the members have not accepted since the last start of any of them.
+//!
+//! A member that does not reply in time does not delay the command, and stops later if it cannot
+//! decode it. A long command is tested with a short sample, and in full only if a member refuses
+//! the sample.
 
 use std::collections::BTreeSet;
 use std::sync::{PoisonError, RwLock};
@@ -18,11 +22,12 @@ use super::service::Service;
 use crate::error::NotExecuted;
 use crate::peers::wire::ReplicaRpc;
 
-/// The time that a member has to answer, unless the call timeout is short.
+/// The time that a member has to reply, unless the call timeout is short.
 const REPLY_TIMEOUT: Duration = Duration::from_millis(500);
-/// The most fields that are remembered. Beyond it, commands are not shown to the members.
+/// The most fields that are remembered. Beyond it, commands are not tested.
 const FIELDS_MAX: usize = 4096;
 
+/// A cache of the fields and variants that all members have accepted.
 #[derive(Default)]
 pub(super) struct DecodeTests {
     /// The number of starts of members, and the fields that were accepted after the last one.

@@ -1,4 +1,4 @@
-//! The differences between the replica of a node and that of a group on a host.
+//! The deployment of a replica: a node of its own, or one of many groups on a multi-Raft host.
 
 use std::fmt::Display;
 
@@ -7,12 +7,12 @@ use kontiki_core::{GroupId, NodeId};
 use super::registry::RootRegistry;
 use crate::error::NotExecuted;
 
-/// The surroundings of a replica of an `App`.
+/// The place where a replica of an `App` runs.
 pub(crate) enum Deployment {
     /// The replica is a node, or the root of a host.
     Node(OldEntries),
-    /// The replica shares a host. It sleeps while it is idle, and follows the root's format, and
-    /// the root's version of its kind.
+    /// The replica shares a host. It sleeps while it is idle (quiescence), and follows the root's
+    /// format, and the root's version of its kind.
     Hosted { group: GroupId, kind: Box<str>, root: RootRegistry },
 }
 
@@ -35,7 +35,8 @@ impl Deployment {
     }
 }
 
-/// The treatment of the entries up to the founding of a group, or its conversion from format 1.
+/// The treatment of the entries up to the founding (bootstrap) of a group, or its conversion from
+/// format 1.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum OldEntries {
     /// The entries are removed at once. Every node must then start from a snapshot, at which a release

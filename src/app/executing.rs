@@ -1,4 +1,8 @@
-//! The commands of a [`Node`], whose own replica is their destination.
+//! The write path of a [`Node`]: exactly-once commands, with idempotency keys, in batches or as a
+//! stream.
+//!
+//! [`calls`] encodes and retries the commands. This module has the public methods, and makes the
+//! node's own replica their [`Destination`].
 
 use std::sync::Arc;
 

@@ -1,8 +1,10 @@
-//! Lets tasks read a replica without blocking their runtime, and gives the replica its threads.
+//! An asynchronous read lock on a replica: tasks read the state without blocking their runtime.
+//! [`TokioHost`] also gives the replica its threads and its clock.
 //!
 //! A task only *tries* the lock. If that fails, it registers and sleeps. The thread that releases
-//! the lock wakes the registered tasks and gives them a moment, so that a busy state machine cannot
-//! starve them. No task holds anything while it sleeps, so one that is not polled delays nobody.
+//! the lock wakes the registered tasks and waits a moment for them, so that a busy state machine
+//! cannot starve them. That is one *round*. No task holds anything while it sleeps, so a task that
+//! is not polled delays no other.
 
 use std::io;
 use std::sync::atomic::Ordering::{Relaxed, Release};
@@ -21,6 +23,8 @@ use crate::clock::Clock;
 /// The longest time that the next change waits for the woken readers.
 const READERS_WAIT_MAX: Duration = Duration::from_millis(2);
 
+/// The environment that the driver's [`Host`] trait asks for, on tokio. It is not a multi-Raft
+/// host.
 pub(super) struct TokioHost {
     /// Notified when the overview of the replica may have changed.
     pub(super) overview_changed: Notify,
@@ -39,15 +43,16 @@ pub(super) struct TokioHost {
 
 #[derive(Default)]
 struct Readers {
-    /// The number of turns that readers were given.
+    /// The number of the current round.
     round: u64,
-    /// The number of readers that wait for the next turn.
+    /// The number of readers that wait for the next round.
     waiting: usize,
-    /// The number of readers of the current turn that have not read yet.
+    /// The number of readers of the current round that have not read yet.
     woken: usize,
 }
 
-/// The registration of a reader for the turn after this one.
+/// The registration of a reader, with the round in which it has registered. It reads in the next
+/// one.
 pub(super) struct WaitingReader<'a>(&'a TokioHost, u64);
 
 impl TokioHost {
@@ -74,8 +79,8 @@ impl TokioHost {
         self.look_and_keep_priority(view, look).await.0
     }
 
-    /// Works like [`look`](Self::look). Also returns the ticket of the turn in which it has looked, if it had
-    /// to wait for one.
+    /// Works like [`look`](Self::look). If the call had to wait, it also returns its registration,
+    /// which holds the next change back for a moment.
     pub(super) async fn look_and_keep_priority<T>(
         &self,
         view: &View<dyn AnyApp>,
@@ -88,7 +93,7 @@ impl TokioHost {
         let mut waiter = None;
         loop {
             let unlocked = self.unlocked.notified();
-            // The ticket of the current turn is returned only after the attempt.
+            // The registration for the current round is dropped only after the attempt.
             let current = waiter.replace(self.register());
             look = match view.try_look(look) {
                 Ok(seen) => return (seen, current.or(waiter)),
@@ -99,7 +104,8 @@ impl TokioHost {
         }
     }
 
-    /// Makes the next change wait a moment after its end, until the result is dropped.
+    /// Registers a reader. The next thread that releases the lock waits a moment, until the result
+    /// is dropped.
     pub(super) fn register(&self) -> WaitingReader<'_> {
         let mut readers = self.readers();
         readers.waiting += 1;

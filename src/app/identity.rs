@@ -1,4 +1,5 @@
-//! Tells the `App` of a remote caller from that of the group, which may be of another release.
+//! A type fingerprint of an `App`. It detects a remote caller that uses another `App` than its
+//! group, even if the two run different releases.
 
 use std::any::type_name;
 

@@ -7,10 +7,13 @@ use tokio::time::{Instant, timeout_at};
 use super::service::{Facts, Service};
 
 impl Service {
+    /// Returns the limit for the memory of all keys.
     pub(super) fn key_bytes_max(&self) -> u64 {
         self.link.key_memory_bytes.unwrap_or(self.app.constants().key_memory_bytes)
     }
 
+    /// Returns whether the keys are below their limit, so that a command with a new key may be
+    /// proposed.
     pub(super) async fn has_room_for_key(&self, deadline: Instant) -> bool {
         let bytes_max = self.key_bytes_max();
         if self.host.key_bytes.load(Relaxed) < bytes_max {

@@ -1,9 +1,13 @@
-//! The task that proposes the entries which a replica needs besides commands. Each duty is a loop
-//! that waits for the [facts](super::service::Facts) to call for it.
+//! The background task of a replica: bootstrap, digest checks, repair, timers, format upgrades and
+//! compaction.
 //!
-//! A group of a host runs its duties only while it has any. So an idle replica takes little memory,
-//! and a restart proposes nothing: the replica is compared with its group before its first call. The futures
-//! that an idle replica does not await are boxed for the same reason.
+//! Each of these *duties* is a loop that waits until the [facts](super::service::Facts) show work
+//! for it, and most then propose a control entry. A *check* is an entry at which every replica
+//! computes the digest of its state, and a *report* is an entry with that digest.
+//!
+//! A group of a host runs its duties only while it has any (quiescence). So an idle replica takes
+//! little memory, and a restart proposes nothing: the replica is compared with its group before its
+//! first call. The futures that an idle replica does not await are boxed to save memory too.
 
 mod checkpoint;
 mod poison;
@@ -40,7 +44,7 @@ const REPORT_TIMEOUT: Duration = Duration::from_secs(2);
 /// The longest pause between the snapshots that the maintenance task asks for. It doubles with each one.
 const SNAPSHOT_PAUSE_MAX: Duration = Duration::from_secs(60);
 
-/// The reason why the first state of a group was not proposed.
+/// The reason why the initial state of a group was not proposed.
 #[derive(Debug, thiserror::Error)]
 enum NotFounded {
     #[error("the host has stopped")]
@@ -110,7 +114,7 @@ impl Service {
         }
     }
 
-    /// Returns the function that answers the questions of other replicas.
+    /// Returns the function that handles the RPCs of other replicas.
     fn rpc_handler(self: &Arc<Self>, source: &Arc<Source>) -> Arc<AnswerFn> {
         let service = Arc::clone(self);
         let source = Arc::clone(source);
@@ -154,7 +158,7 @@ impl Service {
         );
     }
 
-    /// Waits until this node leads a group without a state.
+    /// Waits until this node leads a group without a state, which it must then found (bootstrap).
     async fn must_found(&self) {
         let is_new = |it: &Overview| it.phase == Phase::New;
         if !is_new(&self.facts.borrow().overview) {
@@ -177,7 +181,7 @@ impl Service {
         self.publish().await;
     }
 
-    /// Returns whether any duty has work, or a memory that it needs later.
+    /// Returns whether any duty has work, or state that it must keep for later.
     fn has_duties(&self, facts: &Facts) -> bool {
         let it = &facts.overview;
         // After a rollback, the group must not activate the version that this node ran before.
@@ -206,7 +210,8 @@ impl Service {
         }
     }
 
-    /// Publishes every change of the replica, and lets a thread work on the copies of its state.
+    /// Publishes every change of the replica in the facts, and runs its background work, such as
+    /// digests, on a thread.
     async fn publish_changes(&self) {
         loop {
             Box::pin(self.publish()).await;
@@ -265,6 +270,7 @@ impl Service {
         usual.max(20 * digest_time)
     }
 
+    /// Returns the time that a digest of the state takes.
     fn digest_time(&self) -> Duration {
         self.facts.borrow().overview.digest_time
     }
@@ -295,7 +301,7 @@ impl Service {
         }
     }
 
-    /// Proposes the state of this node as the first state of the group.
+    /// Proposes the state of this node as the initial state of the group.
     async fn found(&self) -> Result<(), NotFounded> {
         let version = Box::pin(self.first_version()).await.ok_or(NotFounded::Stopped)?;
         let format = Box::pin(self.first_format()).await;
@@ -318,7 +324,8 @@ impl Service {
         }
     }
 
-    /// Announces this node, and lets it serve once it was compared with the group.
+    /// Announces the start of this node with a check, and lets the node serve once its digest was
+    /// compared with the group's.
     async fn join(&self, caught_up: Index) {
         let announce = async {
             while self.check(true).await.is_err() {
@@ -352,7 +359,7 @@ impl Service {
         }
     }
 
-    /// Proposes a check now and then, while commands are executed and this node leads.
+    /// Proposes checks periodically, while commands are executed and this node leads.
     async fn propose_checks(&self) {
         let mut earliest = Instant::now();
         loop {
@@ -368,7 +375,7 @@ impl Service {
         }
     }
 
-    /// Moves the group to the next format once all members can read it.
+    /// Upgrades the group to the next format of entries once all members can read it.
     async fn convert(&self) {
         loop {
             self.wait_for_facts_as_leader(|facts| self.conversion(facts).is_some()).await;

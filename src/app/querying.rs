@@ -1,7 +1,8 @@
-//! Answers the queries of other processes.
+//! Serves the read-only queries of other processes, with long polling for a query that waits for a
+//! change.
 //!
-//! A replica does not hold a query for long, because it may have been cut off. A query that still waits
-//! goes back to its caller, whose next attempt is a new read.
+//! A replica does not hold a query for long, because the replica may be partitioned from its group.
+//! A query that still waits goes back to its caller, whose next attempt is a new read.
 //!
 //! The function of a query may compute for long, so it runs on a blocking thread, and not in a task.
 
@@ -62,7 +63,7 @@ pub(crate) enum Queried {
     OtherApp(String),
 }
 
-/// A query on this replica.
+/// A query that this replica is evaluating.
 struct OpenQuery {
     /// The position among the queries of the app.
     query: usize,
@@ -96,6 +97,8 @@ impl Service {
         self.run_query(query, &call).await.unwrap_or_else(|it| Queried::Failed(it.to_string()))
     }
 
+    /// Evaluates a query. While it has no answer, evaluates it again after each change, for at most
+    /// [`WAIT_MAX`] and until the leadership changes.
     async fn run_query(&self, query: usize, call: &QueryCall) -> Result<Queried, ReadError> {
         let mut applied = *self.link.applied.borrow();
         let mut leadership = self.link.leadership();
@@ -180,7 +183,8 @@ impl Service {
     }
 }
 
-/// Runs the function of a query on the calling thread, unless the state has just become unfit.
+/// Runs the function of a query on the calling thread, unless the state is locked or in doubt, or
+/// the lease has expired.
 fn try_query(
     app: &dyn Typed,
     view: &View<dyn AnyApp>,

@@ -1,4 +1,8 @@
-//! Reads the state of an [`App`], and follows its changes.
+//! The read path of a [`Node`]: linearizable (ReadIndex), lease and stale reads, and a watch on the
+//! state.
+//!
+//! A read first waits until its index is applied. It then waits until the replica [is
+//! sound](is_sound), so that it never shows a state which the group may still replace.
 
 use std::fmt;
 use std::marker::PhantomData;
@@ -26,7 +30,7 @@ impl<A: App> Node<A> {
     /// does not block its thread while commands are executed.
     ///
     /// # Errors
-    /// See [`ReadError`]. Reads change nothing, so they can always be tried again.
+    /// See [`ReadError`]. Reads change nothing, so they can always be retried.
     pub async fn read<T>(&self, read: impl FnOnce(&A) -> T) -> Result<T, ReadError> {
         self.service.read(|replica| read(replica.state().typed())).await
     }
@@ -180,6 +184,7 @@ impl Service {
         Ok(Admission { permit, decided, deadline })
     }
 
+    /// Waits until the node serves, and converts the error to that of a read.
     async fn readable(&self, deadline: Instant) -> Result<(), ReadError> {
         match self.serving(deadline).await {
             Ok(_) => Ok(()),
@@ -215,8 +220,9 @@ impl Service {
         Err(self.on_tables_failed(deadline).await)
     }
 
-    /// Waits until the replica is sound and unlocked. A reader that was woken for its turn gets the ticket,
-    /// which holds the next change back for a moment. Any other reader may find the replica locked again.
+    /// Waits until the replica is sound and unlocked. A reader that had to wait for the lock gets
+    /// its registration, which holds the next change back for a moment. Any other reader may find
+    /// the replica locked again.
     fn wait_until_sound(
         &self,
         decided: Index,

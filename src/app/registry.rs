@@ -1,4 +1,5 @@
-//! Reads and changes the registry in the root of a host.
+//! Access to the catalog of a multi-Raft cluster: the *registry* of groups and their versions,
+//! which the root group replicates.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,6 +1,9 @@
-//! Rejects commands that have panicked on this replica, unless another member vetoes that.
+//! A veto round for poison commands: a command that has panicked on this replica is rejected,
+//! unless another member has executed it.
 //!
-//! A member that does not reply has no veto, because a healthy majority must not wait for it.
+//! The replica polls all members by RPC, and then proposes a `Reject` entry for each command
+//! without a veto. A member that does not reply has no veto, because a healthy majority must not
+//! wait for it.
 
 use std::time::Duration;
 
@@ -58,6 +61,7 @@ impl Service {
         });
     }
 
+    /// Returns the command whose remembered veto still holds.
     fn standing_veto(&self) -> Option<Index> {
         let facts = self.facts.borrow();
         let (index, until) = facts.veto?;
@@ -95,7 +99,7 @@ impl Service {
     /// execution does not rest on one member. It promises to skip them only if it lags.
     pub(super) async fn answer_poll(&self, commands: Vec<Index>) -> Bytes {
         let has_joined = self.facts.borrow().has_joined;
-        // During the replay, a promise could skip a command that the previous run has executed.
+        // During the replay, a promise could skip a command that was executed before the restart.
         let limit = if has_joined { self.reply_timeout() / 2 } else { self.link.call_timeout };
         let at_least = commands.last().copied().unwrap_or_default();
         let reached = timeout(limit, self.link.read(Consistency::Stale { at_least })).await;

@@ -1,4 +1,5 @@
-//! The route of all entries that a replica proposes, for its own callers and for those of other processes.
+//! Output commit: proposes the entries of a replica, and withholds their responses while a poison
+//! command is undecided. The replica's own callers and those of other processes share this route.
 //!
 //! **A response leaves only once the group has decided every earlier panic as this replica did.** Another
 //! member may have executed such a command, and its state then replaces the one that gave the response. So a
@@ -25,7 +26,7 @@ pub(super) struct ReplicaRoute {
     pub(super) service: Weak<Service>,
 }
 
-/// The standing of responses that a replica has given while it was in doubt.
+/// The validity of responses that a replica has computed while it was in doubt.
 #[derive(Clone, Copy)]
 enum Verdict {
     Valid,

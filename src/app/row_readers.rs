@@ -1,4 +1,5 @@
-//! The threads that help all replicas of a process to prefetch rows. They start with the first slow read.
+//! A thread pool that prefetches the rows of on-disk tables for all replicas of a process. It
+//! starts with the first slow read.
 
 use std::io;
 use std::panic::{self, AssertUnwindSafe};
@@ -9,7 +10,8 @@ use tokio::sync::Semaphore;
 
 const THREADS: usize = 16;
 
-/// Runs a job if a thread is free, so that no queue grows behind a slow disk. Returns whether one was.
+/// Runs a job if a thread is free, so that no queue grows behind a slow disk. Returns false if none
+/// is free.
 pub(super) fn offer(job: Box<dyn FnOnce() + Send>) -> bool {
     static POOL: LazyLock<io::Result<(Pool, Threads)>> =
         LazyLock::new(|| Pool::start(Work::Background, THREADS));

@@ -1,4 +1,8 @@
-//! The state that the calls of a node share with its maintenance task, and the rule for when a node serves.
+//! The untyped core of a `Node`: the state that its calls share with its maintenance task.
+//!
+//! [`Facts`] is a copy of the replica's status in a watch channel, so that tasks can wait for a
+//! condition without locking the state. A node *serves* once it has caught up after its start, and
+//! its digest is not known to differ from the group's.
 
 use std::mem;
 use std::sync::{Arc, PoisonError};
@@ -52,7 +56,7 @@ pub(crate) struct Service {
     pub(super) arrivals: super::arrivals::Arrivals,
 }
 
-/// The state of the replica, shortly after it has changed.
+/// A copy of the replica's status. [`Service::publish`] updates it shortly after each change.
 #[derive(Default)]
 pub(super) struct Facts {
     pub(super) overview: Overview,
@@ -61,6 +65,7 @@ pub(super) struct Facts {
     pub(super) known_format: Option<FormatNumber>,
     pub(super) has_background_work: bool,
     pub(super) usual_digest_time: Duration,
+    /// The commands that this replica has skipped, and on which the group has not decided.
     pub(super) open_skips: Vec<Skip>,
     pub(super) last_skipped: Index,
     pub(super) converted_at: Index,
@@ -69,7 +74,7 @@ pub(super) struct Facts {
     pub(super) has_warned_of_keys: bool,
     /// True once the node has caught up after its start, and was compared with the group.
     pub(super) has_joined: bool,
-    /// True once a call has waited for that.
+    /// True once a call has waited for `has_joined`. An idle group of a host joins only then.
     pub(super) is_wanted: bool,
 }
 
@@ -187,6 +192,7 @@ impl Service {
         self.app.constants().version
     }
 
+    /// Calls `look` with the replica as soon as it is unlocked.
     pub(super) async fn look<T>(&self, look: impl FnOnce(&Replica<dyn AnyApp>) -> T) -> T {
         self.host.look(&self.view, look).await
     }
@@ -310,7 +316,8 @@ impl Service {
         Ok(self.session.propose(entry.encode(), deadline).await? == Outcome::Ticked)
     }
 
-    /// Asks all members to compare their states.
+    /// Proposes a check: an entry at which all members compute and compare the digests of their
+    /// states.
     pub(super) async fn check(&self, is_start: bool) -> Result<bool, ExecuteError> {
         let now = self.link.platform.unix_time();
         let unix_ms = u64::try_from(now.as_millis()).unwrap_or(u64::MAX);

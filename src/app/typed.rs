@@ -1,4 +1,5 @@
-//! The functions of the engine that need the type of an [`App`]. All else in this folder is compiled once.
+//! Type erasure for an [`App`]: [`Typed`] is a vtable of the functions that need its type. The rest
+//! of this folder is compiled once.
 
 use std::any::{TypeId, type_name};
 use std::marker::PhantomData;

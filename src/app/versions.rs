@@ -1,4 +1,5 @@
-//! Chooses the first version and format of a group, and activates later versions.
+//! Version negotiation for rolling upgrades: chooses the version and the format with which a group
+//! is founded (bootstrapped), and activates a later version once all members run it.
 
 use std::time::Duration;
 

@@ -1,4 +1,5 @@
-//! Limits the jobs that read files or call the application, besides those of state machines.
+//! A concurrency limit for blocking jobs that read files or call the application. The tasks of
+//! state machines have their own pool.
 
 use std::sync::Arc;
 
@@ -14,7 +15,7 @@ pub(crate) struct Blocking {
     permits: Arc<Semaphore>,
 }
 
-/// The right to run one job.
+/// The permit to run one job.
 pub(crate) struct Reservation {
     platform: Platform,
     permit: OwnedSemaphorePermit,
@@ -47,7 +48,7 @@ impl Blocking {
 }
 
 impl Reservation {
-    /// Runs the job. It keeps its place until its end, even if the future is dropped.
+    /// Runs the job. It keeps its permit until its end, even if the future is dropped.
     pub(crate) async fn run<T: Send + 'static>(
         self,
         job: impl FnOnce() -> T + Send + 'static,

@@ -1,4 +1,5 @@
-//! The waiting callers, and the conversion of results to their error types.
+//! Completes pending requests: each [`Caller`] waits for one result of the driver, which this
+//! module converts to the public error type of its call.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! Measures the time from appending entries on the leader to their commit.
+//! The histogram of commit latency: the time from appending entries on the leader to their commit.
 //!
 //! The entries of one turn of the engine count as one batch, and the times are those of the turns.
 //! The measurement therefore reads no clock and has no cost per entry.
@@ -49,6 +49,7 @@ fn bounds() -> impl Iterator<Item = Duration> {
     (0..BOUNDS).map(|at| FIRST_BOUND * (1 << at))
 }
 
+/// Times the uncommitted batches of one replica.
 pub(crate) struct CommitTimer {
     histogram: Arc<Commits>,
     /// The term in which this node leads.

@@ -1,4 +1,5 @@
-//! The reports of the worker threads to the driver.
+//! The completion queue of a replica: the results that worker threads and tasks send to the event
+//! loop.
 
 use std::sync::Arc;
 
@@ -11,19 +12,24 @@ use crate::peers::{IncomingReport, Notice, Sent};
 use crate::status::transfers::TransferId;
 
 /// The result of an operation that the driver requested. There is one for each request, and the
-/// questions of peers have their own limit, so the queue needs none.
+/// RPCs of peers have their own limit, so the queue needs none.
 pub(crate) enum Completion<A> {
+    /// The writes up to this ticket are durable.
     Persisted(Ticket),
     StorageFailed(String),
+    /// Entries for a peer were read from the log.
     Loaded {
         peer: NodeId,
         entries: Entries,
     },
+    /// The state machine has performed a task.
     Task(Result<TaskOutput<A>, TaskError>),
+    /// A snapshot file was written.
     Built {
         snapshot: Snapshot,
         result: Result<(), String>,
     },
+    /// A snapshot is ready to be sent.
     Opened {
         outgoing: Outgoing,
         opened: Result<Opened, String>,
@@ -32,16 +38,18 @@ pub(crate) enum Completion<A> {
     SnapshotSent(Outgoing, Sent),
     /// The disk has reached its reserve during a transfer.
     DiskRunsLow,
+    /// A peer has replied with its log summary, for rollback protection.
     ReportReply {
         round: u64,
         report: PeerReport,
     },
+    /// A peer has sent its log summary, and waits for that of this replica.
     ReportRequest(IncomingReport),
     /// An event of the transport for a group of a host.
     Notice(Notice),
     /// The log of the host exceeds its budget, and this group is one of the largest.
     LogIsFull,
-    /// The group's members on other hosts, for which this restored sole voter has waited.
+    /// The witnesses: the members on other hosts for which this restored sole voter waits.
     AwaitedMembers(Vec<NodeId>),
     /// The operator lets this restored sole voter resume.
     LossAccepted,

@@ -1,5 +1,5 @@
-//! A state machine and a log reader whose types are erased, so that the engine is compiled once for each type
-//! of response, and not for each state machine, log and transport.
+//! Type erasure for state machines and log readers. The engine is compiled once for each type of
+//! response, and not for each state machine, log and transport.
 
 use std::fmt::Display;
 use std::io::Read;

@@ -1,4 +1,9 @@
-//! Connects handles and sessions to the driver, without keeping the node running.
+//! The client side of the event loop: a [`Link`] sends requests to a replica, and waits for their
+//! replies. Handles and sessions use it. It does not keep the node running.
+//!
+//! A request takes a permit (backpressure), goes into the replica's mailbox, and is answered on a
+//! oneshot channel within the call timeout. The link also holds the watch channels with the
+//! replica's status, from which it explains a timeout.
 
 use std::fmt;
 use std::ops::Deref;
@@ -36,6 +41,7 @@ use kontiki_driver::sessions::linger::HostLoad;
 /// Sends requests to the driver of a node. Clones share the connection.
 pub(crate) struct Link<R>(Arc<LinkState<R>>);
 
+/// The channels, limits and status that all clones of a [`Link`] share.
 pub(crate) struct LinkState<R> {
     pub(crate) requests: Arc<Mailbox<Request<R>>>,
     /// A permit for each request that may still wait for the engine, which returns it.
@@ -43,7 +49,7 @@ pub(crate) struct LinkState<R> {
     pub(crate) blocking: Blocking,
     /// Runs queries, and other jobs that lock a state and may therefore wait for a query.
     pub(crate) locking: Blocking,
-    /// The times at which the replica may call for a check.
+    /// The times at which the replica may propose a check of the digests.
     pub(crate) checks: Pacer,
     /// A permit for each byte of commands that may still become pending.
     pub(crate) budget: Arc<Semaphore>,
@@ -83,7 +89,8 @@ pub(crate) struct LinkState<R> {
     pub(crate) first_id: OnceLock<NodeId>,
     /// A number that all members have stored, and that each restore or recovery changes. The builder sets it.
     pub(crate) origin: OnceLock<u64>,
-    /// Saves a state that is durable by itself, so that a snapshot can include all of it.
+    /// Writes a checkpoint of a state that is durable by itself, so that a snapshot can include all
+    /// of it.
     pub(crate) save: OnceLock<Box<dyn Fn() -> Boxed<'static, ()> + Send + Sync>>,
     /// The last change of an `App` that a replay may be unable to pass. `None` for other state machines.
     pub(crate) changed_at: Mutex<Option<Index>>,
@@ -125,10 +132,13 @@ pub(crate) enum Request<R> {
     Transfer(Option<NodeId>, TransferCaller),
     Snapshot(SnapshotCaller),
     SnapshotFile(SnapshotCaller),
-    /// The two kinds of snapshots that keep the history, with [`LinkState::changed_at`].
+    /// This request and the next take a snapshot that keeps the history for a replay. The index is
+    /// [`LinkState::changed_at`].
     ExtraSnapshot(Index, SnapshotCaller),
     ExtraSnapshotFile(Index, SnapshotCaller),
+    /// Lets the next snapshot remove the entries up to this index.
     ReleaseLog(Index),
+    /// Makes peers get a snapshot instead of the entries up to this index.
     WithholdLog(Index),
     /// Passes no further entries to the state machine. The answer is the last one that it was given.
     HoldEntries(oneshot::Sender<Index>),
@@ -154,7 +164,7 @@ const FOREVER: Duration = Duration::from_secs(1 << 30);
 /// The reason why the driver has not answered a request.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum NoAnswer {
-    /// The driver had no room for the request before the call timeout, so it was not sent.
+    /// The request got no permit before the call timeout, so it was not sent.
     NotSent,
     /// The node had stopped before the request was sent.
     Stopped,
@@ -217,7 +227,7 @@ impl<R: Send + 'static> Link<R> {
         }
     }
 
-    /// Returns the reason why a command has waited in vain for this replica to catch up.
+    /// Returns the reason why a command has timed out while it waited for this replica to catch up.
     pub(crate) fn lag(&self) -> NotExecuted {
         let Status { applied, committed, missing, .. } = *lock(&self.status);
         let committed = missing.unwrap_or(committed);
@@ -335,7 +345,7 @@ impl<R: Send + 'static> Link<R> {
         self.ask(Request::HoldEntries, deadline(Duration::MAX)).await.ok()
     }
 
-    /// Waits for room, and sends a request. Returns false if the node has stopped.
+    /// Waits for a permit, and sends a request. Returns false if the node has stopped.
     pub(crate) async fn send(&self, request: Request<R>) -> bool {
         self.request_permits.acquire().await.is_ok_and(|permit| send(&self.requests, permit, request))
     }
@@ -345,6 +355,7 @@ impl<R: Send + 'static> Link<R> {
         deadline(self.call_timeout)
     }
 
+    /// Sends a request, and waits for its reply until the deadline.
     pub(super) async fn ask<T>(
         &self,
         request: impl FnOnce(oneshot::Sender<T>) -> Request<R>,
@@ -401,7 +412,8 @@ impl<R: Send + 'static> Link<R> {
         }
     }
 
-    /// Replaces a symptom by its cause if this replica is down, and a hosted member by its host.
+    /// Rewrites an error for its caller. If this replica is down, the error says so instead of, for
+    /// example, "no leader". A member of a hosted group is named by its host.
     pub(crate) fn explain<E: Symptom + NamesMember>(&self, mut error: E) -> E {
         if let Some((host, member)) = self.host.get().zip(error.member()) {
             *member = host.process_of(*member);

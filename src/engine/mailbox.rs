@@ -1,4 +1,7 @@
-//! The queues of a replica. An empty one takes a few words, so a host can have thousands.
+//! Actor-style mailboxes: the input queues of a replica. An empty one takes a few words, so a host
+//! can have thousands.
+//!
+//! All mailboxes of an engine share one [`Wakeup`], which the first item in a mailbox triggers.
 
 use std::mem;
 use std::sync::{Arc, Mutex};

@@ -1,4 +1,4 @@
-//! Limits the rate of an operation that the replicas of a host perform independently.
+//! A rate limiter that spreads out an operation which the replicas of a host perform independently.
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;

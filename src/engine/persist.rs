@@ -1,4 +1,7 @@
-//! The storage thread. All writes that arrive during one sync are made durable by the next.
+//! Group commit on the storage thread: all writes that arrive during one sync are made durable by
+//! the next sync.
+//!
+//! The groups of a host share that sync. After the first error, the log takes no further write.
 
 use std::convert::Infallible;
 use std::mem;
@@ -11,7 +14,7 @@ use tokio::sync::oneshot;
 use crate::engine::completion::{Completion, Completions};
 use crate::sync::lock;
 
-/// The way to the log.
+/// The queue of jobs for the log.
 pub(crate) struct Writes {
     log: Arc<dyn Log>,
     /// A [quick](LogStore::is_quick) log needs no thread.
@@ -36,9 +39,9 @@ pub(crate) type Persist<S> =
 
 pub(crate) enum Job {
     Write(Vec<Write>),
-    /// Stores the knowledge after all earlier writes.
+    /// Stores the node's [`Knowledge`] after all earlier writes.
     Remember(Knowledge),
-    /// Checks that the log is still in its place.
+    /// Checks that the log has not been deleted or moved.
     CheckPresence,
     /// Lets the log begin its newest format.
     MembersUpgraded,

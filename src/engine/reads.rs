@@ -1,4 +1,4 @@
-//! The consistency of reads.
+//! The consistency levels of reads: linearizable (ReadIndex), lease and stale.
 
 use kontiki_core::{Index, Instant};
 

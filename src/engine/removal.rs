@@ -1,9 +1,9 @@
-//! Membership changes that remove the node on which they were requested.
+//! Self-removal: membership changes that remove the node on which they were requested.
 //!
 //! The other members close their connections to a node as soon as its removal is committed, so the
-//! leader's answer may never arrive. The node learns of its removal nevertheless, from its log or
-//! from a refused connection, and that is the answer. A request that was lost with its leader causes
-//! no such news, so the node repeats it. That is safe, because a member is removed only once.
+//! leader's reply may never arrive. The node still learns of its removal, from its log or from a
+//! refused connection, and takes that as the reply. If the request was lost with its leader, the
+//! node learns nothing, so it retries. That is safe, because a member is removed only once.
 
 use std::sync::atomic::Ordering;
 
@@ -15,7 +15,8 @@ use crate::engine::link::Link;
 use crate::error::ChangeMembershipError::{self, Refused, Unknown};
 use crate::sync::lock;
 
-/// Removes this node together with the voter that it is about to replace, which would stay as a dead one.
+/// Removes this node together with the voter that it is about to replace, which would otherwise
+/// stay as a dead voter.
 pub(crate) async fn leave<R: Send + 'static>(
     link: &Link<R>,
     own: NodeId,
@@ -47,7 +48,7 @@ fn predecessors(group: &Membership, first: NodeId, own: NodeId) -> Vec<NodeId> {
     (1..=generations).filter_map(|back| NodeId::new(own.get() - back * ID_STEP)).collect()
 }
 
-/// Notes whether `set` removes this node, so that it takes the news of its removal for the answer.
+/// Notes whether `set` removes this node, so that it takes the notice of its removal as the reply.
 pub(super) fn note_request<R>(link: &Link<R>, set: &ChangeSet) {
     if set.changes.contains(&Change::Remove(lock(&link.status).id)) {
         link.has_asked_to_leave.store(true, Ordering::Release);
@@ -87,6 +88,7 @@ fn is_made(set: &ChangeSet, own: NodeId, newest: &Membership) -> bool {
     further.all(|change| newest.was_removed(own) && shows(newest, change))
 }
 
+/// Returns whether the membership has the effect of the change.
 fn shows(members: &Membership, change: &Change) -> bool {
     let state = |id: &NodeId| members.member(*id).map(|it| it.state);
     match change {
@@ -101,7 +103,7 @@ fn shows(members: &Membership, change: &Change) -> bool {
         Change::SetIncarnation(id, new) => {
             members.member(*id).is_some_and(|it| it.incarnation == Some(*new))
         }
-        // It leaves no trace.
+        // A cancellation cannot be seen in the membership.
         Change::Cancel => false,
     }
 }

@@ -1,4 +1,5 @@
-//! A replica: one member of one group, with its driver, its state machine and its callers.
+//! A replica: one member of one Raft group, with its driver, its state machine and its pending
+//! callers.
 //!
 //! The [engine](crate::engine) gives it a turn in three steps, and takes its writes and messages:
 //! [`handle_mail`](Replica::handle_mail), [`perform_tasks`](Replica::perform_tasks) and
@@ -51,10 +52,11 @@ pub(crate) type AnswerOf<R> = (Caller, Option<Applied<R>>);
 
 pub(crate) struct Replica<R> {
     pub(crate) driver: Driver<Caller>,
+    /// The outputs of the driver in this turn, like `Ready` in etcd.
     pub(crate) work: Work<Caller>,
     pub(crate) facilities: Arc<Facilities>,
     pub(crate) transport: Arc<dyn Peers>,
-    /// False while too many entries of its host wait for the disk.
+    /// Backpressure: false while too many entries of its host wait for the disk.
     pub(crate) has_room: bool,
     requests: Arc<Mailbox<Request<R>>>,
     /// The mail for the next turn.
@@ -68,12 +70,13 @@ pub(crate) struct Replica<R> {
     /// The time at which the first of them has begun.
     busy_since: Instant,
     apply_wait: ApplyWait,
+    /// The proposed runs of commands that wait for their results.
     runs: OpenRuns<R>,
-    /// Decides when `proposed` and `forwarded` go to the driver.
+    /// Group commit: decides when `proposed` and `forwarded` go to the driver.
     proposals: Linger,
     proposed: Vec<(Bytes, Caller)>,
     forwarded: Forwarded,
-    /// Decides when `readers` go to the driver.
+    /// Decides when `readers` go to the driver, to share one ReadIndex round.
     reads: Linger,
     readers: Vec<Caller>,
     snapshots: Arc<dyn SnapshotStore>,
@@ -86,7 +89,7 @@ pub(crate) struct Replica<R> {
     commits: CommitTimer,
     /// Returns the id by which an operator knows the process of a member.
     process_of: fn(NodeId) -> NodeId,
-    /// The number of resignations of which the log has warned.
+    /// The number of times that this leader has stepped down and logged a warning about it.
     resignations: u32,
 }
 
@@ -132,7 +135,7 @@ impl<R: Send + 'static> Replica<R> {
         [self.driver.deadline(self.now()), self.batching_until(), until].into_iter().flatten().min()
     }
 
-    /// Returns when the requests that are being gathered need a turn.
+    /// Returns when the requests that linger for a batch need a turn.
     pub(crate) fn batching_until(&self) -> Option<Instant> {
         self.proposals.deadline().into_iter().chain(self.reads.deadline()).min()
     }

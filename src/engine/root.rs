@@ -1,4 +1,6 @@
-//! The turn of the root, which uses the transport and the log directly.
+//! One turn of the root replica: passes it the received messages, then sends its messages and
+//! queues its writes. The root is the only replica of a node, or the group of all hosts. It uses
+//! the transport and the log directly.
 
 use std::sync::Arc;
 
@@ -84,8 +86,8 @@ impl<R: Send + 'static> Engine<R> {
         self.root.dispatch();
     }
 
-    /// Sends this node's report, which protects the group from a disk that went back in time.
-    /// Failures are ignored, because the driver asks again.
+    /// Rollback protection: exchanges log summaries with peers, to detect a disk that was restored
+    /// from an old copy. Failures are ignored, because the driver retries.
     fn exchange_reports(&self, Questions { to, report, round, .. }: Questions) {
         let max_wait = self.root.config().raft.election_timeout;
         for peer in to {

@@ -1,4 +1,5 @@
-//! Lets the snapshots of a host's groups wait for the slots that [`Sending`] assigns.
+//! A concurrency limit for the outgoing snapshots of a host: each transfer waits for a slot, which
+//! [`Sending`] assigns.
 
 use std::sync::{Arc, Mutex};
 

@@ -1,4 +1,5 @@
-//! The figures that the engine keeps for the metrics.
+//! The sources of metrics and diagnostics outside the Raft status: the commit latency, the log and
+//! the transport.
 
 use std::sync::{Arc, OnceLock};
 

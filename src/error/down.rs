@@ -1,4 +1,5 @@
-//! The error of a replica that is down while its host runs, and the errors that it replaces.
+//! [`ReplicaDown`]: the error of one failed replica on a host that keeps running. It replaces
+//! errors that are only its symptoms, such as "no leader".
 
 use kontiki_core::{GroupId, Index, ReplicaId};
 

@@ -1,5 +1,5 @@
-//! Lets the errors of a hosted group speak of hosts. The id of a member also counts the earlier
-//! members on its host, which means nothing to an operator.
+//! Rewrites the errors of a hosted group, so that they name hosts instead of members. The id of a
+//! member also counts the earlier members on its host, which means nothing to an operator.
 
 use kontiki_core::{ChangeError, GroupId, NodeId};
 

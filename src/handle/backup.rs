@@ -1,4 +1,6 @@
-//! Backups of a running node. [`Builder::found_from_backup`](crate::Builder::found_from_backup) founds a group from one.
+//! Online backups: a linearizable read, then a snapshot that is copied to a file.
+//! [`Builder::found_from_backup`](crate::Builder::found_from_backup) founds (bootstraps) a group
+//! from that file.
 
 #[cfg(feature = "wal")]
 use std::path::Path;

@@ -1,4 +1,5 @@
-//! Starts the threads of a node and the task that runs its driver.
+//! Assembles a node from a log, a transport and a state machine, and starts its threads and its
+//! event loop.
 
 use std::io;
 use std::sync::Arc;
@@ -72,7 +73,7 @@ where
     launch.start()
 }
 
-/// All that an engine begins with. Only the type of the responses is left of the types of its parts.
+/// The parts of a node after type erasure. Only the type of the responses is left.
 pub(crate) struct Launch<R> {
     pub(crate) config: Config,
     pub(crate) saved: Saved,
@@ -156,7 +157,7 @@ impl<R: Send + 'static> Launch<R> {
     }
 }
 
-/// Returns the identity of this run for the trace: the time of day at its start.
+/// Returns the identity under which the trace records this start of the node: its time of day.
 pub(crate) fn trace_identity(clock: Clock, disk: Option<u64>) -> Run {
     let since_1970 = Platform::current().unix_time();
     let now = u64::try_from(since_1970.as_nanos()).unwrap_or(u64::MAX);

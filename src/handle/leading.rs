@@ -1,4 +1,5 @@
-//! Runs a task while a node leads.
+//! A singleton task by leader election: it runs only while this node leads, gets a fencing token,
+//! and is restarted with backoff after a panic.
 
 use std::future::poll_fn;
 use std::panic::{self, AssertUnwindSafe};

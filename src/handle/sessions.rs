@@ -1,4 +1,5 @@
-//! Exactly-once execution for your own [`StateMachine`](crate::machine::StateMachine).
+//! Client sessions (thesis §6.3): exactly-once execution for your own
+//! [`StateMachine`](crate::machine::StateMachine).
 //!
 //! The state machine embeds a [`Sessions`] table, which recognises repeated commands, and stores
 //! the changes of the table together with the effects of the commands. Callers use a [`Session`]
@@ -84,8 +85,8 @@ pub(crate) use sender::{Sender, Ticket};
 /// Executes commands exactly once on a node whose state machine embeds a
 /// [`Sessions`] table.
 ///
-/// A [`Node`](crate::Node) has one built in. Those who implement
-/// [`StateMachine`](crate::machine::StateMachine) create one for each node when it has started: it
+/// A [`Node`](crate::Node) has one built in. With your own
+/// [`StateMachine`](crate::machine::StateMachine), create one for each node when it has started: it
 /// also keeps the replicated clock. Clones share it. It does not keep the node running.
 #[derive(Clone)]
 pub struct Session {

@@ -1,4 +1,5 @@
-//! The node's side of a transport of the user's: it decides which peers may speak, and takes their traffic.
+//! The receiving side of a custom transport: an [`Endpoint`] admits peers by a handshake, and
+//! delivers their messages, snapshots and RPCs to the node.
 //!
 //! **A message counts only if it comes from this cluster, and from the disk that the group has recorded
 //! for its sender.** The built-in transport checks that in its handshake. Any other transport carries a
@@ -27,8 +28,8 @@ const QUEUE_MAX: usize = 1024;
 /// and do not keep the node running.
 ///
 /// When two nodes connect, each sends its [`greeting`](Self::greeting), and passes the other's to
-/// [`admit`](Self::admit). Send the greeting even to a node that is refused, because it tells that node
-/// why. Carry messages, snapshots, questions and answers only if both nodes have admitted each other.
+/// [`admit`](Self::admit). Send the greeting even to a node that is refused, because it tells that
+/// node why. Carry messages, snapshots and RPCs only if both nodes have admitted each other.
 ///
 /// A greeting is no proof. A transport between machines must authenticate its peers.
 #[derive(Clone)]
@@ -221,7 +222,8 @@ impl AdmittedPeer {
         Ok(Box::new(IncomingSnapshot { peer: self.clone(), offer: offer.clone(), sink }))
     }
 
-    /// Returns the reply to a question that the peer has sent with [`Peers::ask`](super::Peers::ask).
+    /// Returns the reply to a request that the peer has sent with
+    /// [`Peers::ask`](super::Peers::ask).
     ///
     /// # Errors
     /// Fails if the peer is no longer admitted, or the node does not run yet.

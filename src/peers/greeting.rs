@@ -1,13 +1,14 @@
-//! The greeting between two nodes on a transport of the user's, and the admission of its sender by
-//! [`decide`].
+//! The handshake on a custom transport: each node sends a *greeting* with its cluster, its id and
+//! its disk id. [`decide`] then admits or refuses the sender, so that a node which has lost its
+//! disk cannot vote twice.
 //!
 //! ```text
 //!   0        1       2         10     18     26     34            42
 //!   | format | flags | cluster | from | disk | to   | their disk  |    little-endian; zero: no record
 //! ```
 //!
-//! A greeting stops its receiver only if it comes from a disk that the receiver knows, or if the receiver
-//! has no place in any group yet. So a node of another group cannot stop a member.
+//! A greeting stops its receiver only if it comes from a disk that the receiver knows, or if the
+//! receiver belongs to no group yet. So a node of another group cannot stop a member.
 
 use std::collections::BTreeMap;
 
@@ -44,7 +45,7 @@ pub(crate) struct Records {
     disk: Incarnation,
     newest: Membership,
     committed: Membership,
-    /// The disk of each peer that was admitted in this run.
+    /// The disk of each peer that was admitted since the start.
     seen: BTreeMap<NodeId, Incarnation>,
 }
 

@@ -1,4 +1,4 @@
-//! Connects the transport that ships to the engine.
+//! The adapter that implements [`Peers`] for the built-in gRPC transport.
 
 use std::sync::Arc;
 

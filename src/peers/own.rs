@@ -1,4 +1,5 @@
-//! Connects a transport of the user's to the engine, and keeps the records of its endpoint current.
+//! The adapter around a custom transport: it forwards every call, and passes membership changes to
+//! the [`Endpoint`], which admits peers by them.
 
 use std::sync::{Arc, Once};
 
@@ -11,7 +12,7 @@ use super::{Answerer, AskError, Asking, Endpoint, OutgoingSnapshot, Peers};
 pub(crate) struct OwnTransport {
     endpoint: Endpoint,
     peers: Box<dyn Peers>,
-    /// Guards the warning that the transport carries no questions.
+    /// Guards the warning that the transport carries no RPCs.
     warning: Arc<Once>,
 }
 

@@ -1,5 +1,8 @@
-//! Carries the reports of members as questions. Both the question and its answer are an encoded
-//! [`PeerReport`]; an empty answer means that there is none.
+//! The RPC for rollback protection: two members exchange summaries of their logs (*reports*), which
+//! reveal a disk that was restored from an old copy.
+//!
+//! Both the request and the reply are an encoded [`PeerReport`]. An empty reply means that there is
+//! none.
 
 use std::sync::Arc;
 
@@ -11,10 +14,10 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 use super::Peers;
 use super::wire::Rpc;
 
-/// The maximum number of reports that wait for the engine. Further ones get no answer.
+/// The maximum number of reports that wait for the engine. Further ones get an empty reply.
 const WAITING_MAX: Threshold = Threshold { usual: 64, shrunk: 2 };
 
-/// The report of a peer that waits for this node's.
+/// The report of a peer that waits for this node's report in reply.
 pub(crate) struct IncomingReport {
     pub(crate) report: PeerReport,
     pub(crate) answer: oneshot::Sender<PeerReport>,

@@ -1,4 +1,8 @@
-//! Questions to the leader: requests that need its memory or its clock, but no entry in the log.
+//! RPCs between members: requests with a reply, which need no entry in the log.
+//!
+//! [`Rpcs`] sends them, and [`Answerer`] dispatches the received ones to their handlers. They serve
+//! the application, the replica of an `App`, the host, the replicated clock and rollback
+//! protection. The public API calls an RPC a *question*. One of the application takes this path:
 //!
 //! ```text
 //!   ask_leader ─▶ Peers::ask ══ peer port ══▶ Answerer::answer ─▶ function of answer_questions
@@ -27,11 +31,11 @@ use crate::error::error_from;
 use crate::status::LeadershipWatch;
 use crate::sync::lock;
 
-/// The maximum size of a question, and of an answer: 1 MiB.
+/// The maximum size of an RPC request (a question), and of its reply: 1 MiB.
 pub const QUESTION_BYTES_MAX: usize = 1 << 20;
-/// The maximum number of questions that a node has in flight. Further callers wait.
+/// The maximum number of RPCs that a node has in flight. Further callers wait.
 const ASKING_MAX: Threshold = Threshold { usual: 32, shrunk: 8 };
-/// The maximum number of questions that a node answers concurrently. Further ones are refused.
+/// The maximum number of RPCs that a node handles concurrently. Further ones are refused.
 const ANSWERING_MAX: usize = 256;
 
 /// The reason why a question to the leader has no answer.
@@ -75,22 +79,22 @@ pub enum AskError {
 
 error_from!(AskError);
 
-/// The reply to a question that [`Peers::ask`] has sent.
+/// The reply to a request that [`Peers::ask`] has sent.
 pub type Asking = Pin<Box<dyn Future<Output = Result<Bytes, AskError>> + Send>>;
 
-/// Answers the questions that a transport receives. Clones are cheap, and do not keep the node
-/// running.
+/// Handles the RPCs that a transport receives. Clones are cheap, and do not keep the node running.
 #[derive(Clone)]
 pub struct Answerer(Arc<Answering>);
 
+/// The handlers of one node.
 struct Answering {
     leadership: LeadershipWatch,
     call_timeout: Duration,
-    /// The function of the user. It is weak, because it may own a handle of the node.
+    /// The handler of the application. It is weak, because it may own a handle of the node.
     function: Mutex<Option<Weak<AnswerFn>>>,
-    /// The function of the replica of an `App`.
+    /// The handler of the replica of an `App`.
     replica: Mutex<Option<Weak<AnswerFn>>>,
-    /// The function of the host whose root this node is.
+    /// The handler of the host whose root this node is.
     host: Mutex<Option<Weak<AnswerFn>>>,
     /// The replicated clock and the local one, once the node has a session.
     clocks: OnceLock<(ReplicatedClock, Clock)>,
@@ -98,13 +102,14 @@ struct Answering {
     reports: ReportReceiver,
 }
 
+/// An RPC handler. It gets the sender and the request, and returns the reply.
 pub(crate) type AnswerFn =
     dyn Fn(NodeId, Bytes) -> Pin<Box<dyn Future<Output = Bytes> + Send>> + Send + Sync;
 
 impl Answerer {
-    /// Returns the reply to a question of the member `from`, within the call timeout. The transport
-    /// passes the reply unchanged to the caller of [`Peers::ask`]. It has at most one byte more than
-    /// [`QUESTION_BYTES_MAX`].
+    /// Returns the reply to a request of the member `from`, within the call timeout. The transport
+    /// passes the reply unchanged to the caller of [`Peers::ask`]. It has at most one byte more
+    /// than [`QUESTION_BYTES_MAX`].
     pub async fn answer(&self, from: NodeId, request: Bytes) -> Bytes {
         let answer = match Rpc::decode(request) {
             Some(Rpc::LogSummary(report)) => {
@@ -160,7 +165,7 @@ impl fmt::Debug for Answerer {
     }
 }
 
-/// Asks and answers the questions of one node.
+/// The RPC client of one node. It also registers the node's handlers.
 pub(crate) struct Rpcs {
     id: NodeId,
     /// Weak, because a transport closes its connections when it is dropped.
@@ -193,17 +198,17 @@ impl Rpcs {
         Self { id, transport, answerer, permits: Semaphore::new(ASKING_MAX.get()) }
     }
 
-    /// Answers questions with `function` until it is dropped or replaced.
+    /// Handles the application's RPCs with `function` until it is dropped or replaced.
     pub(crate) fn answer_with(&self, function: &Arc<AnswerFn>) {
         *lock(&self.answerer.0.function) = Some(Arc::downgrade(function));
     }
 
-    /// Answers the questions of [`ask_replica`](Self::ask_replica) until `function` is dropped.
+    /// Handles the RPCs of [`ask_replica`](Self::ask_replica) until `function` is dropped.
     pub(crate) fn answer_for_replica(&self, function: &Arc<AnswerFn>) {
         *lock(&self.answerer.0.replica) = Some(Arc::downgrade(function));
     }
 
-    /// Answers the questions of other hosts until `function` is dropped.
+    /// Handles the RPCs of other hosts until `function` is dropped.
     #[cfg(all(feature = "wal", feature = "grpc-plaintext"))]
     pub(crate) fn answer_for_host(&self, function: &Arc<AnswerFn>) {
         *lock(&self.answerer.0.host) = Some(Arc::downgrade(function));
@@ -214,12 +219,13 @@ impl Rpcs {
         &self.answerer
     }
 
-    /// Answers the questions of [`ask_for_time`](Self::ask_for_time) from now on.
+    /// Handles the RPCs of [`ask_for_time`](Self::ask_for_time) from now on.
     pub(crate) fn answer_for_clock(&self, replicated: &ReplicatedClock, local: Clock) {
         self.answerer.0.clocks.get_or_init(|| (replicated.clone(), local));
     }
 
-    /// Takes no permit, so that the questions of the application cannot delay it.
+    /// Returns a peer's reading of the replicated clock. Takes no permit, so that the RPCs of the
+    /// application cannot delay it.
     pub(crate) async fn ask_for_time(&self, peer: NodeId) -> Result<Option<Reading>, AskError> {
         let request = Rpc::Time.encode();
         let asking = self.transport.upgrade().ok_or(AskError::Stopped)?.ask(peer, request);
@@ -247,7 +253,7 @@ impl Rpcs {
         decode(peer, &self.send(peer, Rpc::ForReplica(request)).await?)
     }
 
-    /// Waits until the rate limit of snapshots allows an answer of this size.
+    /// Waits until the rate limit of snapshots allows a reply of this size.
     pub(crate) async fn pace_snapshot(&self, bytes: usize) {
         if let Some(pause) =
             self.transport.upgrade().map(|transport| transport.pace_snapshot(bytes))
@@ -289,7 +295,7 @@ impl Rpcs {
     }
 }
 
-/// Returns the answer in a reply of `leader`.
+/// Returns the payload of a reply of `leader`, or its refusal as an error.
 fn decode(leader: NodeId, reply: &Bytes) -> Result<Bytes, AskError> {
     match Reply::decode(reply.clone()) {
         Some(Reply::Given(answer)) if answer.len() <= QUESTION_BYTES_MAX => Ok(answer),

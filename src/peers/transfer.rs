@@ -1,8 +1,10 @@
-//! Moves a state in questions, one for each chunk: the snapshot of a hosted group, whose chunks are in
-//! the questions, and the state for a diverged replica, whose chunks are in the answers.
+//! Chunked transfer with a sliding window, by one RPC for each chunk.
 //!
-//! The side that asks calls [`run`]. Its questions may overtake each other, so the side that answers
-//! orders them with a [`Sequence`]. The rules are in [`kontiki_driver::transfer`].
+//! The snapshot of a hosted group is pushed: its chunks are in the requests. The state for a
+//! diverged replica is pulled: its chunks are in the replies.
+//!
+//! The client calls [`run`]. Its requests may overtake each other, so the server orders them with a
+//! [`Sequence`]. The rules are in [`kontiki_driver::transfer`].
 
 use std::collections::VecDeque;
 
@@ -13,7 +15,7 @@ use tokio::time::{Instant, timeout};
 
 use crate::sync::watch;
 
-/// The error of a transfer that waits in vain for an answer.
+/// The error of a transfer that makes no progress.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Stalled {
     #[error("the peer does not answer")]
@@ -22,38 +24,38 @@ pub(crate) enum Stalled {
     Unsatisfied,
 }
 
-/// The questions of one transfer.
+/// The client of one transfer: it creates the requests, and handles their replies.
 pub(crate) trait Chunks: Send + Sized {
     type Answer: Send + 'static;
     /// The error of the connection.
     type Error: From<Stalled> + Send + 'static;
     type End: Send;
 
-    /// Returns the question for the chunk at `offset`, or `None` after the last one.
+    /// Returns the request for the chunk at `offset`, or `None` after the last one.
     fn ask(
         &mut self,
         offset: u64,
         bytes_max: usize,
     ) -> impl Future<Output = Result<Option<Asked<Self>>, Self::End>> + Send;
 
-    /// Takes the answers in the order of the chunks, until it returns an end. It must return one for an
-    /// error.
+    /// Handles the replies in the order of the chunks, until it returns an outcome. It must return
+    /// an outcome for an error.
     fn on_answer(
         &mut self,
         answer: Result<Self::Answer, Self::Error>,
     ) -> impl Future<Output = Option<Self::End>> + Send;
 }
 
-/// The question for one chunk.
+/// The RPC for one chunk.
 pub(crate) struct Asked<C: Chunks> {
     pub(crate) bytes: usize,
-    /// Sends the question, and waits without a timeout.
+    /// Sends the request, and waits for the reply without a timeout.
     pub(crate) answer: Boxed<'static, Result<C::Answer, C::Error>>,
 }
 
-/// Asks once for each chunk from `offset` on, until the transfer ends or must be resumed.
+/// Sends one request for each chunk from `offset` on, until the transfer ends or must be resumed.
 pub(crate) async fn run<C: Chunks>(chunks: &mut C, mut window: Window, mut offset: u64) -> C::End {
-    // Tasks measure the time of an answer, also while this loop waits for the disk.
+    // Tasks measure the latency of each reply, also while this loop waits for the disk.
     let mut tasks = JoinSet::new();
     let mut in_flight = VecDeque::new();
     loop {
@@ -87,13 +89,13 @@ pub(crate) async fn run<C: Chunks>(chunks: &mut C, mut window: Window, mut offse
     }
 }
 
-/// The offset of the chunk whose turn it is.
+/// The offset of the next chunk that the server handles.
 #[derive(Default)]
 pub(crate) struct Sequence(watch::Sender<u64>);
 
 impl Sequence {
-    /// Waits until the chunks before `offset` are handled, the sequence is dropped, or the asking
-    /// side has given up. The caller must still check the offset.
+    /// Waits until the chunks before `offset` are handled, the sequence is dropped, or the client
+    /// has timed out. The caller must still check the offset.
     pub(crate) fn turn_of(&self, offset: u64) -> impl Future<Output = ()> + use<> {
         let mut next = self.0.subscribe();
         let max_wait = Window::patience_after(Window::CHUNK_BYTES_MAX);

@@ -1,51 +1,53 @@
-//! The questions between members and their answers, with their bytes in the peer protocol.
+//! The wire format of the RPCs between members, and of their replies.
 //!
 //! The first byte names the variant, and numbers are little-endian. Add variants, and never change
-//! one: members of earlier releases refuse a question that they do not know.
+//! one: members of earlier releases refuse a request that they do not know.
 
 use bytes::{Buf, Bytes};
 use kontiki_core::Index;
 
+/// A request, by the handler that it is for.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Rpc {
-    /// A question of the application. The reply is an [`Reply`].
+    /// An RPC of the application. The reply is a [`Reply`].
     ForLeader(Bytes),
     /// The sender's encoded log summary. The reply is that of the receiver, or empty.
     LogSummary(Bytes),
-    /// An encoded [`ReplicaRpc`]. The reply is an [`Reply`].
+    /// An encoded [`ReplicaRpc`]. The reply is a [`Reply`].
     ForReplica(Bytes),
-    /// A question of a host, which applies limits of its own. The reply is an [`Reply`].
+    /// An RPC of a host, which applies limits of its own. The reply is a [`Reply`].
     ForHost(Bytes),
-    /// Asks for the replicated clock. The reply is an [`Reply`] with a reading, or without bytes if the
-    /// receiver has none.
+    /// Asks for the replicated clock. The reply is a [`Reply`] with a reading, or without bytes if
+    /// the receiver has none.
     Time,
 }
 
-/// A question to the replica of an `App`.
+/// A request to the replica of an `App`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum ReplicaRpc {
-    /// Asks whether the replica can read this command with its header. The answer is empty, or the
+    /// Asks whether the replica can read this command with its header. The reply is empty, or the
     /// error.
     DecodeTest(Bytes),
-    /// Begins a snapshot that has reached this index, for a diverged replica. The answer is its index, and the
-    /// number of concurrent `FetchChunk`s as a `u8` if the replica knows those, and then a further
-    /// byte if it knows `FetchCheckedChunk`.
+    /// Begins a snapshot that has reached this index, for a diverged replica. The reply is its
+    /// index, and the number of concurrent `FetchChunk`s as a `u8` if the replica knows those, and
+    /// then a further byte if it knows `FetchCheckedChunk`.
     BeginFetch(Index),
     /// Asks for the part of that snapshot at this offset. An empty part is the end.
     FetchPart(u64),
-    /// Asks for the version that the replica runs. The answer is a `u32`, and from format 3 on the
+    /// Asks for the version that the replica runs. The reply is a `u32`, and from format 3 on the
     /// number of the newest format that the replica knows.
     Version,
     /// Asks for this many bytes of the snapshot of `BeginFetch`. A shorter chunk is the last.
     FetchChunk { offset: u64, bytes: u32 },
-    /// Works like `FetchChunk`, but may be repeated, and the chunk is followed by its CRC-32C. A question
-    /// for no bytes ends the transfer.
+    /// Works like `FetchChunk`, but may be repeated, and the chunk is followed by its CRC-32C. A
+    /// request for no bytes ends the transfer.
     FetchCheckedChunk { offset: u64, bytes: u32 },
-    /// Asks whether the commands at these ascending indexes may be rejected. The answer is a `RejectReply`,
-    /// or empty if the replica cannot tell.
+    /// Asks whether the commands at these ascending indexes may be rejected. The reply is a
+    /// `RejectReply`, or empty if the replica cannot tell.
     MayReject(Vec<Index>),
 }
 
+/// The payload that a handler has returned, or the reason why there is none.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Reply {
     Given(Bytes),

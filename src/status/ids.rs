@@ -1,4 +1,7 @@
-//! The id that a node was given, and the ids of the members that it has been.
+//! Maps member ids to the ids that operators have configured.
+//!
+//! Raft must not reuse the id of a member that has lost its disk. Its replacement therefore gets
+//! that id plus [`ID_STEP`], and counts as the next *generation* of the same node.
 
 use std::fmt;
 

@@ -1,4 +1,5 @@
-//! The outgoing snapshot transfers and their progress.
+//! Tracks the leader's outgoing snapshot transfers (InstallSnapshot), one for each peer, and their
+//! progress.
 
 use std::collections::BTreeMap;
 use std::error::Error;

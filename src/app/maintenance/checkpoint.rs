@@ -1,4 +1,8 @@
-//! Tells the engine how far the tables of a replica are saved, or that they have failed.
+//! Checkpoints of on-disk tables: tells the engine up to which index the tables are durable, or
+//! that they have failed.
+//!
+//! The engine may compact the log up to a checkpoint. It also requests one before it takes a
+//! snapshot.
 
 use std::sync::Arc;
 
@@ -9,7 +13,8 @@ use crate::engine::link::Request;
 use crate::error::StopReason;
 
 impl Service {
-    /// Reports every change until the replica stops.
+    /// Reports every checkpoint until the replica stops. Releases the rows if the replica was
+    /// removed.
     pub(in crate::app) fn follow_tables(self: &Arc<Self>) {
         let weak = Arc::downgrade(self);
         self.link.save.get_or_init(|| {
@@ -48,6 +53,7 @@ impl Service {
         }
     }
 
+    /// Writes a checkpoint, and reports its index.
     async fn save(&self) {
         let saved = self.blocking(|view| view.save());
         if let Ok(Some(index)) = saved.await {

@@ -1,4 +1,8 @@
-//! Proposes the decisions about poison commands: those that have panicked, and those that an operator skips.
+//! Proposes the decisions about poison commands: commands that have panicked in `apply`, and
+//! commands that an operator skips.
+//!
+//! The group decides through the log, so that all replicas do the same. A panic is rejected unless
+//! a member [vetoes](crate::app::rejecting) that. A skip needs the vote of every member.
 
 use bytes::Bytes;
 use kontiki_core::{Index, NodeId};
@@ -9,8 +13,9 @@ use super::{REPORT_TIMEOUT, RETRY_AFTER};
 use crate::app::service::{Facts, Service};
 
 impl Service {
-    /// Rejects commands that have panicked if the node of their callers does not. A member that does not
-    /// reply to the poll first gets a check, and the time to report on it.
+    /// Rejects commands that have panicked. The node of their callers usually does that first, so
+    /// this is the fallback. If a member does not reply to the poll, this method proposes a check,
+    /// and gives the member time to report on it.
     pub(super) async fn decide_panics(&self) {
         loop {
             let open =

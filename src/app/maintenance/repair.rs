@@ -1,4 +1,9 @@
-//! Fetches the state of a sound replica for one that has diverged, from its [source](super::source).
+//! State transfer for a diverged replica: it fetches a snapshot from a healthy (*sound*) member,
+//! and replaces its own state.
+//!
+//! The replica stops applying entries, and asks one member after the other. The chunks arrive in
+//! the replies to RPCs, and a thread decodes them meanwhile. [`source`](super::source) is the
+//! sending side.
 
 use std::io::{self, Read};
 use std::sync::mpsc;
@@ -108,6 +113,7 @@ impl Service {
         false
     }
 
+    /// Downloads and installs a snapshot of `peer` that includes the entry `at_least`.
     async fn fetch(&self, peer: NodeId, at_least: Index) -> Result<(), NotFetched> {
         let begin = ReplicaRpc::BeginFetch(at_least);
         let begun = self.link.rpcs.ask_replica(peer, &begin).await;
@@ -133,7 +139,8 @@ impl Service {
             received: 0,
             advanced_at: Instant::now(),
         };
-        // A snapshot that is cut short cannot be decoded, so only the decoder decides.
+        // A truncated snapshot cannot be decoded, so the result of the decoder decides, and not
+        // that of the download.
         let downloaded = tokio::select! {
             biased;
             downloaded = fetch.download(chunks_max.into()) => downloaded,
@@ -150,7 +157,7 @@ impl Service {
     }
 }
 
-/// The questions that the release of a peer knows.
+/// The version of the transfer protocol that a peer supports.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Protocol {
     /// The peer sends one part at a time, and chooses its size.
@@ -172,7 +179,7 @@ struct Fetch<'a> {
     advanced_at: Instant,
 }
 
-/// The end of one attempt at a transfer.
+/// The outcome of one attempt at a transfer.
 enum End {
     Ended(Result<(), NotFetched>),
     /// The chunks in flight are lost.
@@ -180,6 +187,7 @@ enum End {
 }
 
 impl Fetch<'_> {
+    /// Fetches all chunks. Resumes after an interruption if the peer supports that.
     async fn download(mut self, chunks_max: usize) -> Result<(), NotFetched> {
         let can_resume = self.protocol == Protocol::CheckedChunks;
         let result = loop {
@@ -196,7 +204,7 @@ impl Fetch<'_> {
             let end = ReplicaRpc::FetchCheckedChunk { offset: self.received, bytes: 0 };
             let link = self.service.link.clone();
             let peer = self.peer;
-            // Ignore the answer: the peer also drops its state after a while.
+            // Ignore the reply: the peer also drops its state after a while.
             kontiki_platform::spawn(
                 async move { drop(link.rpcs.ask_replica(peer, &end).await) },
             );
@@ -273,6 +281,7 @@ fn verified(answer: Bytes) -> Result<Bytes, NotFetched> {
     }
 }
 
+/// Returns the action that resolves the divergence, or `None` if the replica has not diverged.
 fn remedy_of(facts: &Facts) -> Option<Remedy> {
     match &facts.overview.standing {
         Standing::Diverged(reason) => Some(reason.remedy),

@@ -1,7 +1,10 @@
-//! Gives the state of this replica to one that has diverged, which [fetches](super::repair) it.
+//! The sending side of a state transfer: serves a snapshot of this replica, chunk by chunk, to a
+//! diverged replica that [fetches](super::repair) it.
+//!
+//! There is one transfer at a time. It expires when the receiver stops asking for chunks.
 //!
 //! ```text
-//!   answer:    0 │ the contents
+//!   reply:     0 │ the contents
 //!              1 │ the reason for a refusal
 //! ```
 
@@ -69,7 +72,7 @@ enum Refusal {
 #[error("{0}")]
 pub(super) struct Refused(String);
 
-/// Returns the contents of an answer, or the reason why there are none.
+/// Returns the contents of a reply, or the reason why there are none.
 pub(super) fn granted(mut answer: Bytes) -> Result<Bytes, Refused> {
     match answer.try_get_u8() {
         Ok(GRANTED) => Ok(answer),
@@ -78,6 +81,7 @@ pub(super) fn granted(mut answer: Bytes) -> Result<Bytes, Refused> {
 }
 
 impl Source {
+    /// Handles one RPC of a transfer, and returns the encoded reply.
     pub(super) async fn answer(
         &self,
         service: &Service,
@@ -126,6 +130,7 @@ impl Source {
         }
     }
 
+    /// Takes a snapshot that includes `at_least`. Returns the reply to [`ReplicaRpc::BeginFetch`].
     async fn begin(
         &self,
         service: &Service,
@@ -153,7 +158,7 @@ impl Source {
         let (index, snapshot) = taken.inspect_err(|_: &CodecError| *lock(&self.transfer) = None)?;
         self.with(to, |transfer| {
             transfer.expires_at = Instant::now() + PATIENCE;
-            // Another question of that member may have taken another snapshot meanwhile.
+            // Another request of that member may have taken another snapshot meanwhile.
             transfer
                 .stream
                 .is_none()
@@ -162,6 +167,7 @@ impl Source {
         Ok([&index.0.to_le_bytes()[..], &[Window::CHUNKS_MAX as u8, 1]].concat())
     }
 
+    /// Reads one chunk, after the chunks before it and within the rate limit of snapshots.
     async fn read(
         &self,
         service: &Service,

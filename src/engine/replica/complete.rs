@@ -1,4 +1,5 @@
-//! Handles the reports of the worker threads and of the transport.
+//! Handles completions: turns the results of worker threads and the events of the transport into
+//! inputs of the driver.
 
 use kontiki_core::{Instant, PeerReport};
 use kontiki_driver::{BuildFailed, Input, TaskError, TaskOutput};
@@ -20,7 +21,7 @@ impl<R: Send + 'static> Replica<R> {
             Completion::Persisted(ticket) => Input::Persisted(ticket),
             Completion::Loaded { peer, entries } => Input::Loaded { peer, entries },
             Completion::ReportRequest(IncomingReport { report, answer, .. }) => {
-                // Ignore the error: the peer has cancelled its question.
+                // Ignore the error: the peer has cancelled its request.
                 let _ = answer.send(self.driver.answer(now, &report, &mut self.work));
                 return None;
             }
@@ -115,12 +116,13 @@ impl<R: Send + 'static> Replica<R> {
         None
     }
 
-    /// Stops the core as after a storage failure, so that it makes no further promises.
+    /// Stops the core as after a storage failure, so that it acknowledges nothing further.
     fn fail(&mut self, now: Instant, reason: StopReason) -> StopReason {
         self.driver.handle(now, Input::StorageFailed, &mut self.work);
         reason
     }
 
+    /// Passes the log summary of a peer to the driver, for rollback protection.
     fn on_report_reply(&mut self, now: Instant, round: u64, report: &PeerReport) {
         let has_waited = self.driver.raft().awaited_voters().is_some();
         self.driver.on_answer(now, round, report, &mut self.work);

@@ -1,4 +1,6 @@
-//! Distributes the work of one turn, besides writes and messages, to the disk and the callers.
+//! Performs the driver's outputs of one turn, like a `Ready` loop: reads entries for peers,
+//! announces membership changes, starts snapshot jobs, publishes the status and completes calls.
+//! The engine has taken the writes and the messages before.
 
 use std::sync::Arc;
 
@@ -60,6 +62,7 @@ impl<R: Send + 'static> Replica<R> {
         }
     }
 
+    /// Updates the status, and notifies the watchers of the values that have changed.
     pub(super) fn refresh_views(&mut self) {
         let views = &self.views;
         let mut status = lock(&views.status);

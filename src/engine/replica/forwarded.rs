@@ -1,4 +1,5 @@
-//! [Gathers](kontiki_driver::sessions::linger) the proposals that followers forward, together with those of the leader.
+//! [Group commit](kontiki_driver::sessions::linger) across members: the leader batches the
+//! proposals that followers forward together with its own.
 //!
 //! Otherwise the callers of each member would form batches of their own, and every member would sync
 //! each of them. Raft allows any message to be delayed.
@@ -40,7 +41,7 @@ impl<R: Send + 'static> Replica<R> {
         self.driver.handle(now, Input::Receive(envelope), &mut self.work);
     }
 
-    /// Passes the gathered messages to the driver.
+    /// Passes the batched messages to the driver.
     pub(super) fn propose_forwarded(&mut self, now: Instant) {
         for envelope in self.forwarded.messages.drain(..) {
             self.driver.handle(now, Input::Receive(envelope), &mut self.work);

@@ -1,4 +1,7 @@
-//! Passes the requests of callers to the driver.
+//! Passes the requests of callers to the driver, with group commit and load shedding.
+//!
+//! Proposals and linearizable reads linger, so that concurrent ones form one batch. All other
+//! requests go to the driver at once.
 
 use std::mem;
 use std::time::Duration;
@@ -17,11 +20,13 @@ use kontiki_driver::sessions::linger::{LINGER_MAX, Size};
 
 /// The number of unapplied commands of other processes at which a replica refuses further ones.
 const RELAYED_MAX: Threshold = Threshold { usual: 65_536, shrunk: 256 };
-/// It also refuses them while committed entries have waited for this part of the call timeout.
+/// A replica also refuses those commands while committed entries have waited for this part of the
+/// call timeout.
 const RELAYED_WAIT_DIVISOR: u32 = 16;
 
 impl<R: Send + 'static> Replica<R> {
-    /// Handles new requests, and those that were [gathered](kontiki_driver::sessions::linger) for long enough.
+    /// Handles new requests, and those that have [lingered](kontiki_driver::sessions::linger) for
+    /// long enough.
     pub(super) fn request(&mut self, now: Instant, requests: Vec<Request<R>>) {
         let is_idle = requests.is_empty() && self.proposals.is_empty() && self.reads.is_empty();
         if !is_idle || self.driver.has_pending() {
@@ -143,6 +148,7 @@ impl<R: Send + 'static> Replica<R> {
         );
     }
 
+    /// Completes a request with this result, without passing it to the driver.
     pub(super) fn reject(&mut self, request: Request<R>, result: RequestResult) {
         let clock = self.facilities.clock;
         let caller = match request {

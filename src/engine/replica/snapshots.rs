@@ -1,4 +1,5 @@
-//! Builds, opens and removes the snapshot files of a replica, on other threads.
+//! Snapshot I/O of a replica: writes snapshot files, sends them to lagging peers (InstallSnapshot),
+//! and removes old ones. Other threads do the work, and report completions.
 
 use std::panic::{self, AssertUnwindSafe};
 use std::sync::Arc;
@@ -12,6 +13,7 @@ use crate::engine::slots::Slot;
 use crate::peers::{OutgoingSnapshot, Sent};
 
 impl<R: Send + 'static> Replica<R> {
+    /// Writes a captured state to a snapshot file in the background.
     pub(super) fn build(&mut self, now: Instant, captured: Result<Captured, String>) {
         let captured = captured.map_err(|reason| {
             tracing::warn!(reason, "cannot capture the state machine");
@@ -92,6 +94,7 @@ impl<R: Send + 'static> Replica<R> {
         });
     }
 
+    /// Hands an opened snapshot to the transport.
     pub(super) fn on_opened(
         &mut self,
         now: Instant,
@@ -123,6 +126,7 @@ impl<R: Send + 'static> Replica<R> {
         }
     }
 
+    /// Reports the outcome of a transfer to the driver.
     pub(super) fn on_sent(&mut self, now: Instant, outgoing: Outgoing, sent: Sent) {
         let Outgoing { transfer, peer, term } = outgoing;
         if let Some(reason) = self.transfers.read_failure(peer, transfer) {

@@ -1,5 +1,7 @@
-//! Gives transfers up before the disk is full. A leader keeps all entries that are written during a
-//! transfer, and serving matters more than the transfer, which can be retried.
+//! Load shedding for disk space: aborts snapshot transfers before the disk is full.
+//!
+//! A leader keeps all entries that are written during a transfer. Serving matters more than the
+//! transfer, which can be retried.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,7 +13,7 @@ use kontiki_platform::JoinSet;
 use super::Replica;
 use crate::engine::completion::Completion;
 
-/// The pause between two looks at the free space.
+/// The pause between two checks of the free space.
 const PAUSE: Duration = Duration::from_millis(100);
 
 impl<R: Send + 'static> Replica<R> {
@@ -43,6 +45,7 @@ impl<R: Send + 'static> Replica<R> {
         self.space_watch.take_if(|_| !self.driver.raft().keeps_log_for_peers());
     }
 
+    /// Cancels all transfers, so that the log can be compacted.
     pub(super) fn abort_transfers(&mut self, now: Instant) {
         tracing::warn!(
             "the disk is nearly full, so transfers begin again; make room, or write less"

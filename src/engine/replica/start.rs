@@ -1,4 +1,5 @@
-//! Creates a replica, and the link through which callers reach it.
+//! Starts a replica from its durable state, and creates the [`Link`] through which callers reach
+//! it. [`Facilities`] has the thread pools and the limits that replicas share.
 
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex};
@@ -39,14 +40,14 @@ const REQUESTS_MAX: Threshold = Threshold { usual: 4096, shrunk: 8 };
 const BLOCKING_MAX: usize = 8;
 /// The maximum number of queries, and of other jobs that lock a state, at once.
 const LOCKING_MAX: usize = 64;
-/// The maximum number of threads that stand in for those which slow groups occupy.
+/// The maximum number of threads that replace the threads which slow groups occupy.
 const SPARE_THREADS_MAX: usize = 32;
 /// The maximum number of snapshots that are written at once.
 const BUILDING_MAX: usize = 2;
 /// The maximum number of diverged or lost states that are replaced at once. Each takes a thread.
 const FETCHING_MAX: usize = 4;
-/// The time between the checks of different groups, and the longest delay of one. A check costs as
-/// much as dozens of commands, however small its group is.
+/// The time between the digest checks of different groups, and the longest delay of one. A check
+/// costs as much as dozens of commands, however small its group is.
 const CHECK_SPACING: Duration = Duration::from_millis(10);
 const CHECK_DELAY_MAX: Duration = Duration::from_secs(10);
 const STALL_WARNING_PAUSE: Duration = Duration::from_secs(30);
@@ -65,7 +66,9 @@ pub(crate) struct Facilities {
     pub(super) building: Blocking,
     /// The slots for sending snapshots. The root needs none.
     pub(super) slots: Option<Slots>,
+    /// A permit for each request that may still wait for the engine.
     pub(super) request_permits: Arc<Semaphore>,
+    /// A permit for each byte of commands that may still become pending.
     pub(crate) budget: Arc<Semaphore>,
     fetching: Arc<Semaphore>,
     checks: Pacer,

@@ -1,4 +1,5 @@
-//! Captures a durable state for a peer, and sends it without a file.
+//! Streaming snapshots: captures a state machine that is durable by itself, and sends its state to
+//! a peer without writing a snapshot file.
 
 use std::io::{Cursor, Read};
 use std::panic::{self, AssertUnwindSafe};
@@ -13,12 +14,12 @@ use super::Replica;
 use crate::engine::completion::{Completion, Opened, Outgoing};
 use crate::peers::Sent;
 
-/// The beginning of a state, which is read before it is offered.
+/// The number of bytes that are read from a state before it is offered to the peer.
 const AHEAD_BYTES: Threshold<u64> = Threshold { usual: 1 << 20, shrunk: 1 << 10 };
 
 impl<R: Send + 'static> Replica<R> {
-    /// Begins a stream, or asks for a file if the peer takes none. The state is captured only once the
-    /// transfer has a place, because its database must keep old versions from then on.
+    /// Begins a stream, or asks for a file if the peer takes none. The state is captured only once
+    /// the transfer has a slot, because its database must keep old versions from then on.
     pub(super) fn begin_stream(&mut self, peer: NodeId, term: Term) {
         let transfer = self.transfers.begin(peer, None);
         if !self.transport.takes_streams(peer) {

@@ -1,4 +1,5 @@
-//! Runs the tasks of a state machine: quick ones on the engine's thread, others on the pool.
+//! The apply loop: runs the tasks of a state machine (apply, capture, install) in order. Quick
+//! tasks run on the engine's thread, and others on the thread pool.
 
 use std::collections::VecDeque;
 use std::convert::Infallible;

@@ -44,7 +44,8 @@ pub enum StartErrorKind {
     DiskLost,
     /// The operating system cannot create a thread.
     Thread,
-    /// The first state of the [`App`](crate::App) cannot be encoded, or the stored state cannot be read.
+    /// The initial state of the [`App`](crate::App) cannot be encoded, or the stored state cannot
+    /// be read.
     State,
 }
 

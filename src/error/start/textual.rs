@@ -1,4 +1,5 @@
-//! Keeps programs working that match on the variants of [`StartError`] with only a message.
+//! Backward compatibility for programs that match on the variants of [`StartError`] which have only
+//! a message.
 //!
 //! A start fails with a kind. Unless the program asks for that form, the error is converted here, and
 //! its kind is later recognized by the advice at the end of the message, which contains no input.

@@ -1,5 +1,8 @@
-//! The reason why an entry has no answer. It is made where the cause is known, and reaches the caller as
-//! it is, also through other hosts.
+//! Retry classification: the reason why a proposed entry has no result, and whether a retry is safe
+//! or useful.
+//!
+//! The value is created where the cause is known. It reaches the caller unchanged, also through
+//! other hosts.
 
 use kontiki_driver::sessions::client::{Failure, NoAnswer, Retry};
 

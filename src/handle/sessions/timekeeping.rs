@@ -1,6 +1,11 @@
-//! The tasks that keep the [replicated clock](kontiki_driver::clock) of a node, or of a host's root.
+//! Clock synchronization: the two tasks that keep the [replicated clock](kontiki_driver::clock) of
+//! a node, or of a host's root.
 //!
-//! Both return at once for the other groups of a host, which follow the root and could not sleep otherwise.
+//! One task proposes *ticks*, which store the time in the log. The other fetches a *reading* of the
+//! clock by RPC, from the leader or from all peers.
+//!
+//! Both return at once for the other groups of a host, which follow the root and could not sleep
+//! (quiesce) otherwise.
 
 use std::time::Duration;
 
@@ -18,7 +23,7 @@ use crate::status::Leadership;
 
 /// The interval at which a follower renews its reading, which drifts with its own clock.
 const READING_INTERVAL: Duration = Duration::from_secs(1);
-/// The pauses after a question without a result. Each is twice as long as the last.
+/// The pauses after an RPC without a result. Each is twice as long as the last.
 const RETRY_MIN: Duration = Duration::from_millis(2);
 const RETRY_MAX: Duration = Duration::from_millis(100);
 
@@ -71,11 +76,11 @@ impl Session {
         }
     }
 
-    /// Returns false if the question should be repeated soon.
+    /// Returns false if the RPC should be retried soon.
     async fn ask_leader(&self, leader: NodeId, term: Term) -> bool {
         match self.ask(leader).await {
             Ok(reading) => reading.is_some_and(|reading| reading.is_of(term)),
-            // The leader runs an earlier release, or the transport carries no questions.
+            // The leader runs an earlier release, or the transport carries no RPCs.
             Err(AskError::NotAnswering(_) | AskError::Unsupported(_)) => {
                 let has_ticked = !self.sender.is_tick_due(false);
                 if has_ticked {
