@@ -1,9 +1,10 @@
-//! Decides who is at the other end of a stream, and connects this node to its peers.
+//! The peer handshake: authenticates the node at the other end of a stream, and connects this node
+//! to its peers.
 //!
 //! Every stream between two nodes begins with a [`Hello`] in each direction. The [`Handshaker`] writes and
 //! checks them:
 //!
-//! | module | question |
+//! | module | decides |
 //! |---|---|
 //! | [`admission`] | may this node open a stream to us? |
 //! | [`confirm`] | did the node that the handshake names really send it? |

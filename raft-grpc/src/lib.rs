@@ -4,8 +4,8 @@
 //! own connection, so votes, heartbeats and read requests never queue behind entries. Queues are
 //! bounded and sending never blocks: when a queue is full, messages are dropped, which Raft
 //! tolerates. Snapshots use a separate stream. They are sent in checksummed chunks and resume after
-//! a broken connection. [Questions](GrpcTransport::ask), which are requests between nodes outside
-//! of Raft, also have their own connections.
+//! a broken connection. [RPCs](GrpcTransport::ask) between nodes outside of Raft, which the API
+//! calls *questions*, also have their own connections.
 //!
 //! A [*host*](GrpcTransport::start_host) is a node that runs many groups. All hosts are members of
 //! the *root* group. The messages of all groups share the two streams to each peer. The root group

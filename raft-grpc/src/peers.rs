@@ -24,7 +24,7 @@ use self::queue::Pusher;
 use self::route::Route;
 use crate::config::Config;
 
-/// The peers of a node, and what it knows of its membership.
+/// The peers of a node, and its view of the membership.
 #[derive(Debug, Default)]
 pub(crate) struct PeerTable {
     state: Mutex<State>,
@@ -139,8 +139,8 @@ impl PeerTable {
     /// Queues `messages` with `push`. `route` returns the receiver and the route of a message, or
     /// `None` if this node must not send it.
     ///
-    /// Locks once per run of messages to the same peer and route, and wakes the streams after all
-    /// messages are queued.
+    /// Locks once for consecutive messages to the same peer and route, and wakes the streams after
+    /// all messages are queued.
     pub(crate) fn queue<M>(
         &self,
         messages: &mut Vec<M>,

@@ -191,10 +191,11 @@ impl GrpcTransport {
     }
 }
 
-/// Questions and answers.
+/// RPCs between peers.
 impl GrpcTransport {
-    /// Sends a question to a peer, and returns its answer. A question is limited to
-    /// [`message_bytes_max`](Config::message_bytes_max), with a header of 32 bytes, and an answer to 2 GiB.
+    /// Sends an RPC request (a *question*) to a peer, and returns its answer. A question is limited
+    /// to [`message_bytes_max`](Config::message_bytes_max), with a header of 32 bytes, and an
+    /// answer to 2 GiB.
     ///
     /// The question is sent at most once. The call fails if the connection is lost, but has no
     /// timeout for the answer. Dropping the future cancels the question on the peer. Up to 64 MiB of
@@ -246,7 +247,7 @@ impl GrpcTransport {
         self.routes.snapshots.rate_limit.chunk_bytes(bytes_max)
     }
 
-    /// Counts bytes of a state that travel in questions against the rate limit of snapshots. The future
+    /// Counts bytes of a state that travel in RPCs against the rate limit of snapshots. The future
     /// waits until they may be sent.
     pub fn pace_snapshot(&self, bytes: usize) -> impl Future<Output = ()> + Send + use<> {
         self.routes.snapshots.rate_limit.acquire(bytes as u64)

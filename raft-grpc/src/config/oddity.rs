@@ -1,4 +1,5 @@
-//! Recognises the usual mistakes in a secret or a password. Such a text may be in use, so it stays valid.
+//! A lint for secrets and passwords: recognises the usual mistakes, such as quotes or an unexpanded
+//! variable. Such a text may be in use, so it stays valid.
 
 const BYTE_ORDER_MARK: char = '\u{feff}';
 const QUOTES: [[char; 2]; 4] = [['"'; 2], ['\''; 2], ['“', '”'], ['‘', '’']];

@@ -1,4 +1,5 @@
-//! Derives certificates from a shared secret, so that ordinary mutual TLS proves who has it.
+//! Derives certificates from a shared secret, so that ordinary mutual TLS proves that a node has
+//! the secret.
 //!
 //! ```text
 //!   secret ── HKDF-SHA256 ──▶ Ed25519 keys ──▶ an authority, which signs one certificate for each of:

@@ -1,4 +1,5 @@
-//! Decides which nodes may open a stream to this node.
+//! Admission control for peers: the server's side of the handshake decides which nodes may open a
+//! stream to this node.
 //!
 //! Two kinds of nodes are admitted: members that the engine has named, and *unknown members*. An unknown
 //! member belongs to a configuration that this node does not know yet, as its leader or a candidate may
@@ -68,7 +69,7 @@ impl Handshaker {
         })
     }
 
-    /// Checks what can be checked before the handshake is confirmed.
+    /// Performs the checks that need no confirmation of the handshake.
     fn check(&self, hello: Hello, caller: Option<&Client>) -> Result<Hello, HandshakeError> {
         let ours = &self.identity;
         self.check_same_cluster(&hello)?;

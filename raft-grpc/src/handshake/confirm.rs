@@ -1,4 +1,5 @@
-//! Confirms that a handshake comes from the node that it names.
+//! Dial-back authentication, as in XMPP's server dialback: confirms that a handshake comes from the
+//! node that it names.
 //!
 //! Any caller can claim to be a member. The receiver therefore asks the member itself, on a new
 //! connection to the member's address in the receiver's membership:
@@ -38,12 +39,13 @@ use crate::peers::peer::Kind;
 use crate::protocol::hello::Hello;
 use crate::protocol::proto::{self, confirm_response::Answer, discovery_client::DiscoveryClient};
 
-/// The size limit of an answer.
+/// The size limit of a reply.
 const REPLY_BYTES_MAX: usize = 4 << 10;
 /// The most addresses that are queried to confirm one handshake.
 const ADDRESSES_MAX: usize = 32;
-/// The time for an answer, in handshake timeouts. A late answer serves the caller's next handshake.
-/// Without it, overloaded nodes would begin their searches again and again, and never connect.
+/// The timeout for a reply, in handshake timeouts. A late reply serves the caller's next handshake.
+/// With a short timeout, overloaded nodes would begin their searches again and again, and never
+/// connect.
 const TIMEOUT_FACTOR: u32 = 10;
 
 /// The reason why a handshake is not confirmed.

@@ -1,5 +1,4 @@
-//! Maintains the streams to a peer: connects, performs the handshake, and reconnects after a
-//! failure.
+//! The reconnect loop: maintains the streams to a peer, with exponential backoff after a failure.
 //!
 //! ```text
 //!   ┌─► connect ─► handshake ─► open ─► closed by the peer, or timed out ─┐
@@ -43,7 +42,7 @@ const REPLY_BYTES_MAX: usize = 1024;
 /// The interval between measurements of the round trip to a peer.
 const ROUND_TRIP_INTERVAL: Duration = Duration::from_secs(4);
 
-/// The part of a pause that the peer cannot cut short, so that two nodes whose streams fail at once
+/// The part of a pause that the peer cannot shorten, so that two nodes whose streams fail at once
 /// do not keep each other busy.
 const PAUSE_MIN: Duration = Duration::from_millis(10);
 

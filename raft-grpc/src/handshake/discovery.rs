@@ -1,4 +1,5 @@
-//! Lets a node that wants to join find out about the cluster and its members.
+//! Cluster discovery: a node that wants to join asks seed addresses for the cluster id and the
+//! membership.
 //!
 //! Any caller gets the ids and addresses of the members. These are not enough to impersonate a
 //! member; see [`confirm`](super::confirm).
@@ -21,7 +22,7 @@ use crate::net::{Expected, address};
 use crate::protocol::VERSION;
 use crate::protocol::proto::{self, discovery_client::DiscoveryClient};
 
-/// The size limit of an answer.
+/// The size limit of a reply.
 const REPLY_BYTES_MAX: usize = 4 << 20;
 /// The factor for the timeouts. Each step may then take an election timeout, and no group works over a
 /// longer round trip.

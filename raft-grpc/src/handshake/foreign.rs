@@ -1,10 +1,10 @@
-//! Tells the nodes of this group from *foreign nodes*: nodes of another group, which may have the same
-//! ids, addresses and cluster id.
+//! Split-brain protection: tells the nodes of this group from *foreign nodes*, which belong to
+//! another group but may have the same ids, addresses and cluster id.
 //!
 //! The identity of a group is the set of its disks, and [`decide`] has the rules.
 //!
-//! A foreign node is refused and reported. Its word changes nothing: a rejection that stops a node for good
-//! must come from a disk that the node knows.
+//! A foreign node is refused and reported. Its claims have no effect: a rejection that stops a node
+//! for good must come from a disk that the node knows.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -81,7 +81,7 @@ impl Handshaker {
         hello.claim.your_disk.map(|disk| disk == self.identity.incarnation)
     }
 
-    /// Refuses a caller that belongs to another group, or is about to found one.
+    /// Refuses a caller that belongs to another group, or is about to found (bootstrap) one.
     pub(crate) fn check_same_cluster(&self, hello: &Hello) -> Result<(), HandshakeError> {
         let from = hello.from.node;
         let node = self.identity.node;
@@ -100,7 +100,7 @@ impl Handshaker {
         let named = hello.claim.your_disk.filter(|_| hello.to == node);
         let claim = Claim::of_disk(named, self.identity.incarnation);
         let standings = (self.foreign.standing(), hello.claim.standing);
-        // The founders may have asked in vain, because the group has moved on to other members.
+        // The founders may not have found the existing group, because it has other members by now.
         if standings == (Standing::Founding, Standing::Recorded) && claim == Claim::OtherDisk {
             let cluster = hello.from.cluster;
             report(&self.events, PeerEvent::FoundedBefore { peer: from, cluster });
@@ -132,7 +132,7 @@ impl Handshaker {
         Err(error)
     }
 
-    /// Reports the rejection of a foreign node, and takes away its power to stop this node.
+    /// Reports a rejection by a foreign node, and downgrades it so that it cannot stop this node.
     pub(crate) fn screen_rejection(&self, peer: &Peer, address: &Uri, mut failure: Failure) -> Failure {
         let Some(rejection) = &mut failure.rejection else { return failure };
         match rejection.reason {
@@ -153,7 +153,7 @@ impl Handshaker {
         failure
     }
 
-    /// Returns whether a final rejection is the word of this node's group.
+    /// Returns whether a final rejection comes from this node's own group.
     fn trusts_rejection(&self, peer: &Peer, is_named_disk: Option<bool>) -> bool {
         // A node without any evidence of a group has nothing to lose, and must not found a second one.
         if matches!(self.foreign.standing(), Standing::Unspecified | Standing::Founding) {

@@ -1,9 +1,9 @@
-//! Finds members that are no longer at their addresses in the membership.
+//! Address discovery: finds members that are no longer at their addresses in the membership.
 //!
-//! Addresses are only hints, because the [disk](super::foreign) says who has answered. A node learns
-//! a new address in two ways: it asks who listens at its [seeds](crate::Config::seeds), and every member
-//! names its address in each handshake. The second way also serves a node that was down while all the members
-//! that it knows were replaced.
+//! Addresses are only hints, because the [disk id](super::foreign) identifies a node. A node learns
+//! a new address in two ways: it probes its [seeds](crate::Config::seeds), and every member names
+//! its address in each handshake. The second way also serves a node that was down while all the
+//! members that it knows were replaced.
 
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
@@ -25,7 +25,7 @@ const KEY: &str = "kontiki-address-bin";
 /// The most addresses of one handshake that are tried.
 const ANNOUNCED_MAX: usize = 4;
 
-/// The address at which this node believes to be.
+/// The addresses that this node advertises to its peers.
 #[derive(Debug)]
 pub(crate) struct OwnAddress {
     /// The address of this node in the membership.
@@ -104,9 +104,10 @@ impl Handshaker {
         }
     }
 
-    /// Returns the addresses that a caller has announced. They count only if it knows the incarnation
-    /// of this node, which only members do, and has the one that this node expects of it. A removed member
-    /// knows that too, so an unknown caller is believed only while too few members can be asked about it.
+    /// Returns the addresses that a caller has announced. They count only if it knows the
+    /// incarnation of this node, which only members do, and has the one that this node expects of
+    /// it. A removed member knows that too, so an unknown caller is trusted only while too few
+    /// members can be asked about it.
     pub(crate) fn announced_by(&self, hello: &Hello, metadata: &MetadataMap) -> Option<Vec<Uri>> {
         let bytes = metadata.get_bin(KEY)?.to_bytes().ok()?;
         let known = self.peers.get(hello.from.node).and_then(|peer| peer.disk());
@@ -126,7 +127,7 @@ impl Handshaker {
         2 * group.voters().filter(is_reached).count() > group.voters().len()
     }
 
-    /// Asks who listens at the seeds, whenever a peer cannot be reached. Returns only if there are no seeds.
+    /// Probes the seeds whenever a peer cannot be reached. Returns only if there are no seeds.
     pub(crate) async fn look_for_peers(self: Arc<Self>) {
         while !self.seeds.is_empty() {
             sleep(self.config().handshake_timeout * 2).await;

@@ -31,7 +31,7 @@ impl Found {
     /// Sends a request to the member that has given this answer.
     ///
     /// # Errors
-    /// Returns the obstacle. The node may still have been added.
+    /// Returns the cause of the failure. The node may still have been added.
     pub async fn ask_to_join(&self, request: JoinRequest, config: &Config) -> Result<(), String> {
         let JoinRequest { cluster, node, address, is_voter, metadata, has_lost_disk } = request;
         let request = AdmissionRequest {

@@ -1,4 +1,5 @@
-//! The reason why a connection or a stream to another node has failed.
+//! Classifies the failure of a connection or a stream: a rejected handshake, an unused address, or
+//! mismatched settings.
 
 use std::error::Error;
 use std::{io, iter};
@@ -7,12 +8,13 @@ use tonic::{Code, Status};
 
 use crate::protocol::refusal::{HandshakeError, Refused, Rejection};
 
-/// No node ends a stream like this. A lane is one endless request, so it reaches every limit on the size.
+/// The message for a reset that no node sends. A lane is one endless request, so it reaches any
+/// size limit of a proxy.
 const RESET_BY_PROXY: &str = "the stream was reset with INTERNAL_ERROR, as a proxy does when a request \
                               exceeds its limit or the node behind it fails; let the proxy pass TCP, \
                               or remove its limit (in nginx: client_max_body_size 0)";
 
-/// The server has sent bytes that are no HTTP/2, as the alert of a server with TLS is.
+/// The message for a server whose bytes are not HTTP/2, such as a TLS alert.
 const NOT_HTTP2: &str = "the server does not answer in plain HTTP/2; if it uses TLS, give this side its secret \
                          or a certificate, and otherwise correct the address";
 

@@ -1,4 +1,4 @@
-//! Limits connections that have not completed a handshake.
+//! Denial-of-service protection: limits the connections that have not completed a handshake.
 //!
 //! Any program can connect. Until its handshake is accepted, a connection may send [`BYTES_MAX`]
 //! bytes and stay open for a limited time. At most [`CONNECTIONS_MAX`] connections may be in this

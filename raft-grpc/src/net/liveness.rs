@@ -1,4 +1,4 @@
-//! Decides when a connection is dead: when no byte has arrived on it for some time.
+//! A keepalive failure detector: a connection is dead when no byte has arrived on it for some time.
 //!
 //! A ping cannot decide that, because it waits behind the data of its sender, on a slow link for many
 //! seconds. Instead, both ends send *ticks* that need no answer. Each end then receives either data

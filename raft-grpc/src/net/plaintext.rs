@@ -1,4 +1,5 @@
-//! Decides where a process with certificates connects without them.
+//! Downgrade protection: decides to which addresses a process with certificates may connect without
+//! TLS.
 //!
 //! Plaintext needs the current settings. An address from the log or from another node may be older than
 //! the certificates, so its scheme `http` is no permission.

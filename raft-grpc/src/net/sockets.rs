@@ -34,7 +34,7 @@ pub async fn listen_on_platform(address: &str) -> io::Result<Box<dyn Listener>> 
 pub(crate) struct Runtime {
     tokio: Handle,
     platform: Platform,
-    /// The last name that was dialled for any member, and its turn.
+    /// The last name that was dialled for any member, and the rotation of its addresses.
     last_turn: Arc<Mutex<(Uri, u64)>>,
 }
 
@@ -81,8 +81,8 @@ impl Runtime {
     }
 }
 
-/// Lets the addresses of a name take turns at being tried first. A name that stands for any member may have
-/// one address for each, and the first member may accept connections without answering.
+/// Round-robin DNS: rotates the addresses of a name. A name that stands for any member may have one
+/// address for each, and the first member may accept connections without answering.
 #[derive(Clone)]
 struct Resolver {
     turn: u64,

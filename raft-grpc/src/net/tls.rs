@@ -1,4 +1,4 @@
-//! TLS between nodes: which certificate is accepted from which node.
+//! Mutual TLS between nodes: decides which certificate is accepted from which node.
 //!
 //! A certificate names a node in one of three ways:
 //!

@@ -1,5 +1,5 @@
-//! The calling end of a *call stream*, which carries many concurrent calls to one node. `lines.proto` has
-//! its messages.
+//! RPC multiplexing, client side: a *call stream* carries many concurrent calls to one node, and
+//! matches the replies by id. `lines.proto` has its messages.
 //!
 //! A call takes no HTTP/2 stream of its own, so it is cheap, and may wait for long without delaying others.
 //! But messages travel whole and in order, so a large call or answer delays those behind it. Peers have

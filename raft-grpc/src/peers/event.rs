@@ -1,4 +1,4 @@
-//! Events other than messages.
+//! The events that the transport reports to the engine, besides messages.
 
 use kontiki_core::{Incarnation, NodeId, Snapshot, Term};
 use tokio::sync::mpsc;
@@ -26,8 +26,8 @@ pub enum PeerEvent {
     },
     /// A peer rejected this node's handshake. Reported once for each peer and reason, until the
     /// peer accepts a handshake. [`Refused::Removed`], [`Refused::Incarnation`] and
-    /// [`Refused::NotMember`] are final, and are reported only as the word of this node's own group.
-    /// Rejections by unknown members are not reported.
+    /// [`Refused::NotMember`] are final, and are reported only if they come from this node's own
+    /// group. Rejections by unknown members are not reported.
     RefusedUs {
         /// The peer.
         peer: NodeId,

@@ -1,4 +1,5 @@
-//! The open streams from one peer, and the process that they come from.
+//! Duplicate-process detection: tracks the open streams from one peer, and admits only one process
+//! with its identity.
 //!
 //! Each process of a node has its own random *session* number. When a stream of a new session
 //! arrives, the node has either restarted, or its data directory was copied and two processes run

@@ -1,14 +1,15 @@
-//! The outgoing messages for one peer on one lane. The queue lives as long as the peer; each
-//! connection takes messages from it through its own [`Outgoing`] stream.
+//! The bounded send queue for one peer and one lane, which batches messages and drops them when it
+//! is full. The queue lives as long as the peer; each connection takes messages from it through its
+//! own [`Outgoing`] stream.
 //!
 //! ```text
 //!            begin            open              close
 //!   Closed ─────────► Opening ─────────► Open ─────────► Closed
-//! ```
-//! Without an open connection, the queue keeps only recent messages. A vote request to a peer that
-//! has just started is therefore not lost, and the peer is not flooded with outdated messages. If
-//! any were dropped, large appends go too: the peer would reject them, after they have taken the link.
-//! A [handover](Queue::hand_over) leads from Open to Opening, and keeps all messages.
+//! ``` Without an open connection, the queue keeps only recent messages. A vote request to a peer
+//! that has just started is therefore not lost, and the peer is not flooded with outdated messages.
+//! If any were dropped, large appends are dropped too: they would occupy the link, and the peer
+//! would then reject them. A [handover](Queue::hand_over) leads from Open to Opening, and keeps all
+//! messages.
 //!
 //! The messages of a host wait [apart](groups) from the root group's, and are sent when the root group has
 //! none.

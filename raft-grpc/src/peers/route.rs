@@ -1,4 +1,5 @@
-//! Chooses the lane on which a message travels.
+//! Chooses the lane on which a message travels, and avoids head-of-line blocking of
+//! acknowledgements.
 //!
 //! **A follower's forwarded writes must not stop the leader's commits.** Its acknowledgements share the bulk
 //! lane with those writes. A link with a wrong MTU blocks that lane at each large write, and lets a few

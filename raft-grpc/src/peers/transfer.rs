@@ -1,4 +1,4 @@
-//! The snapshot transfer to a peer, as far as the peer's state needs it: its progress, and a way to end it.
+//! The progress and the cancellation of the outgoing snapshot transfer to one peer.
 
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};

@@ -1,5 +1,5 @@
-//! Encodes and decodes the entries of a message: a list of payloads, and runs that give their terms and
-//! kinds. Many small commands are [packed](kontiki_core::run) into one payload.
+//! Encodes and decodes the entries of a message: a list of payloads, with their terms and kinds in
+//! run-length encoding. Many small commands are [packed](kontiki_core::run) into one payload.
 
 use std::sync::Arc;
 

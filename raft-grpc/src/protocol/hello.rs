@@ -1,4 +1,5 @@
-//! The message with which both sides of a stream identify themselves.
+//! The handshake message: both sides of a stream identify themselves with a [`Hello`] in the gRPC
+//! metadata.
 
 use bytes::Bytes;
 use kontiki_core::{Incarnation, Lane, NodeId, Revision, handshake};
@@ -28,7 +29,7 @@ pub(crate) struct Hello {
     pub(crate) claim: Claim,
 }
 
-/// The statement of a handshake about the sender's group.
+/// The sender's evidence of its group, by which the receiver detects a foreign node.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Claim {
     pub(crate) standing: Standing,

@@ -1,4 +1,5 @@
-//! Calls to peers: *questions* and their answers. Both are bytes that the transport does not interpret.
+//! RPCs to peers, here named *calls*, and *questions* in the public API. A request and its reply
+//! are bytes that the transport does not interpret.
 //!
 //! The calls of one lane to a peer share a [call stream](crate::peers::calls), which is opened for the first of
 //! them. The bulk lane is for calls that may be many or large, so that they delay no others. Each stream has a
@@ -74,7 +75,7 @@ impl Calls {
         self.of_peers.get_or_init(|| answer);
     }
 
-    /// Sends a question at most once, and waits for its answer without a timeout.
+    /// Sends a request at most once, and waits for its reply without a timeout.
     pub(crate) async fn ask(
         &self,
         to: NodeId,

@@ -17,7 +17,7 @@ use crate::protocol::proto::{self, JoinRequest, JoinResponse, discovery_server::
 /// The most requests to join that wait for the group at a time.
 const JOINS_MAX: usize = 8;
 
-/// Decides on the request of a node for a place in the group.
+/// Decides on the request of a node to join the group.
 pub type JoinFn =
     dyn Fn(NodeId, Option<Credentials>, JoinRequest) -> Boxed<'static, JoinResponse> + Send + Sync;
 

@@ -1,4 +1,5 @@
-//! The service for peers: performs the handshake on each stream and forwards its messages.
+//! The server for Raft messages and snapshots: performs the handshake on each stream, and passes
+//! its messages to the engine with backpressure.
 //!
 //! The response stream reads the request stream, so a stream of messages needs no task of its own
 //! and ends with its connection. When an inbound channel is full, reading stops and HTTP/2 flow
@@ -144,7 +145,7 @@ struct Reader {
 impl Reader {
     /// Reads until the stream ends or must end. `backlog` exists if both nodes are hosts.
     async fn run(mut self, backlog: Option<Backlog>) -> Result<(), Status> {
-        // One future for the whole stream, so that it keeps its place in the channel's queue.
+        // One future for the whole stream, so that it keeps its position in the channel's queue.
         let mut delivery = pin!(async {
             match &backlog {
                 Some(backlog) => backlog.deliver().await,

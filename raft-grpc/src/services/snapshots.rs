@@ -1,5 +1,6 @@
-//! Carries the snapshot transfers of [`kontiki_core::transfer`], which has their rules. Each uses its own
-//! stream and connection, so it does not delay messages.
+//! InstallSnapshot over gRPC: chunked, resumable transfers by the rules of
+//! [`kontiki_core::transfer`]. Each uses its own stream and connection, so it does not delay
+//! messages.
 //!
 //! Every chunk travels with its checksum, and several are in flight. After a broken connection, the sender
 //! connects again and repeats its offer. All disk access runs on blocking threads.

@@ -1,4 +1,5 @@
-//! Carries the messages of a *host*, which runs many groups, on the two lanes of each peer.
+//! Multi-Raft multiplexing: carries the messages of a *host*, which runs many groups, on the two
+//! lanes of each peer.
 //!
 //! ```text
 //!  send ──────────► root ───┐                      ┌──────────────► Inbound

@@ -1,4 +1,5 @@
-//! The request of a node for a place in a group, and the call back that confirms its address.
+//! The join RPC: a node asks a member to add it to the group, and the member dials back to confirm
+//! the node's address.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -23,8 +24,8 @@ const CONNECT_TIMEOUT_FACTOR: u32 = 2;
 const CALL_BACKS_MAX: usize = 4;
 /// The time for a call back, in handshake timeouts.
 const CALL_BACK_TIMEOUTS: u32 = 6;
-/// The time for a response, in handshake timeouts. It covers the call back, and the questions with which
-/// hosts look for the replicas of a silent one.
+/// The time for a response, in handshake timeouts. It covers the call back, and the RPCs with which
+/// hosts look for the replicas of an unreachable host.
 const RESPONSE_TIMEOUTS: u32 = 12;
 
 #[doc(hidden)]

@@ -1,11 +1,14 @@
-//! The transport of a caller, which keeps a call stream to every member.
+//! The client transport: a *caller*, which is a process outside the group, keeps a call stream to
+//! every member.
 //!
-//! A cluster is known by the disks of its members, and the first greeting that names any decides. Nodes
-//! of another cluster are refused, even of one that was restored from this one, or from the same backup:
-//! there, commands that this caller has seen acknowledged may be missing.
+//! The disk ids of its members identify a cluster, and the caller pins those in the first greeting
+//! that names any. Nodes of another cluster are refused, even of one that was restored from this
+//! one, or from the same backup: there, commands that this caller has seen acknowledged may be
+//! missing.
 //!
-//! A caller that has missed the exchange of all members knows none of the new disks. It accepts a cluster that
-//! has removed all the members that it knows, if an authority or a cluster id shows that the two are related.
+//! A caller that has missed the replacement of all members knows none of the new disks. It accepts
+//! a cluster that has removed all the members that it knows, if an authority or a cluster id shows
+//! that the two are related.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -47,7 +50,7 @@ struct State {
     /// The newest description of the cluster, and its members.
     cluster: Option<Found>,
     members: Arc<Membership>,
-    /// The last description of another cluster, which stays refused when it exchanges its members.
+    /// The last description of another cluster, which stays refused when it replaces its members.
     foreign: Option<Found>,
     streams: BTreeMap<NodeId, CallStream>,
     /// The members that have had a stream.
@@ -56,6 +59,7 @@ struct State {
     failures: BTreeMap<String, FailureCause>,
 }
 
+/// The reason why an address has no stream.
 enum FailureCause {
     Unreachable(String),
     /// The node runs, but the settings of TLS differ.

@@ -1,4 +1,5 @@
-//! Passes each request to the service that its path names.
+//! The request router: passes each request to the service that its path names, if the client's
+//! certificate allows that service.
 
 use std::convert::Infallible;
 use std::future::ready;

@@ -1,7 +1,7 @@
-//! Serves the connections of other nodes, each in a task of its own.
+//! The HTTP/2 server of the peer port: serves each connection in a task of its own.
 //!
-//! This module uses hyper directly, because tonic's server spawns its tasks past the platform, and
-//! chooses between events at random.
+//! This module uses hyper directly, because tonic's server spawns its tasks without the platform
+//! layer, and chooses between events at random.
 
 use std::future::poll_fn;
 use std::pin::pin;
@@ -29,7 +29,7 @@ const FRAME_BYTES: u32 = 128 << 10;
 /// releases open one for each call.
 const STREAMS_MAX: u32 = 33;
 /// The most streams on one connection that are reset before this node has seen them. A peer cancels
-/// its questions if this node is paused. More resets close the connection.
+/// its RPCs if this node is paused. More resets close the connection.
 const RESETS_MAX: usize = 4 * STREAMS_MAX as usize;
 /// The size limit of a request's headers. Those of a peer take a few hundred bytes.
 const HEADER_BYTES_MAX: u32 = 8 << 10;
@@ -147,7 +147,7 @@ impl Server {
             .max_frame_size(FRAME_BYTES)
             .max_concurrent_streams(STREAMS_MAX)
             .max_pending_accept_reset_streams(RESETS_MAX)
-            // Late frames of cancelled questions must not add up to the end of a connection.
+            // Late frames of cancelled RPCs must not add up to the end of a connection.
             .max_local_error_reset_streams(None)
             .max_header_list_size(HEADER_BYTES_MAX);
         http2

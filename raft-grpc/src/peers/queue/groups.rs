@@ -1,4 +1,5 @@
-//! The waiting messages between two hosts on one lane: notes first, then the groups in turn.
+//! Fair queuing for multi-Raft: the waiting messages between two hosts on one lane. *Notes*, the
+//! messages of the hosts themselves, go first. The groups follow in round-robin order.
 
 use std::collections::hash_map::Entry;
 use std::collections::{HashMap, VecDeque};

@@ -1,4 +1,5 @@
-//! Admits call streams, and answers their calls within limits.
+//! RPC multiplexing, server side: admits call streams, and handles their calls with admission
+//! control on their number, rate and size.
 //!
 //! One task polls all calls of a stream, so that those which arrive together reach the engine together.
 //! The task never waits for the connection, because a call may hold a lock that other streams need.
@@ -217,7 +218,7 @@ struct ServedStream {
 }
 
 impl ServedStream {
-    /// Runs until the stream ends or carries junk, or its peer is no longer admitted.
+    /// Runs until the stream ends or carries invalid data, or its peer is no longer admitted.
     async fn run(
         mut self,
         mut calls: Streaming<LineCall>,
@@ -253,7 +254,8 @@ impl ServedStream {
         }
     }
 
-    /// Returns a greeting if the other end does not know the limit, or a caller the present members.
+    /// Returns a greeting if the other end does not know the size limit yet, or is a caller that
+    /// does not know the present members.
     fn greet(&mut self) -> Option<Reply> {
         let introduction = match self.party {
             Party::Peer { .. } => None,

@@ -1,4 +1,5 @@
-//! Calls with one request each (`questions.proto`), which earlier releases make, and some take exclusively.
+//! The fallback for earlier releases: one gRPC request for each call (`questions.proto`). Those
+//! releases send their calls this way, and some accept no other way.
 //!
 //! A server has at most 32 of them in flight on a connection, and admits each with its own handshake.
 
@@ -14,7 +15,7 @@ use crate::protocol::proto::questions_client::QuestionsClient;
 use crate::protocol::proto::questions_server::Questions;
 use crate::protocol::proto::{Answer, Question};
 
-/// Performs the handshake, and sends the question if there is one.
+/// Performs the handshake, and sends the request if there is one.
 pub(super) async fn call(
     handshaker: &Handshaker,
     peer: &Peer,

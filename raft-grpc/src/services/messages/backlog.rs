@@ -1,5 +1,6 @@
-//! Holds the messages from another host while their channel is full, so that the stream is still
-//! read for the root group. The messages are lost with their stream.
+//! Avoids head-of-line blocking on a host: buffers the messages of hosted groups while their
+//! channel is full, so that the stream is still read for the root group. The messages are lost with
+//! their stream.
 
 use std::convert::Infallible;
 use std::sync::{Mutex, MutexGuard, PoisonError};

@@ -1,4 +1,6 @@
-//! Passes the offers and chunks of a connection to the [`Receiver`], and its answers back.
+//! The receiving side of InstallSnapshot: passes the offer and the chunks of a connection to the
+//! [`Receiver`], and sends its acknowledgements (*receipts*) back. A newer transfer replaces the
+//! current one.
 
 use std::convert::Infallible;
 use std::sync::atomic::Ordering::Relaxed;

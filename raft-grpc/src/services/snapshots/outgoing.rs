@@ -1,5 +1,5 @@
-//! Connects the [`Sender`] of a snapshot to its peer, again after each failure. There is one transfer to
-//! each peer.
+//! The sending side of InstallSnapshot: connects the [`Sender`] of a snapshot to its peer, and
+//! resumes with backoff after each failure. There is one transfer to each peer.
 
 use std::pin::{Pin, pin};
 use std::sync::Arc;
