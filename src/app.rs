@@ -55,6 +55,7 @@ pub(crate) use service::Serving;
 /// [members](Handle::membership) and [changes of them](Handle::change_membership), the
 /// [status](Handle::status), the [fencing token](Handle::fencing_token), the
 /// [shutdown](Handle::shutdown), and the [reason](Handle::stopped) of a node that stops by itself.
+#[doc(alias("Raft", "RaftNode", "replica"))]
 pub struct Node<A> {
     handle: Handle<Answer>,
     service: Arc<Service>,
@@ -96,6 +97,7 @@ impl<A: App> Node<A> {
     ///
     /// # Errors
     /// The group did not answer, and the call can be retried. Or this node has lost its state.
+    #[doc(alias = "divergence")]
     pub async fn force_state(&self) -> Result<(), ExecuteError> {
         self.service.force_state().await
     }

@@ -102,6 +102,7 @@ pub(crate) use error_from;
 /// The reason why a command has no response. Each variant says whether the command was executed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
+#[doc(alias = "ClientWriteError")]
 pub enum ExecuteError {
     /// The command was not executed, and no node will execute it.
     #[error(transparent)]
@@ -113,6 +114,7 @@ pub enum ExecuteError {
         "the outcome is unknown: the command may have been executed, or may still be; retry only \
          if executing it twice does no harm"
     )]
+    #[doc(alias("ambiguous", "indeterminate"))]
     Unknown,
     /// The command was executed, but its response cannot be decoded. Check that the type of the
     /// response is decoded as it is encoded, and that all nodes run the same version.
@@ -137,6 +139,7 @@ pub enum NotExecuted {
     TooLarge,
     /// All nodes reject the command; it would be rejected again.
     #[error(transparent)]
+    #[doc(alias = "poison command")]
     Rejected(Rejected),
     /// Serde cannot serialize the command.
     #[error("the command was not executed: it cannot be encoded")]
@@ -150,6 +153,7 @@ pub enum NotExecuted {
         "the command was not executed: the group is overloaded, and the call timed out behind \
          earlier commands; retry later, with fewer calls at a time"
     )]
+    #[doc(alias("backpressure", "load shedding"))]
     Overloaded,
     /// The command belongs to a [version](crate::App::version_of) that the group has not activated.
     /// Upgrade all members, and [activate](crate::Node::activate_version) it.
@@ -296,6 +300,7 @@ pub enum ProposeError {
     /// The command was not executed: no leader was found before the call timeout, or this node does
     /// not forward proposals. Use the leader, or retry later.
     #[error("this node is not the leader{}", known(.leader))]
+    #[doc(alias("ForwardToLeader", "ErrNotLeader"))]
     NotLeader {
         /// The leader, if known.
         leader: Option<NodeId>,
@@ -511,6 +516,7 @@ pub enum SnapshotError {
 
 /// The reason why a node has stopped.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[doc(alias = "Fatal")]
 pub enum StopReason {
     /// The application called `shutdown`, or dropped the last handle.
     #[error("shut down")]

@@ -65,6 +65,7 @@ impl<R: Send + 'static> Handle<R> {
     /// # Errors
     /// See [`ProposeError`]; only [`Unknown`](ProposeError::Unknown) leaves open whether the
     /// command was executed.
+    #[doc(alias("client_write", "Apply"))]
     pub async fn propose(&self, command: Bytes) -> Result<Applied<R>, ProposeError> {
         self.link.propose(command).await
     }
@@ -76,6 +77,7 @@ impl<R: Send + 'static> Handle<R> {
     /// # Errors
     /// See [`ReadError`]. A [`Stale`](Consistency::Stale) read fails only when the node has
     /// stopped, or its group was removed; it waits for as long as it takes.
+    #[doc(alias("ReadIndex", "read_index", "linearizable read", "ensure_linearizable", "Barrier"))]
     pub async fn read(&self, consistency: Consistency) -> Result<ReadPermit, ReadError> {
         self.link.read(consistency).await
     }
@@ -125,6 +127,7 @@ impl<R: Send + 'static> Handle<R> {
     /// # Ok(())
     /// # }
     /// ```
+    #[doc(alias = "RPC")]
     pub async fn ask_leader(&self, question: Bytes) -> Result<Bytes, AskError> {
         self.link.rpcs.ask_leader(question).await
     }
@@ -139,6 +142,7 @@ impl<R: Send + 'static> Handle<R> {
     /// A leader may have been deposed without knowing it. If the answer is a promise, confirm the
     /// leadership first, with a [linearizable](Consistency::Linearizable) [`read`](Self::read).
     #[must_use = "questions are answered only until the future is dropped"]
+    #[doc(alias = "RPC handler")]
     pub fn answer_questions<F, A>(
         &self,
         answer: F,
@@ -172,6 +176,7 @@ impl<R: Send + 'static> Handle<R> {
     /// # Errors
     /// See [`ChangeMembershipError`]; only [`Unknown`](ChangeMembershipError::Unknown) leaves
     /// open whether the members were changed.
+    #[doc(alias("ConfChange", "propose_conf_change", "joint consensus", "add_learner", "AddVoter", "RemoveServer"))]
     pub async fn change_membership(&self, set: ChangeSet) -> Result<Index, ChangeMembershipError> {
         let set = with_member_ids(set, &self.status());
         self.link.change_membership(set).await.map_err(|error| self.link.name_group(error))
@@ -183,6 +188,7 @@ impl<R: Send + 'static> Handle<R> {
     ///
     /// # Errors
     /// See [`change_membership`](Self::change_membership). The call can be repeated.
+    #[doc(alias = "decommission")]
     pub async fn leave(&self) -> Result<(), ChangeMembershipError> {
         let status = self.status();
         if status.stopped != Some(StopReason::Removed) {
@@ -203,6 +209,7 @@ impl<R: Send + 'static> Handle<R> {
     ///
     /// # Errors
     /// See [`TransferLeadershipError`].
+    #[doc(alias("TimeoutNow", "transfer_leader", "MoveLeader", "step down"))]
     pub async fn transfer_leadership(
         &self,
         to: Option<NodeId>,
@@ -220,16 +227,19 @@ impl<R: Send + 'static> Handle<R> {
     ///
     /// # Errors
     /// See [`SnapshotError`].
+    #[doc(alias("checkpoint", "log compaction"))]
     pub async fn snapshot(&self) -> Result<Index, SnapshotError> {
         self.link.snapshot().await
     }
 
     /// Watches the members, as this node knows them.
+    #[doc(alias("ConfState", "configuration"))]
     pub fn membership(&self) -> MembersWatch {
         MembersWatch(self.link.members.clone())
     }
 
     /// Watches the leadership, as this node sees it. It also shows that there is no leader.
+    #[doc(alias = "LeaderCh")]
     pub fn leadership(&self) -> LeadershipWatch {
         self.link.leadership()
     }
@@ -268,6 +278,7 @@ impl<R: Send + 'static> Handle<R> {
     /// # }
     /// ```
     #[must_use = "the task runs only while the future is polled"]
+    #[doc(alias("leader election", "singleton"))]
     pub fn while_leader<F, T>(&self, task: F) -> impl Future<Output = StopReason> + use<R, F, T>
     where
         F: FnMut(FencingToken) -> T,
@@ -286,6 +297,7 @@ impl<R: Send + 'static> Handle<R> {
     /// while !is_ready() && applied.changed().await.is_some() {}
     /// # }
     /// ```
+    #[doc(alias("last_applied", "applied_index"))]
     pub fn applied(&self) -> AppliedWatch {
         let mut applied = self.link.applied.clone();
         applied.mark_unchanged();
@@ -293,6 +305,7 @@ impl<R: Send + 'static> Handle<R> {
     }
 
     /// Waits until a leader is known, and returns it. `None` if the node stops first.
+    #[doc(alias = "current_leader")]
     pub async fn leader(&self) -> Option<NodeId> {
         self.leadership().wait_for(|now| now.leader.is_some()).await?.leader
     }
@@ -316,6 +329,7 @@ impl<R: Send + 'static> Handle<R> {
     /// let page: String = node.metrics();
     /// # }
     /// ```
+    #[doc(alias = "Prometheus")]
     pub fn metrics(&self) -> String {
         metrics::page(self)
     }

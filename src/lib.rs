@@ -253,6 +253,7 @@ pub mod internal {
 }
 
 /// The members of a group, and how to change them.
+#[doc(alias("ConfChange", "reconfiguration"))]
 pub mod membership {
     pub use crate::error::{ChangeMembershipError, TransferLeadershipError};
     pub use crate::status::{Members, MembersWatch};
@@ -262,6 +263,7 @@ pub mod membership {
 }
 
 /// The interfaces for your own log store and snapshot store.
+#[doc(alias("RaftLogStorage", "WAL"))]
 pub mod storage {
     #[cfg(feature = "wal")]
     pub use crate::start::RecoverableLog;

@@ -36,6 +36,7 @@ pub(crate) use reports::{IncomingReport, ReportReceiver, ask_for_report};
 /// A transport that follows membership changes, sends snapshots and carries RPCs, which the API
 /// also calls *questions*. The default methods do none of this, which suffices for a group that
 /// needs none of it.
+#[doc(alias("RaftNetwork", "network"))]
 pub trait Peers: Transport {
     /// Called when a configuration comes into force. Connects to members that have no connection
     /// yet. Keeps all other connections, because the change may still be undone.
@@ -99,6 +100,7 @@ pub trait Peers: Transport {
     ///
     /// # Errors
     /// Fails with [`AskError::Unsupported`] or [`AskError::Unreachable`].
+    #[doc(alias = "RPC")]
     fn ask(&self, peer: NodeId, request: Bytes) -> Asking {
         let _ = request;
         Box::pin(ready(Err(AskError::Unsupported(peer))))
@@ -139,6 +141,7 @@ pub struct Inbox {
 }
 
 /// A snapshot to be sent. Dropping it reports a failed transfer.
+#[doc(alias = "InstallSnapshot")]
 pub struct OutgoingSnapshot {
     /// The receiver.
     pub peer: NodeId,

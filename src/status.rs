@@ -17,6 +17,7 @@ use crate::sync::watch;
 
 /// The leader and this node's role, as this node knows them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[doc(alias = "SoftState")]
 pub struct Leadership {
     /// The current term.
     pub term: Term,
@@ -72,10 +73,12 @@ impl LeadershipWatch {
 ///
 /// The token is the leader's term, which has at most one leader (Raft §5.2, Election Safety).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[doc(alias("epoch", "sequencer"))]
 pub struct FencingToken(pub u64);
 
 /// The members of the group, as one node knows them.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[doc(alias("ConfState", "configuration"))]
 pub struct Members {
     /// The index of this configuration in the log; zero for the initial one.
     pub index: Index,
@@ -130,6 +133,7 @@ impl AppliedWatch {
 /// The state of a node at one moment.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
+#[doc(alias = "RaftMetrics")]
 pub struct Status {
     /// The id of the member, for comparisons with the leader and the other members. It changes when the
     /// node loses its disk, so show [`given`](Self::given) to people.
@@ -151,8 +155,10 @@ pub struct Status {
     /// The last index that is durable on this node.
     pub durable: Index,
     /// The last index that this node knows to be committed.
+    #[doc(alias = "commit_index")]
     pub committed: Index,
     /// The last index that the state machine has applied.
+    #[doc(alias = "last_applied")]
     pub applied: Index,
     /// The last index of the newest snapshot.
     pub snapshot: Index,
@@ -166,6 +172,7 @@ pub struct Status {
     /// The voters whose reports this [restored](crate::Builder::rolled_back) node waits for. Meanwhile
     /// it neither votes nor acknowledges entries. `None` if it does not wait. For the only voter of
     /// a host's group, the list is empty until all hosts have answered, and may then name learners.
+    #[doc(alias = "rollback protection")]
     pub awaited_voters: Option<Vec<NodeId>>,
     /// The voters that do not count for a majority yet: founders that have missed the first election. A
     /// majority of the other voters must run to record their disks.
@@ -227,10 +234,12 @@ pub struct AppStatus {
 
 /// The replication to another member, as the leader knows it.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[doc(alias("Progress", "replication lag"))]
 pub struct PeerStatus {
     /// The id of the member.
     pub id: NodeId,
     /// The last index up to which its durable log matches the leader's.
+    #[doc(alias = "match_index")]
     pub matched: Index,
     /// Whether it was heard within an election timeout.
     pub is_live: bool,

@@ -109,6 +109,7 @@ pub struct Config {
     /// The addresses of any members: `host:port`, separated by commas. The transport asks them
     /// about callers that no peer knows, and looks there for peers that it cannot reach. A node that
     /// has not received the membership yet depends on them. Default: empty.
+    #[doc(alias("bootstrap servers", "discovery"))]
     pub seeds: String,
     /// The most *unknown members*: nodes that are not peers, but members of a newer configuration, such as its
     /// leader or a candidate. Default: 16.
@@ -116,6 +117,7 @@ pub struct Config {
     /// The most snapshot bytes in one message. Default: 256 KiB.
     pub snapshot_chunk_bytes: usize,
     /// The most snapshot bytes sent per second, to all peers together. Default: no limit.
+    #[doc(alias("throttle", "rate limit"))]
     pub snapshot_bytes_per_second: Option<u64>,
     /// The time without progress after which a snapshot transfer is aborted. Default: 60 s.
     pub snapshot_stall_timeout: Duration,

@@ -42,6 +42,7 @@ use crate::stats::{PeerStats, TransferStats};
 
 /// The transport of one node. Dropping it closes all streams.
 #[derive(Debug)]
+#[doc(alias("RaftNetwork", "rafthttp"))]
 pub struct GrpcTransport {
     pub(crate) handshaker: Arc<Handshaker>,
     pub(crate) routes: Arc<Routes>,
@@ -186,6 +187,7 @@ impl GrpcTransport {
 
     /// Describes the nodes of other groups that have called this one, or have answered at a member's
     /// address, within the last 20 handshake timeouts. At most 16 are listed.
+    #[doc(alias = "split brain")]
     pub fn conflicts(&self) -> Vec<String> {
         self.handshaker.foreign.conflicts()
     }
@@ -204,6 +206,7 @@ impl GrpcTransport {
     ///
     /// # Errors
     /// See [`QuestionError`].
+    #[doc(alias = "RPC")]
     pub fn ask(
         &self,
         peer: NodeId,
@@ -215,6 +218,7 @@ impl GrpcTransport {
 
     /// Sets the function that answers the questions of peers. It gets the id of the sender, which
     /// the handshake has confirmed. Only the first call has an effect.
+    #[doc(alias = "RPC handler")]
     pub fn answer_with<A>(&self, answer: impl Fn(NodeId, Bytes) -> A + Send + Sync + 'static)
     where
         A: Future<Output = Bytes> + Send + 'static,
@@ -232,6 +236,7 @@ impl GrpcTransport {
     /// after [`snapshot_stall_timeout`](Config::snapshot_stall_timeout) without progress. The
     /// returned future resolves at the end of the transfer, which continues if the future is
     /// dropped.
+    #[doc(alias = "InstallSnapshot")]
     pub fn send_snapshot(
         &self,
         peer: NodeId,

@@ -39,6 +39,7 @@ impl<A: App> Node<A> {
     ///
     /// # Errors
     /// [`ExecuteError`] says whether the command was executed.
+    #[doc(alias("propose", "client_write", "write", "submit", "exactly once"))]
     pub async fn execute(&self, command: A::Command) -> Result<A::Response, ExecuteError> {
         calls::execute::<A>(&*self.service, None, command).await
     }
@@ -67,6 +68,7 @@ impl<A: App> Node<A> {
     /// # Ok(())
     /// # }
     /// ```
+    #[doc(alias("idempotency", "idempotency key", "deduplication"))]
     pub async fn execute_with_key(
         &self,
         key: impl AsRef<[u8]>,
@@ -93,6 +95,7 @@ impl<A: App> Node<A> {
     /// # Ok(())
     /// # }
     /// ```
+    #[doc(alias("idempotency", "request fingerprint"))]
     pub async fn execute_request(
         &self,
         key: impl AsRef<[u8]>,
@@ -126,6 +129,7 @@ impl<A: App> Node<A> {
     /// # }
     /// ```
     #[must_use = "each command may have failed"]
+    #[doc(alias("batch", "bulk write"))]
     pub fn execute_many<I: IntoIterator<Item = A::Command>>(
         &self,
         commands: I,
@@ -161,6 +165,7 @@ impl<A: App> Node<A> {
     /// # }
     /// ```
     #[must_use = "a stream does nothing unless it is polled"]
+    #[doc(alias = "pipelining")]
     pub fn execute_stream<S: Stream<Item = A::Command>>(
         &self,
         commands: S,

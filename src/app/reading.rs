@@ -31,6 +31,7 @@ impl<A: App> Node<A> {
     ///
     /// # Errors
     /// See [`ReadError`]. Reads change nothing, so they can always be retried.
+    #[doc(alias("ReadIndex", "read_index", "linearizable read", "ensure_linearizable"))]
     pub async fn read<T>(&self, read: impl FnOnce(&A) -> T) -> Result<T, ReadError> {
         self.service.read(|replica| read(replica.state().typed())).await
     }
@@ -41,6 +42,7 @@ impl<A: App> Node<A> {
     ///
     /// # Errors
     /// See [`ReadError`].
+    #[doc(alias("lease read", "stale read", "follower read"))]
     pub async fn read_with<T>(
         &self,
         consistency: Consistency,
@@ -64,6 +66,7 @@ impl<A: App> Node<A> {
     }
 
     /// Follows the state of this node. The result does not keep the node running.
+    #[doc(alias("watch", "subscribe"))]
     pub fn changes(&self) -> Changes<A> {
         Changes { service: Arc::clone(&self.service), seen: None, app: PhantomData }
     }

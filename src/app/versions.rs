@@ -36,6 +36,7 @@ impl<A: App> Node<A> {
     /// # Errors
     /// The call is refused, with their ids, while members have not reported this version or a later
     /// one. See [`ActivateError`].
+    #[doc(alias("rolling upgrade", "cluster version", "finalize"))]
     pub async fn activate_version(&self, version: u32) -> Result<(), ActivateError> {
         self.service.activate_version(version).await
     }

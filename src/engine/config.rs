@@ -19,11 +19,14 @@ pub struct Config {
     pub raft: kontiki_core::Config,
     /// The longest time that a call may take. A call waits for a leader until one election timeout
     /// before its end. Default: seven of the election timeouts given to [`new`](Self::new), and at least 7 s.
+    #[doc(alias = "request timeout")]
     pub call_timeout: Duration,
     /// The maximum size of the commands that are pending on this node, from the call to the answer.
     /// Further callers wait. Default 64 MiB.
+    #[doc(alias = "backpressure")]
     pub proposing_bytes_max: usize,
     /// The number of applied entries after which the next snapshot is taken. Default 100 000.
+    #[doc(alias("SnapshotThreshold", "snapshot-count", "log compaction"))]
     pub snapshot_entries: u64,
     /// The size of the applied entries after which the next snapshot is taken. Default 64 MiB.
     ///

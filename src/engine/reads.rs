@@ -6,18 +6,22 @@ use crate::clock::Clock;
 
 /// The consistency of a read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[doc(alias("ReadOnlyOption", "ReadPolicy"))]
 pub enum Consistency {
     /// The read sees every command that was acknowledged anywhere before it began (Raft §8): a
     /// leader confirms it with a majority. Any node can serve it.
+    #[doc(alias("ReadIndex", "ReadOnlySafe", "quorum read"))]
     Linearizable,
     /// The same, without a message to other nodes if this node leads (thesis §6.4.1), but only as
     /// long as the clocks of all nodes run as evenly as
     /// [`lease_reads`](crate::Builder::lease_reads) says. If leases are off, or the lease is in
     /// doubt, the read is confirmed like a linearizable one.
+    #[doc(alias("LeaseRead", "ReadOnlyLeaseBased"))]
     Lease,
     /// The read sees what this node has applied, however old that is, and waits until it has
     /// applied at least this index. With the index of an earlier command or read, it never sees an
     /// older state than that. With index zero it never waits.
+    #[doc(alias("serializable", "follower read", "local read"))]
     Stale {
         /// The index that must be applied first.
         at_least: Index,
@@ -26,6 +30,7 @@ pub enum Consistency {
 
 /// The permission to read the state machine of this node.
 #[derive(Clone, Copy, Debug)]
+#[doc(alias = "ReadState")]
 pub struct ReadPermit {
     /// The state machine has applied at least this index.
     pub index: Index,

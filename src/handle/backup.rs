@@ -50,6 +50,7 @@ impl<R: Send + 'static> crate::handle::Handle<R> {
     ///
     /// # Errors
     /// See [`BackupError`]. The call needs a majority of the group.
+    #[doc(alias("snapshot save", "export"))]
     pub async fn backup(
         &self,
         path: impl AsRef<Path>,

@@ -48,6 +48,7 @@ pub struct Parts<L, T, S> {
 ///
 /// # Panics
 /// Panics outside of a tokio runtime.
+#[doc(alias("StartNode", "NewRaft"))]
 pub fn start<L, T, S>(
     config: Config,
     saved: Saved,

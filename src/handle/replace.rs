@@ -23,6 +23,7 @@ impl<R: Send + 'static> Handle<R> {
     ///
     /// # Errors
     /// See [`change_membership`](Self::change_membership).
+    #[doc(alias = "disk loss")]
     pub async fn replace_member(&self, id: NodeId) -> Result<NodeId, ChangeMembershipError> {
         self.link().replace_member(id).await
     }

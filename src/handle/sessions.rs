@@ -89,6 +89,7 @@ pub(crate) use sender::{Sender, Ticket};
 /// [`StateMachine`](crate::machine::StateMachine), create one for each node when it has started: it
 /// also keeps the replicated clock. Clones share it. It does not keep the node running.
 #[derive(Clone)]
+#[doc(alias("client session", "exactly once", "deduplication"))]
 pub struct Session {
     link: Link<Answer>,
     pub(crate) sender: Arc<Sender>,

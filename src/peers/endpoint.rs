@@ -83,6 +83,7 @@ impl Endpoint {
 
     /// Returns the bytes with which this node introduces itself to `peer`, at most 64. They change with the
     /// membership, so call this method for each new connection.
+    #[doc(alias = "handshake")]
     pub fn greeting(&self, peer: NodeId) -> Bytes {
         lock(&self.0.records).greeting(peer).encode()
     }

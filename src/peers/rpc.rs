@@ -41,6 +41,7 @@ const ANSWERING_MAX: usize = 256;
 /// The reason why a question to the leader has no answer.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
+#[doc(alias = "RpcError")]
 pub enum AskError {
     /// The question or its answer exceeds [`QUESTION_BYTES_MAX`].
     #[error("the question or its answer exceeds {QUESTION_BYTES_MAX} bytes; ask in smaller parts")]
@@ -84,6 +85,7 @@ pub type Asking = Pin<Box<dyn Future<Output = Result<Bytes, AskError>> + Send>>;
 
 /// Handles the RPCs that a transport receives. Clones are cheap, and do not keep the node running.
 #[derive(Clone)]
+#[doc(alias = "RPC handler")]
 pub struct Answerer(Arc<Answering>);
 
 /// The handlers of one node.

@@ -54,6 +54,7 @@ const PKCS8_HEAD: &[u8] = b"\x30\x2e\x02\x01\x00\x30\x05\x06\x03\x2b\x65\x70\x04
 /// # }
 /// ```
 #[derive(Clone, PartialEq, Eq)]
+#[doc(alias("pre-shared key", "PSK"))]
 pub struct Secret(Vec<Line>);
 
 /// The reason why a text cannot be used as a [`Secret`]. It never contains the text.

@@ -21,6 +21,7 @@ pub(crate) const MEMBER_URI: &str = "urn:kontiki:member";
 /// assert!(tls.authority.is_some());
 /// ```
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[doc(alias = "mTLS")]
 pub struct PeerTls {
     /// The id of this node. If it is set, a certificate of this node that names another id is not
     /// used, because the other nodes would refuse it.

@@ -74,6 +74,7 @@ pub enum DiscoverError {
 ///
 /// # Errors
 /// Returns an error if an address or a certificate is invalid, or if no member answers.
+#[doc(alias = "bootstrap")]
 pub async fn discover(addresses: &str, config: &Config) -> Result<Discovered, DiscoverError> {
     let (dialer, addresses) = prepare(addresses, config.clone())?;
     let mut tried = Vec::new();

@@ -40,6 +40,7 @@ const STREAM: StreamKind = StreamKind::Messages(Lane::Control);
 /// The reason why a question has no answer.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
+#[doc(alias = "RpcError")]
 pub enum QuestionError {
     /// The peer takes no questions: it runs an older release, or has not called
     /// [`answer_with`](crate::GrpcTransport::answer_with). The question was not delivered.

@@ -29,6 +29,7 @@ impl GrpcTransport {
     ///
     /// # Panics
     /// Panics outside of a tokio runtime.
+    #[doc(alias = "multi-raft")]
     pub fn start_host(
         identity: Identity,
         config: Config,

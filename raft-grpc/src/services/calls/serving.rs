@@ -38,6 +38,7 @@ const REPLIES_MAX: usize = PENDING_BYTES_MAX / CALL_BYTES_MIN;
 /// The limits that each node has for callers that are no members.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
+#[doc(alias("admission control", "rate limit"))]
 pub struct CallerLimits {
     /// The number of connections. A caller has one to each node. Default 512.
     pub connections: usize,
