@@ -176,7 +176,7 @@ impl<R: Send + 'static> Handle<R> {
     /// # Errors
     /// See [`ChangeMembershipError`]; only [`Unknown`](ChangeMembershipError::Unknown) leaves
     /// open whether the members were changed.
-    #[doc(alias("ConfChange", "propose_conf_change", "joint consensus", "add_learner", "AddVoter", "RemoveServer"))]
+    #[doc(alias("ConfChange", "joint consensus", "add_learner", "AddVoter", "RemoveServer"))]
     pub async fn change_membership(&self, set: ChangeSet) -> Result<Index, ChangeMembershipError> {
         let set = with_member_ids(set, &self.status());
         self.link.change_membership(set).await.map_err(|error| self.link.name_group(error))

@@ -34,6 +34,7 @@ pub(super) struct TokioHost {
     pub(super) is_in_doubt: AtomicBool,
     /// The number of states that were replaced while they were in doubt.
     pub(super) discarded_states: AtomicU64,
+    /// The index at which the state was last replaced.
     replaced_at: AtomicU64,
     unlocked: Notify,
     readers: Mutex<Readers>,

@@ -138,7 +138,8 @@ pub(crate) enum Request<R> {
     ExtraSnapshotFile(Index, SnapshotCaller),
     /// Lets the next snapshot remove the entries up to this index.
     ReleaseLog(Index),
-    /// Makes peers get a snapshot instead of the entries up to this index.
+    /// Makes peers get a snapshot instead of the entries up to this index, once a snapshot covers
+    /// them.
     WithholdLog(Index),
     /// Passes no further entries to the state machine. The answer is the last one that it was given.
     HoldEntries(oneshot::Sender<Index>),

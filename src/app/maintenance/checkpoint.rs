@@ -1,8 +1,8 @@
 //! Checkpoints of on-disk tables: tells the engine up to which index the tables are durable, or
 //! that they have failed.
 //!
-//! The engine may compact the log up to a checkpoint. It also requests one before it takes a
-//! snapshot.
+//! The engine may compact the log up to a checkpoint. A call that takes a snapshot requests a
+//! checkpoint first.
 
 use std::sync::Arc;
 
