@@ -7,8 +7,8 @@ mod greeting;
 mod grpc;
 #[cfg(feature = "wal")]
 mod own;
-mod rpc;
 mod reports;
+mod rpc;
 pub(crate) mod transfer;
 pub(crate) mod wire;
 
@@ -29,9 +29,9 @@ pub use endpoint::{AdmittedPeer, Endpoint, PeerRefused};
 pub(crate) use greeting::Records;
 #[cfg(feature = "wal")]
 pub(crate) use own::OwnTransport;
+pub(crate) use reports::{IncomingReport, ReportReceiver, ask_for_report};
 pub(crate) use rpc::{AnswerFn, Rpcs};
 pub use rpc::{Answerer, AskError, Asking, QUESTION_BYTES_MAX};
-pub(crate) use reports::{IncomingReport, ReportReceiver, ask_for_report};
 
 /// A transport that follows membership changes, sends snapshots and carries RPCs, which the API
 /// also calls *questions*. The default methods do none of this, which suffices for a group that

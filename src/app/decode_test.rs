@@ -88,7 +88,11 @@ impl Service {
         Ok(())
     }
 
-    async fn send_decode_test(&self, command: &Prepared, reply_timeout: Duration) -> Result<(), NotExecuted> {
+    async fn send_decode_test(
+        &self,
+        command: &Prepared,
+        reply_timeout: Duration,
+    ) -> Result<(), NotExecuted> {
         let request = ReplicaRpc::DecodeTest(command.labelled());
         let mut replies = JoinSet::new();
         for node in self.peers() {

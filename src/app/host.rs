@@ -152,7 +152,9 @@ impl Host for TokioHost {
         if tokio::task::try_id().is_some() {
             return; // The readers may need this thread, and the engine leaves them time anyway.
         }
-        drop(self.have_read.wait_timeout_while(self.readers(), READERS_WAIT_MAX, |it| it.woken > 0));
+        drop(
+            self.have_read.wait_timeout_while(self.readers(), READERS_WAIT_MAX, |it| it.woken > 0),
+        );
     }
 
     fn note_key_bytes(&self, bytes: u64) {

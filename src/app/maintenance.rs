@@ -123,13 +123,9 @@ impl Service {
             let source = Arc::clone(&source);
             Box::pin(async move {
                 match ReplicaRpc::decode(request) {
-                    Some(ReplicaRpc::DecodeTest(command)) => {
-                        service.answer_decode_test(&command)
-                    }
+                    Some(ReplicaRpc::DecodeTest(command)) => service.answer_decode_test(&command),
                     Some(ReplicaRpc::Version) => service.answer_version(),
-                    Some(ReplicaRpc::MayReject(commands)) => {
-                        service.answer_poll(commands).await
-                    }
+                    Some(ReplicaRpc::MayReject(commands)) => service.answer_poll(commands).await,
                     other => source.answer(&service, from, other).await,
                 }
             })

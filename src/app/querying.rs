@@ -172,7 +172,9 @@ impl Service {
                     open.seen = Some(changed_at);
                     return Ok(None);
                 }
-                JobResult::Unready if Instant::now() >= deadline => return Err(ReadError::TimedOut),
+                JobResult::Unready if Instant::now() >= deadline => {
+                    return Err(ReadError::TimedOut);
+                }
                 JobResult::Unready => {}
                 JobResult::LeaseExpired => {
                     let confirming = self.admit_read(Consistency::Linearizable);

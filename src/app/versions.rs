@@ -66,7 +66,9 @@ impl Service {
         let digest_time = self.facts.borrow().overview.digest_time;
         let reports_deadline = deadline.min(Instant::now() + REPORTS_MAX + 2 * digest_time);
         // Either outcome ends the wait for reports.
-        let _ = timeout_at(reports_deadline, self.until(|it| is_decided(&it.overview).then_some(()))).await;
+        let _ =
+            timeout_at(reports_deadline, self.until(|it| is_decided(&it.overview).then_some(())))
+                .await;
         let activation = self.activation(version, &self.facts.borrow().overview);
         let active = self.facts.borrow().overview.active_version;
         match activation {

@@ -348,7 +348,10 @@ impl<R: Send + 'static> Link<R> {
 
     /// Waits for a permit, and sends a request. Returns false if the node has stopped.
     pub(crate) async fn send(&self, request: Request<R>) -> bool {
-        self.request_permits.acquire().await.is_ok_and(|permit| send(&self.requests, permit, request))
+        self.request_permits
+            .acquire()
+            .await
+            .is_ok_and(|permit| send(&self.requests, permit, request))
     }
 
     /// Returns when a call that begins now ends at the latest.
@@ -473,7 +476,9 @@ async fn submit<R, T>(
     let (answer, answered) = oneshot::channel();
     let permit = match request_permits.try_acquire() {
         Ok(permit) => Ok(permit),
-        Err(_) => timeout_at(deadline, request_permits.acquire()).await.map_err(|_| NoAnswer::NotSent)?,
+        Err(_) => {
+            timeout_at(deadline, request_permits.acquire()).await.map_err(|_| NoAnswer::NotSent)?
+        }
     };
     if !permit.is_ok_and(|permit| send(requests, permit, request(answer))) {
         return Err(NoAnswer::Stopped);
@@ -532,7 +537,8 @@ mod tests {
             (Mailbox::<Request<()>>::new(&Arc::default(), None), Semaphore::new(1));
         let read = |answer| Request::Read(ReadKind::Confirmed, answer);
         let now = Instant::now();
-        let ask = async || answer_of(submit(&requests, &request_permits, read, now).await?, now).await;
+        let ask =
+            async || answer_of(submit(&requests, &request_permits, read, now).await?, now).await;
         assert_eq!(ask().await.err(), Some(NoAnswer::TimedOut));
         assert_eq!(ask().await.err(), Some(NoAnswer::NotSent));
         assert_eq!(requests.close().len(), 1, "one was sent");

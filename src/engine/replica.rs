@@ -247,7 +247,9 @@ impl<R: Send + 'static> Replica<R> {
 impl<R> Drop for Replica<R> {
     fn drop(&mut self) {
         self.worker.is_stopping.store(true, Ordering::Relaxed);
-        self.facilities.request_permits.add_permits(self.taken_requests.len() + self.requests.close().len());
+        self.facilities
+            .request_permits
+            .add_permits(self.taken_requests.len() + self.requests.close().len());
         self.worker.completions.close();
         let mut status = lock(&self.views.status);
         status.leadership =

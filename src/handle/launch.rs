@@ -118,11 +118,20 @@ impl<R: Send + 'static> Launch<R> {
         config.validate()?;
         let raft = config.raft.clone();
         let (id, disk) = (raft.id, raft.incarnation.map(Incarnation::get));
-        let recorder = config.trace.clone().map(|sink| Recorder::new(trace_identity(clock, disk), sink));
+        let recorder =
+            config.trace.clone().map(|sink| Recorder::new(trace_identity(clock, disk), sink));
         let (facilities, apply_threads) =
             Facilities::start(config, clock, Arc::default(), 1, None)?;
-        let parts =
-            ReplicaParts { raft, saved, knowledge, reader, snapshots, transport, machine, hosted: None };
+        let parts = ReplicaParts {
+            raft,
+            saved,
+            knowledge,
+            reader,
+            snapshots,
+            transport,
+            machine,
+            hosted: None,
+        };
         let (mut root, link, stopped) = Replica::new(&facilities, parts)?;
         if let Some(voters) = root.driver.raft().awaited_voters() {
             let voters: Vec<_> = voters.map(|voter| format!("{voter:#}")).collect();

@@ -25,7 +25,7 @@ use tokio::time::timeout;
 
 use super::Peers;
 use super::reports::ReportReceiver;
-use super::wire::{Reply, Rpc, Refusal, ReplicaRpc};
+use super::wire::{Refusal, ReplicaRpc, Reply, Rpc};
 use crate::clock::Clock;
 use crate::error::error_from;
 use crate::status::LeadershipWatch;

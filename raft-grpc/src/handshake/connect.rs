@@ -69,7 +69,8 @@ async fn run(handshaker: Arc<Handshaker>, peer: Arc<Peer>, lane: Lane) {
         for address in &addresses {
             let outgoing = peer.queues.of(lane).begin();
             let opening = async {
-                let channel = dial(&handshaker, &peer, lane, address, backoff.timeout_factor()).await?;
+                let channel =
+                    dial(&handshaker, &peer, lane, address, backoff.timeout_factor()).await?;
                 open(&handshaker, &peer, lane, channel, outgoing, backoff.timeout_factor()).await
             };
             match opening.await {
@@ -128,7 +129,9 @@ async fn keep_open(
         let _ = timeout(handshaker.config().handshake_timeout, closed).await;
         stream = match open(handshaker, peer, lane, channel, outgoing, TIMEOUT_FACTOR_MAX).await {
             Ok(stream) => stream,
-            Err(failure) => return (address.clone(), handshaker.screen_rejection(peer, &address, failure)),
+            Err(failure) => {
+                return (address.clone(), handshaker.screen_rejection(peer, &address, failure));
+            }
         };
     }
 }
@@ -206,7 +209,8 @@ async fn open(
     handshaker.announce_address(request.metadata_mut());
     // The queue yields no message before it is opened, which is after the handshake.
     let handshake = client.talk(request);
-    let Ok(response) = timeout(handshaker.config().handshake_timeout * timeout_factor, handshake).await
+    let Ok(response) =
+        timeout(handshaker.config().handshake_timeout * timeout_factor, handshake).await
     else {
         return Err("connected, but the handshake timed out".to_owned().into());
     };

@@ -133,7 +133,12 @@ impl Handshaker {
     }
 
     /// Reports a rejection by a foreign node, and downgrades it so that it cannot stop this node.
-    pub(crate) fn screen_rejection(&self, peer: &Peer, address: &Uri, mut failure: Failure) -> Failure {
+    pub(crate) fn screen_rejection(
+        &self,
+        peer: &Peer,
+        address: &Uri,
+        mut failure: Failure,
+    ) -> Failure {
         let Some(rejection) = &mut failure.rejection else { return failure };
         match rejection.reason {
             Refused::Removed | Refused::Incarnation { .. } | Refused::NotMember

@@ -146,8 +146,9 @@ impl Handshaker {
     }
 
     async fn look_at(self: Arc<Self>, seed: Uri) -> Option<()> {
-        let found =
-            discovery::ask(&self.dialer, Expected::AnyNode, &seed, TIMEOUT_FACTOR_MAX).await.ok()?;
+        let found = discovery::ask(&self.dialer, Expected::AnyNode, &seed, TIMEOUT_FACTOR_MAX)
+            .await
+            .ok()?;
         let peer = self.peers.get(found.group.node)?;
         let differs = |(id, theirs): &(NodeId, u32)| {
             *id == peer.id && peer.disk().is_some_and(|disk| mark(disk) != *theirs)

@@ -116,8 +116,7 @@ impl CallerTransport {
     /// Describes a node whose TLS does not fit that of this caller, unless any node is connected.
     pub fn mismatch(&self) -> Option<String> {
         let State { streams, failures, .. } = &*self.cluster.state();
-        let found =
-            failures.iter().find(|(_, cause)| matches!(cause, FailureCause::Mismatch(_)));
+        let found = failures.iter().find(|(_, cause)| matches!(cause, FailureCause::Mismatch(_)));
         found.filter(|_| !streams.values().any(CallStream::is_open)).map(describe)
     }
 
@@ -128,8 +127,9 @@ impl CallerTransport {
 }
 
 fn describe((address, cause): (&String, &FailureCause)) -> String {
-    let (FailureCause::Unreachable(reason) | FailureCause::Mismatch(reason) | FailureCause::Refused(reason)) =
-        cause;
+    let (FailureCause::Unreachable(reason)
+    | FailureCause::Mismatch(reason)
+    | FailureCause::Refused(reason)) = cause;
     format!("{}: {reason}", address.trim_end_matches('/'))
 }
 
@@ -200,7 +200,8 @@ impl Cluster {
 
     async fn open(&self, address: &Uri) -> Result<(NodeId, CallStream, Replies), FailureCause> {
         let watchdog = Watchdog::strict(&self.dialer.config);
-        let channel = self.dialer.keep(Expected::AnyNode, address, watchdog, TIMEOUT_FACTOR_MAX).await;
+        let channel =
+            self.dialer.keep(Expected::AnyNode, address, watchdog, TIMEOUT_FACTOR_MAX).await;
         let channel = channel.map_err(|failure| match failure.is_mismatch {
             true => FailureCause::Mismatch(failure.message),
             false => FailureCause::Unreachable(failure.message),

@@ -41,8 +41,11 @@ impl Service {
         let decided = self.wait(|overview| {
             overview.undecided.first().is_none_or(|first| Some(first) > commands.last())
         });
-        let _ = timeout(REPORT_TIMEOUT.min(self.link.call_timeout / 3) + 3 * self.digest_time(), decided)
-            .await;
+        let _ = timeout(
+            REPORT_TIMEOUT.min(self.link.call_timeout / 3) + 3 * self.digest_time(),
+            decided,
+        )
+        .await;
     }
 
     /// Votes for each command that this replica has skipped, and rejects it once all members have voted.

@@ -205,9 +205,7 @@ impl Fetch<'_> {
             let link = self.service.link.clone();
             let peer = self.peer;
             // Ignore the reply: the peer also drops its state after a while.
-            kontiki_platform::spawn(
-                async move { drop(link.rpcs.ask_replica(peer, &end).await) },
-            );
+            kontiki_platform::spawn(async move { drop(link.rpcs.ask_replica(peer, &end).await) });
         }
         result
     }
@@ -225,9 +223,7 @@ impl Chunks for Fetch<'_> {
         let (request, sizes) = match protocol {
             Protocol::Parts => (ReplicaRpc::FetchPart(self.received), 1..=QUESTION_BYTES_MAX),
             Protocol::Chunks => (ReplicaRpc::FetchChunk { offset, bytes }, len..=len),
-            Protocol::CheckedChunks => {
-                (ReplicaRpc::FetchCheckedChunk { offset, bytes }, len..=len)
-            }
+            Protocol::CheckedChunks => (ReplicaRpc::FetchCheckedChunk { offset, bytes }, len..=len),
         };
         let link = self.service.link.clone();
         let bytes = *sizes.end();

@@ -22,13 +22,13 @@ use crate::engine::completion::Completion;
 use crate::engine::config::Config;
 use crate::engine::erased::{AnyMachine, AnyReader};
 use crate::engine::link::{Link, LinkState};
-use crate::engine::mailbox::{Wakeup, Mailbox};
+use crate::engine::mailbox::{Mailbox, Wakeup};
 use crate::engine::pacer::Pacer;
 use crate::engine::proposing::OpenRuns;
 use crate::engine::slots::Slots;
 use crate::engine::sources::Sources;
 use crate::error::{StartError, StopReason};
-use crate::peers::{Peers, Rpcs, ReportReceiver};
+use crate::peers::{Peers, ReportReceiver, Rpcs};
 use crate::status::transfers::Transfers;
 use crate::status::{Leadership, LeadershipWatch, Members, Status};
 use crate::sync::watch;
@@ -147,8 +147,16 @@ impl<R: Send + 'static> Replica<R> {
         facilities: &Arc<Facilities>,
         parts: ReplicaParts<R>,
     ) -> Result<Created<R>, StartError> {
-        let ReplicaParts { raft, saved, knowledge, reader, snapshots, transport, mut machine, hosted } =
-            parts;
+        let ReplicaParts {
+            raft,
+            saved,
+            knowledge,
+            reader,
+            snapshots,
+            transport,
+            mut machine,
+            hosted,
+        } = parts;
         let Facilities { config, clock, wakeup, .. } = &**facilities;
         let start = Start {
             kind: if hosted.is_some() { ReplicaKind::Hosted } else { ReplicaKind::Root },
@@ -219,13 +227,7 @@ impl<R: Send + 'static> Replica<R> {
             time,
             election_timeout: config.raft.election_timeout,
             status: Arc::clone(&status),
-            rpcs: Rpcs::start(
-                raft.id(),
-                &transport,
-                leader,
-                config.call_timeout,
-                reports,
-            ),
+            rpcs: Rpcs::start(raft.id(), &transport, leader, config.call_timeout, reports),
             snapshots: Arc::clone(&snapshots),
             capture: Box::new(move || weak.upgrade().ok_or("it has stopped")?.capture()),
             metrics: Sources::new(&commits),

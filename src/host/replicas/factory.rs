@@ -285,7 +285,9 @@ impl Launch {
         };
         let (mut replica, link, stopped) = Replica::new(&facilities, seed)?;
         if let Some(sink) = options.trace {
-            replica.driver.observe(Box::new(Recorder::new(launch::trace_identity(link.clock, None), sink)));
+            replica
+                .driver
+                .observe(Box::new(Recorder::new(launch::trace_identity(link.clock, None), sink)));
         }
         let mut rules = GroupRules::new(&table, cluster.root().clone(), id.group);
         rules.names_group = options.names_group;

@@ -205,7 +205,8 @@ impl Transfer {
         let (parts, outgoing) = mpsc::channel(1);
         let request =
             handshaker.request(&self.peer, StreamKind::Snapshot, ReceiverStream::new(outgoing));
-        let handshake = timeout(config.handshake_timeout * TIMEOUT_FACTOR_MAX, client.ship(request));
+        let handshake =
+            timeout(config.handshake_timeout * TIMEOUT_FACTOR_MAX, client.ship(request));
         let response =
             handshake.await.map_err(|_| "connected, but the handshake timed out".to_owned())??;
         handshaker.check_response(&self.peer, &response)?;
