@@ -5,10 +5,11 @@
 //! ```text
 //!            begin            open              close
 //!   Closed ─────────► Opening ─────────► Open ─────────► Closed
-//! ``` Without an open connection, the queue keeps only recent messages. A vote request to a peer
-//! that has just started is therefore not lost, and the peer is not flooded with outdated messages.
-//! If any were dropped, large appends are dropped too: they would occupy the link, and the peer
-//! would then reject them. A [handover](Queue::hand_over) leads from Open to Opening, and keeps all
+//! ```
+//! Without an open connection, the queue keeps only recent messages. A vote request to a peer that
+//! has just started is therefore not lost, and the peer is not flooded with outdated messages. If
+//! any were dropped, large appends are dropped too: they would occupy the link, and the peer would
+//! then reject them. A [handover](Queue::hand_over) leads from Open to Opening, and keeps all
 //! messages.
 //!
 //! The messages of a host wait [apart](groups) from the root group's, and are sent when the root group has
