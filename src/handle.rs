@@ -1,4 +1,5 @@
-//! The handle of a running node, whatever its state machine.
+//! [`Handle`]: the Raft API of a running node, for any state machine. It proposes, reads, changes
+//! the membership, transfers leadership and takes snapshots.
 
 pub(crate) mod backup;
 pub(crate) mod launch;
@@ -64,17 +65,19 @@ impl<R: Send + 'static> Handle<R> {
     /// # Errors
     /// See [`ProposeError`]; only [`Unknown`](ProposeError::Unknown) leaves open whether the
     /// command was executed.
+    #[doc(alias("client_write", "Apply"))]
     pub async fn propose(&self, command: Bytes) -> Result<Applied<R>, ProposeError> {
         self.link.propose(command).await
     }
 
     /// Waits until the state machine of this node may be read. A permit under a
     /// [`Lease`](Consistency::Lease) must still be valid after the read;
-    /// [`read_with`](Self::read_with) sees to it.
+    /// [`read_with`](Self::read_with) checks that.
     ///
     /// # Errors
     /// See [`ReadError`]. A [`Stale`](Consistency::Stale) read fails only when the node has
     /// stopped, or its group was removed; it waits for as long as it takes.
+    #[doc(alias("ReadIndex", "read_index", "linearizable read", "ensure_linearizable", "Barrier"))]
     pub async fn read(&self, consistency: Consistency) -> Result<ReadPermit, ReadError> {
         self.link.read(consistency).await
     }
@@ -98,8 +101,9 @@ impl<R: Send + 'static> Handle<R> {
         Ok(look())
     }
 
-    /// Sends a question to the leader, and returns the answer of the function that the leader has
-    /// passed to [`answer_questions`](Self::answer_questions). Any node accepts the call.
+    /// Sends a *question*, which is an RPC of your own, to the leader, and returns the answer of
+    /// the function that the leader has passed to [`answer_questions`](Self::answer_questions). Any
+    /// node accepts the call.
     ///
     /// Questions suit state that only the leader has and that is not worth an entry in the log, such
     /// as timers. They use the connections and certificates of peers, and write nothing to disk.
@@ -123,8 +127,9 @@ impl<R: Send + 'static> Handle<R> {
     /// # Ok(())
     /// # }
     /// ```
+    #[doc(alias = "RPC")]
     pub async fn ask_leader(&self, question: Bytes) -> Result<Bytes, AskError> {
-        self.link.questions.ask_leader(question).await
+        self.link.rpcs.ask_leader(question).await
     }
 
     /// Answers the questions of [`ask_leader`](Self::ask_leader) while this node leads, from this
@@ -137,6 +142,7 @@ impl<R: Send + 'static> Handle<R> {
     /// A leader may have been deposed without knowing it. If the answer is a promise, confirm the
     /// leadership first, with a [linearizable](Consistency::Linearizable) [`read`](Self::read).
     #[must_use = "questions are answered only until the future is dropped"]
+    #[doc(alias = "RPC handler")]
     pub fn answer_questions<F, A>(
         &self,
         answer: F,
@@ -147,7 +153,7 @@ impl<R: Send + 'static> Handle<R> {
     {
         let function: Arc<AnswerFn> =
             Arc::new(move |from, question| Box::pin(answer(from, question)));
-        self.link.questions.answer_with(&function);
+        self.link.rpcs.answer_with(&function);
         let stopped = self.stopped();
         async move {
             stopped.await;
@@ -170,17 +176,19 @@ impl<R: Send + 'static> Handle<R> {
     /// # Errors
     /// See [`ChangeMembershipError`]; only [`Unknown`](ChangeMembershipError::Unknown) leaves
     /// open whether the members were changed.
+    #[doc(alias("ConfChange", "joint consensus", "add_learner", "AddVoter", "RemoveServer"))]
     pub async fn change_membership(&self, set: ChangeSet) -> Result<Index, ChangeMembershipError> {
         let set = with_member_ids(set, &self.status());
         self.link.change_membership(set).await.map_err(|error| self.link.name_group(error))
     }
 
-    /// Removes this node from its group for good, and waits until it has stopped. A leader first hands
-    /// over. The node can return only as its next [generation](crate::status::GivenId). For a host,
-    /// call [`Host::leave`](crate::Host::leave).
+    /// Removes this node from its group for good, and waits until it has stopped. A leader first
+    /// transfers its leadership. The node can return only as its next
+    /// [generation](crate::status::GivenId). For a host, call [`Host::leave`](crate::Host::leave).
     ///
     /// # Errors
     /// See [`change_membership`](Self::change_membership). The call can be repeated.
+    #[doc(alias = "decommission")]
     pub async fn leave(&self) -> Result<(), ChangeMembershipError> {
         let status = self.status();
         if status.stopped != Some(StopReason::Removed) {
@@ -201,6 +209,7 @@ impl<R: Send + 'static> Handle<R> {
     ///
     /// # Errors
     /// See [`TransferLeadershipError`].
+    #[doc(alias("TimeoutNow", "transfer_leader", "MoveLeader", "step down"))]
     pub async fn transfer_leadership(
         &self,
         to: Option<NodeId>,
@@ -218,16 +227,19 @@ impl<R: Send + 'static> Handle<R> {
     ///
     /// # Errors
     /// See [`SnapshotError`].
+    #[doc(alias("checkpoint", "log compaction"))]
     pub async fn snapshot(&self) -> Result<Index, SnapshotError> {
         self.link.snapshot().await
     }
 
     /// Watches the members, as this node knows them.
+    #[doc(alias("ConfState", "configuration"))]
     pub fn membership(&self) -> MembersWatch {
         MembersWatch(self.link.members.clone())
     }
 
     /// Watches the leadership, as this node sees it. It also shows that there is no leader.
+    #[doc(alias = "LeaderCh")]
     pub fn leadership(&self) -> LeadershipWatch {
         self.link.leadership()
     }
@@ -266,6 +278,7 @@ impl<R: Send + 'static> Handle<R> {
     /// # }
     /// ```
     #[must_use = "the task runs only while the future is polled"]
+    #[doc(alias("leader election", "singleton"))]
     pub fn while_leader<F, T>(&self, task: F) -> impl Future<Output = StopReason> + use<R, F, T>
     where
         F: FnMut(FencingToken) -> T,
@@ -284,6 +297,7 @@ impl<R: Send + 'static> Handle<R> {
     /// while !is_ready() && applied.changed().await.is_some() {}
     /// # }
     /// ```
+    #[doc(alias("last_applied", "applied_index"))]
     pub fn applied(&self) -> AppliedWatch {
         let mut applied = self.link.applied.clone();
         applied.mark_unchanged();
@@ -291,6 +305,7 @@ impl<R: Send + 'static> Handle<R> {
     }
 
     /// Waits until a leader is known, and returns it. `None` if the node stops first.
+    #[doc(alias = "current_leader")]
     pub async fn leader(&self) -> Option<NodeId> {
         self.leadership().wait_for(|now| now.leader.is_some()).await?.leader
     }
@@ -314,6 +329,7 @@ impl<R: Send + 'static> Handle<R> {
     /// let page: String = node.metrics();
     /// # }
     /// ```
+    #[doc(alias = "Prometheus")]
     pub fn metrics(&self) -> String {
         metrics::page(self)
     }

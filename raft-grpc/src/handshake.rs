@@ -1,9 +1,10 @@
-//! Decides who is at the other end of a stream, and connects this node to its peers.
+//! The peer handshake: authenticates the node at the other end of a stream, and connects this node
+//! to its peers.
 //!
 //! Every stream between two nodes begins with a [`Hello`] in each direction. The [`Handshaker`] writes and
 //! checks them:
 //!
-//! | module | question |
+//! | module | decides |
 //! |---|---|
 //! | [`admission`] | may this node open a stream to us? |
 //! | [`confirm`] | did the node that the handshake names really send it? |
@@ -30,7 +31,7 @@ use tonic::{Request, Response, Status};
 
 use self::foreign::ForeignClusters;
 use self::moved::OwnAddress;
-use crate::config::{Config, ConfigError, Identity, PATIENCE_MAX};
+use crate::config::{Config, ConfigError, Identity, TIMEOUT_FACTOR_MAX};
 use crate::log_limit::LogLimiter;
 use crate::net::Expected;
 use crate::net::dialer::{Channel, Dialer};
@@ -121,7 +122,7 @@ impl Handshaker {
     /// Opens a connection to `peer` beside its two lanes, for snapshots or calls.
     pub(crate) async fn dial(&self, peer: &Arc<Peer>, address: &Uri) -> Result<Channel, Failure> {
         let watchdog = peer.watchdog(self.config());
-        self.dialer.keep(Expected::Node(peer.id), address, watchdog, PATIENCE_MAX).await
+        self.dialer.keep(Expected::Node(peer.id), address, watchdog, TIMEOUT_FACTOR_MAX).await
     }
 
     /// Returns a request to `peer` with this node's `Hello`.

@@ -42,6 +42,7 @@ use crate::stats::{PeerStats, TransferStats};
 
 /// The transport of one node. Dropping it closes all streams.
 #[derive(Debug)]
+#[doc(alias("RaftNetwork", "rafthttp"))]
 pub struct GrpcTransport {
     pub(crate) handshaker: Arc<Handshaker>,
     pub(crate) routes: Arc<Routes>,
@@ -186,15 +187,17 @@ impl GrpcTransport {
 
     /// Describes the nodes of other groups that have called this one, or have answered at a member's
     /// address, within the last 20 handshake timeouts. At most 16 are listed.
+    #[doc(alias = "split brain")]
     pub fn conflicts(&self) -> Vec<String> {
         self.handshaker.foreign.conflicts()
     }
 }
 
-/// Questions and answers.
+/// RPCs between peers.
 impl GrpcTransport {
-    /// Sends a question to a peer, and returns its answer. A question is limited to
-    /// [`message_bytes_max`](Config::message_bytes_max), with a header of 32 bytes, and an answer to 2 GiB.
+    /// Sends an RPC request (a *question*) to a peer, and returns its answer. A question is limited
+    /// to [`message_bytes_max`](Config::message_bytes_max), with a header of 32 bytes, and an
+    /// answer to 2 GiB.
     ///
     /// The question is sent at most once. The call fails if the connection is lost, but has no
     /// timeout for the answer. Dropping the future cancels the question on the peer. Up to 64 MiB of
@@ -203,6 +206,7 @@ impl GrpcTransport {
     ///
     /// # Errors
     /// See [`QuestionError`].
+    #[doc(alias = "RPC")]
     pub fn ask(
         &self,
         peer: NodeId,
@@ -214,6 +218,7 @@ impl GrpcTransport {
 
     /// Sets the function that answers the questions of peers. It gets the id of the sender, which
     /// the handshake has confirmed. Only the first call has an effect.
+    #[doc(alias = "RPC handler")]
     pub fn answer_with<A>(&self, answer: impl Fn(NodeId, Bytes) -> A + Send + Sync + 'static)
     where
         A: Future<Output = Bytes> + Send + 'static,
@@ -231,6 +236,7 @@ impl GrpcTransport {
     /// after [`snapshot_stall_timeout`](Config::snapshot_stall_timeout) without progress. The
     /// returned future resolves at the end of the transfer, which continues if the future is
     /// dropped.
+    #[doc(alias = "InstallSnapshot")]
     pub fn send_snapshot(
         &self,
         peer: NodeId,
@@ -246,7 +252,7 @@ impl GrpcTransport {
         self.routes.snapshots.rate_limit.chunk_bytes(bytes_max)
     }
 
-    /// Counts bytes of a state that travel in questions against the rate limit of snapshots. The future
+    /// Counts bytes of a state that travel in RPCs against the rate limit of snapshots. The future
     /// waits until they may be sent.
     pub fn pace_snapshot(&self, bytes: usize) -> impl Future<Output = ()> + Send + use<> {
         self.routes.snapshots.rate_limit.acquire(bytes as u64)

@@ -1,4 +1,8 @@
-//! The commands of a [`Node`], whose own replica is their destination.
+//! The write path of a [`Node`]: exactly-once commands, with idempotency keys, in batches or as a
+//! stream.
+//!
+//! [`calls`] encodes and retries the commands. This module has the public methods, and makes the
+//! node's own replica their [`Destination`].
 
 use std::sync::Arc;
 
@@ -35,6 +39,7 @@ impl<A: App> Node<A> {
     ///
     /// # Errors
     /// [`ExecuteError`] says whether the command was executed.
+    #[doc(alias("propose", "client_write", "write", "submit", "exactly once"))]
     pub async fn execute(&self, command: A::Command) -> Result<A::Response, ExecuteError> {
         calls::execute::<A>(&*self.service, None, command).await
     }
@@ -63,6 +68,7 @@ impl<A: App> Node<A> {
     /// # Ok(())
     /// # }
     /// ```
+    #[doc(alias("idempotency", "idempotency key", "deduplication"))]
     pub async fn execute_with_key(
         &self,
         key: impl AsRef<[u8]>,
@@ -89,6 +95,7 @@ impl<A: App> Node<A> {
     /// # Ok(())
     /// # }
     /// ```
+    #[doc(alias("idempotency", "request fingerprint"))]
     pub async fn execute_request(
         &self,
         key: impl AsRef<[u8]>,
@@ -122,6 +129,7 @@ impl<A: App> Node<A> {
     /// # }
     /// ```
     #[must_use = "each command may have failed"]
+    #[doc(alias("batch", "bulk write"))]
     pub fn execute_many<I: IntoIterator<Item = A::Command>>(
         &self,
         commands: I,
@@ -157,6 +165,7 @@ impl<A: App> Node<A> {
     /// # }
     /// ```
     #[must_use = "a stream does nothing unless it is polled"]
+    #[doc(alias = "pipelining")]
     pub fn execute_stream<S: Stream<Item = A::Command>>(
         &self,
         commands: S,

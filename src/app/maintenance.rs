@@ -1,13 +1,17 @@
-//! The task that proposes the entries which a replica needs besides commands. Each duty is a loop
-//! that waits for the [facts](super::service::Facts) to call for it.
+//! The background task of a replica: bootstrap, digest checks, repair, timers, format upgrades and
+//! compaction.
 //!
-//! A group of a host runs its duties only while it has any. So an idle replica takes little memory,
-//! and a restart proposes nothing: the replica is compared with its group before its first call. The futures
-//! that an idle replica does not await are boxed for the same reason.
+//! Each of these *duties* is a loop that waits until the [facts](super::service::Facts) show work
+//! for it, and most then propose a control entry. A *check* is an entry at which every replica
+//! computes the digest of its state, and a *report* is an entry with that digest.
+//!
+//! A group of a host runs its duties only while it has any (quiescence). So an idle replica takes
+//! little memory, and a restart proposes nothing: the replica is compared with its group before its
+//! first call. The futures that an idle replica does not await are boxed to save memory too.
 
+mod checkpoint;
 mod poison;
 mod repair;
-mod saving;
 mod source;
 
 use std::io;
@@ -30,17 +34,17 @@ use crate::engine::link::Request;
 use crate::engine::reads::Consistency;
 use crate::error::ExecuteError;
 use crate::peers::AnswerFn;
-use crate::peers::wire::ReplicaQuestion;
+use crate::peers::wire::ReplicaRpc;
 use source::Source;
 
 /// The pause after a proposal has failed.
 const RETRY_AFTER: Duration = Duration::from_millis(50);
 /// The time for which a node waits for the reports of others, besides the time for their digests.
-const PATIENCE: Duration = Duration::from_secs(2);
+const REPORT_TIMEOUT: Duration = Duration::from_secs(2);
 /// The longest pause between the snapshots that the maintenance task asks for. It doubles with each one.
 const SNAPSHOT_PAUSE_MAX: Duration = Duration::from_secs(60);
 
-/// The reason why the first state of a group was not proposed.
+/// The reason why the initial state of a group was not proposed.
 #[derive(Debug, thiserror::Error)]
 enum NotFounded {
     #[error("the host has stopped")]
@@ -59,8 +63,8 @@ impl Service {
     /// Performs all duties until the node stops.
     pub(super) async fn maintain(self: Arc<Self>) {
         let source = Arc::new(Source::default());
-        let answer = self.answerer(&source);
-        self.link.questions.answer_for_replica(&answer);
+        let answer = self.rpc_handler(&source);
+        self.link.rpcs.answer_for_replica(&answer);
         let duties = async {
             if let Deployment::Node(_) = self.deployment {
                 return Box::pin(self.maintain_node()).await;
@@ -84,7 +88,7 @@ impl Service {
         };
         tokio::select! {
             biased;
-            _ = async { tokio::join!(self.follow(), source.expire(), duties) } => {}
+            _ = async { tokio::join!(self.publish_changes(), source.expire(), duties) } => {}
             _ = self.link.stopped() => {}
         }
     }
@@ -110,22 +114,18 @@ impl Service {
         }
     }
 
-    /// Returns the function that answers the questions of other replicas.
-    fn answerer(self: &Arc<Self>, source: &Arc<Source>) -> Arc<AnswerFn> {
+    /// Returns the function that handles the RPCs of other replicas.
+    fn rpc_handler(self: &Arc<Self>, source: &Arc<Source>) -> Arc<AnswerFn> {
         let service = Arc::clone(self);
         let source = Arc::clone(source);
-        Arc::new(move |from, question: Bytes| {
+        Arc::new(move |from, request: Bytes| {
             let service = Arc::clone(&service);
             let source = Arc::clone(&source);
             Box::pin(async move {
-                match ReplicaQuestion::decode(question) {
-                    Some(ReplicaQuestion::DecodeTest(command)) => {
-                        service.answer_decode_test(&command)
-                    }
-                    Some(ReplicaQuestion::Version) => service.answer_version(),
-                    Some(ReplicaQuestion::MayReject(commands)) => {
-                        service.answer_poll(commands).await
-                    }
+                match ReplicaRpc::decode(request) {
+                    Some(ReplicaRpc::DecodeTest(command)) => service.answer_decode_test(&command),
+                    Some(ReplicaRpc::Version) => service.answer_version(),
+                    Some(ReplicaRpc::MayReject(commands)) => service.answer_poll(commands).await,
                     other => source.answer(&service, from, other).await,
                 }
             })
@@ -144,7 +144,7 @@ impl Service {
             join,
             self.session.keep_time(),
             self.report(),
-            self.call_for_checks(),
+            self.propose_checks(),
             self.convert(),
             self.decide_panics(),
             self.decide_skips(),
@@ -154,7 +154,7 @@ impl Service {
         );
     }
 
-    /// Waits until this node leads a group without a state.
+    /// Waits until this node leads a group without a state, which it must then found (bootstrap).
     async fn must_found(&self) {
         let is_new = |it: &Overview| it.phase == Phase::New;
         if !is_new(&self.facts.borrow().overview) {
@@ -177,7 +177,7 @@ impl Service {
         self.publish().await;
     }
 
-    /// Returns whether any duty has work, or a memory that it needs later.
+    /// Returns whether any duty has work, or state that it must keep for later.
     fn has_duties(&self, facts: &Facts) -> bool {
         let it = &facts.overview;
         // After a rollback, the group must not activate the version that this node ran before.
@@ -206,14 +206,15 @@ impl Service {
         }
     }
 
-    /// Publishes every change of the replica, and lets a thread work on the copies of its state.
-    async fn follow(&self) {
+    /// Publishes every change of the replica in the facts, and runs its background work, such as
+    /// digests, on a thread.
+    async fn publish_changes(&self) {
         loop {
             Box::pin(self.publish()).await;
             if self.facts.borrow().has_background_work {
                 Box::pin(self.work_in_background()).await;
             } else {
-                self.host.news.notified().await;
+                self.host.overview_changed.notified().await;
             }
         }
     }
@@ -221,7 +222,7 @@ impl Service {
     async fn work_in_background(&self) {
         let publishing = async {
             loop {
-                self.host.news.notified().await;
+                self.host.overview_changed.notified().await;
                 self.publish().await;
             }
         };
@@ -265,6 +266,7 @@ impl Service {
         usual.max(20 * digest_time)
     }
 
+    /// Returns the time that a digest of the state takes.
     fn digest_time(&self) -> Duration {
         self.facts.borrow().overview.digest_time
     }
@@ -295,7 +297,7 @@ impl Service {
         }
     }
 
-    /// Proposes the state of this node as the first state of the group.
+    /// Proposes the state of this node as the initial state of the group.
     async fn found(&self) -> Result<(), NotFounded> {
         let version = Box::pin(self.first_version()).await.ok_or(NotFounded::Stopped)?;
         let format = Box::pin(self.first_format()).await;
@@ -318,7 +320,8 @@ impl Service {
         }
     }
 
-    /// Announces this node, and lets it serve once it was compared with the group.
+    /// Announces the start of this node with a check, and lets the node serve once its digest was
+    /// compared with the group's.
     async fn join(&self, caught_up: Index) {
         let announce = async {
             while self.check(true).await.is_err() {
@@ -329,7 +332,7 @@ impl Service {
             self.wait(|it| it.is_replay_verified).await;
             // Members of an unconverted group may not report. Others may be slow, or unable to.
             let confirmed = self.wait(|it| it.confirmed > caught_up || it.phase != Phase::Founded);
-            let _ = timeout(PATIENCE + 3 * self.digest_time(), confirmed).await;
+            let _ = timeout(REPORT_TIMEOUT + 3 * self.digest_time(), confirmed).await;
             self.facts.send_modify(|facts| facts.has_joined = true);
         };
         tokio::join!(announce, admit);
@@ -352,8 +355,8 @@ impl Service {
         }
     }
 
-    /// Proposes a check now and then, while commands are executed and this node leads.
-    async fn call_for_checks(&self) {
+    /// Proposes checks periodically, while commands are executed and this node leads.
+    async fn propose_checks(&self) {
         let mut earliest = Instant::now();
         loop {
             self.wait_as_leader(|it| it.needs_check).await;
@@ -368,7 +371,7 @@ impl Service {
         }
     }
 
-    /// Moves the group to the next format once all members can read it.
+    /// Upgrades the group to the next format of entries once all members can read it.
     async fn convert(&self) {
         loop {
             self.wait_for_facts_as_leader(|facts| self.conversion(facts).is_some()).await;

@@ -1,4 +1,8 @@
-//! Reads the state of an [`App`], and follows its changes.
+//! The read path of a [`Node`]: linearizable (ReadIndex), lease and stale reads, and a watch on the
+//! state.
+//!
+//! A read first waits until its index is applied. It then waits until the replica [is
+//! sound](is_sound), so that it never shows a state which the group may still replace.
 
 use std::fmt;
 use std::marker::PhantomData;
@@ -11,7 +15,7 @@ use kontiki_driver::{App, ReadKind};
 use tokio::time::{Instant, sleep, timeout_at};
 
 use super::Node;
-use super::host::Ticket;
+use super::host::WaitingReader;
 use super::service::Service;
 use crate::engine::reads::{Consistency, ReadPermit};
 use crate::error::{NotExecuted, ReadError};
@@ -26,7 +30,8 @@ impl<A: App> Node<A> {
     /// does not block its thread while commands are executed.
     ///
     /// # Errors
-    /// See [`ReadError`]. Reads change nothing, so they can always be tried again.
+    /// See [`ReadError`]. Reads change nothing, so they can always be retried.
+    #[doc(alias("ReadIndex", "read_index", "linearizable read", "ensure_linearizable"))]
     pub async fn read<T>(&self, read: impl FnOnce(&A) -> T) -> Result<T, ReadError> {
         self.service.read(|replica| read(replica.state().typed())).await
     }
@@ -37,6 +42,7 @@ impl<A: App> Node<A> {
     ///
     /// # Errors
     /// See [`ReadError`].
+    #[doc(alias("lease read", "stale read", "follower read"))]
     pub async fn read_with<T>(
         &self,
         consistency: Consistency,
@@ -60,6 +66,7 @@ impl<A: App> Node<A> {
     }
 
     /// Follows the state of this node. The result does not keep the node running.
+    #[doc(alias("watch", "subscribe"))]
     pub fn changes(&self) -> Changes<A> {
         Changes { service: Arc::clone(&self.service), seen: None, app: PhantomData }
     }
@@ -180,6 +187,7 @@ impl Service {
         Ok(Admission { permit, decided, deadline })
     }
 
+    /// Waits until the node serves, and converts the error to that of a read.
     async fn readable(&self, deadline: Instant) -> Result<(), ReadError> {
         match self.serving(deadline).await {
             Ok(_) => Ok(()),
@@ -198,7 +206,7 @@ impl Service {
         read: impl FnOnce(&Replica<dyn AnyApp>) -> T,
     ) -> Result<T, ReadError> {
         let mut read = Some(read);
-        let mut ticket = None;
+        let mut waiter = None;
         loop {
             let attempt = |replica: &Replica<dyn AnyApp>| {
                 read.take_if(|_| is_sound(replica, decided)).map(|read| replica.guarded(read))
@@ -207,21 +215,22 @@ impl Service {
             match self.view.try_look(attempt).ok().flatten() {
                 Some(Ok(seen)) => return Ok(seen),
                 Some(Err(_)) => break,
-                None => drop(ticket),
+                None => drop(waiter),
             }
-            ticket = self.wait_until_sound(decided, deadline).await?;
+            waiter = self.wait_until_sound(decided, deadline).await?;
         }
-        drop(ticket);
+        drop(waiter);
         Err(self.on_tables_failed(deadline).await)
     }
 
-    /// Waits until the replica is sound and unlocked. A reader that was woken for its turn gets the ticket,
-    /// which holds the next change back for a moment. Any other reader may find the replica locked again.
+    /// Waits until the replica is sound and unlocked. A reader that had to wait for the lock gets
+    /// its registration, which holds the next change back for a moment. Any other reader may find
+    /// the replica locked again.
     fn wait_until_sound(
         &self,
         decided: Index,
         deadline: Instant,
-    ) -> SyncBoxed<'_, Result<Option<Ticket<'_>>, ReadError>> {
+    ) -> SyncBoxed<'_, Result<Option<WaitingReader<'_>>, ReadError>> {
         let attempts = async move {
             loop {
                 let mut facts = None;
@@ -235,11 +244,11 @@ impl Service {
                         None
                     }
                 };
-                let (result, ticket) = self.host.look_and_keep_turn(&self.view, attempt).await;
+                let (result, waiter) = self.host.look_and_keep_priority(&self.view, attempt).await;
                 if let Some(result) = result {
-                    return result.map(|()| ticket);
+                    return result.map(|()| waiter);
                 }
-                drop(ticket);
+                drop(waiter);
                 let mut facts = facts.expect("set unless there is a result");
                 tokio::select! {
                     biased;
@@ -254,7 +263,7 @@ impl Service {
 
     /// Waits until the failure has stopped the replica.
     fn on_tables_failed(&self, deadline: Instant) -> SyncBoxed<'_, ReadError> {
-        self.host.news.notify_one();
+        self.host.overview_changed.notify_one();
         Box::pin(async move {
             drop(timeout_at(deadline, self.link.stopped()).await);
             self.link.explain(ReadError::Stopped)

@@ -1,4 +1,5 @@
-//! Reads and changes the registry in the root of a host.
+//! Access to the catalog of a multi-Raft cluster: the *registry* of groups and their versions,
+//! which the root group replicates.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -33,9 +34,9 @@ impl RootRegistry {
     pub(crate) async fn wait_for_format(&self, deadline: Instant) {
         let root = &self.0;
         let known = root.until(Facts::format_for_calls);
-        let patience = root.link.election_timeout.min((deadline - Instant::now()) / 2);
+        let max_wait = root.link.election_timeout.min((deadline - Instant::now()) / 2);
         // Ignore the error: the format of its log counts then.
-        _ = timeout(patience, known).await;
+        _ = timeout(max_wait, known).await;
     }
 
     /// Returns the number of starts of hosts that the root has seen.

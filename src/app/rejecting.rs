@@ -1,6 +1,9 @@
-//! Rejects commands that have panicked on this replica, unless another member vetoes that.
+//! A veto round for poison commands: a command that has panicked on this replica is rejected,
+//! unless another member has executed it.
 //!
-//! A member that does not reply has no veto, because a healthy majority must not wait for it.
+//! The replica polls all members by RPC, and then proposes a `Reject` entry for each command
+//! without a veto. A member that does not reply has no veto, because a healthy majority must not
+//! wait for it.
 
 use std::time::Duration;
 
@@ -12,7 +15,7 @@ use tokio::time::{Instant, timeout};
 
 use super::service::Service;
 use crate::engine::reads::Consistency;
-use crate::peers::wire::ReplicaQuestion;
+use crate::peers::wire::ReplicaRpc;
 
 /// The time that a member has to reply, unless the call timeout is short. Other responses wait meanwhile.
 const REPLY_TIMEOUT: Duration = Duration::from_millis(500);
@@ -32,9 +35,9 @@ impl Service {
         let mut rejectable = self.still_undecided(commands);
         rejectable.truncate(PROMISES_MAX);
         let peers = if rejectable.is_empty() { Vec::new() } else { self.peers() };
-        let question = ReplicaQuestion::MayReject(rejectable.clone());
+        let request = ReplicaRpc::MayReject(rejectable.clone());
         let limit = self.reply_timeout();
-        let ask = |peer| timeout(limit, self.link.questions.ask_replica(peer, &question));
+        let ask = |peer| timeout(limit, self.link.rpcs.ask_replica(peer, &request));
         let answers = join_all(peers.iter().copied().map(ask)).await.into_iter();
         let replies =
             Vec::from_iter(answers.filter_map(|answer| RejectReply::decode(&answer.ok()?.ok()?)));
@@ -58,6 +61,7 @@ impl Service {
         });
     }
 
+    /// Returns the command whose remembered veto still holds.
     fn standing_veto(&self) -> Option<Index> {
         let facts = self.facts.borrow();
         let (index, until) = facts.veto?;
@@ -91,11 +95,11 @@ impl Service {
         REPLY_TIMEOUT.min(self.link.call_timeout / 8)
     }
 
-    /// Answers [`ReplicaQuestion::MayReject`]. The replica first tries the commands itself, so that their
+    /// Answers [`ReplicaRpc::MayReject`]. The replica first tries the commands itself, so that their
     /// execution does not rest on one member. It promises to skip them only if it lags.
     pub(super) async fn answer_poll(&self, commands: Vec<Index>) -> Bytes {
         let has_joined = self.facts.borrow().has_joined;
-        // During the replay, a promise could skip a command that the previous run has executed.
+        // During the replay, a promise could skip a command that was executed before the restart.
         let limit = if has_joined { self.reply_timeout() / 2 } else { self.link.call_timeout };
         let at_least = commands.last().copied().unwrap_or_default();
         let reached = timeout(limit, self.link.read(Consistency::Stale { at_least })).await;

@@ -1,4 +1,5 @@
-//! Chooses the first version and format of a group, and activates later versions.
+//! Version negotiation for rolling upgrades: chooses the version and the format with which a group
+//! is founded (bootstrapped), and activates a later version once all members run it.
 
 use std::time::Duration;
 
@@ -17,7 +18,7 @@ use super::service::Service;
 use crate::engine::reads::Consistency;
 use crate::error::{ActivateError, ExecuteError, NotExecuted, ReadError};
 use crate::peers::AskError;
-use crate::peers::wire::ReplicaQuestion;
+use crate::peers::wire::ReplicaRpc;
 
 /// The time that members have to report their versions, besides that for their digests.
 const REPORTS_MAX: Duration = Duration::from_secs(1);
@@ -35,13 +36,14 @@ impl<A: App> Node<A> {
     /// # Errors
     /// The call is refused, with their ids, while members have not reported this version or a later
     /// one. See [`ActivateError`].
+    #[doc(alias("rolling upgrade", "cluster version", "finalize"))]
     pub async fn activate_version(&self, version: u32) -> Result<(), ActivateError> {
         self.service.activate_version(version).await
     }
 }
 
 impl Service {
-    /// Answers [`ReplicaQuestion::Version`].
+    /// Answers [`ReplicaRpc::Version`].
     pub(super) fn answer_version(&self) -> Bytes {
         [&self.version().to_le_bytes()[..], &[FormatNumber::NEWEST.0]].concat().into()
     }
@@ -62,9 +64,11 @@ impl Service {
             Activation::Due => it.phase == Phase::Founded,
         };
         let digest_time = self.facts.borrow().overview.digest_time;
-        let patience = deadline.min(Instant::now() + REPORTS_MAX + 2 * digest_time);
+        let reports_deadline = deadline.min(Instant::now() + REPORTS_MAX + 2 * digest_time);
         // Either outcome ends the wait for reports.
-        let _ = timeout_at(patience, self.until(|it| is_decided(&it.overview).then_some(()))).await;
+        let _ =
+            timeout_at(reports_deadline, self.until(|it| is_decided(&it.overview).then_some(())))
+                .await;
         let activation = self.activation(version, &self.facts.borrow().overview);
         let active = self.facts.borrow().overview.active_version;
         match activation {
@@ -117,7 +121,7 @@ impl Service {
             let link = self.link.clone();
             timeout(REPORTS_MAX, async move {
                 loop {
-                    match link.questions.ask_replica(peer, &ReplicaQuestion::Version).await {
+                    match link.rpcs.ask_replica(peer, &ReplicaRpc::Version).await {
                         last @ (Ok(_)
                         | Err(AskError::Unreachable { .. } | AskError::Unsupported(_))) => {
                             return last;

@@ -1,4 +1,5 @@
-//! Limits the jobs that read files or call the application, besides those of state machines.
+//! A concurrency limit for blocking jobs that read files or call the application. The tasks of
+//! state machines have their own pool.
 
 use std::sync::Arc;
 
@@ -11,10 +12,10 @@ use tokio::task::JoinError;
 #[derive(Clone)]
 pub(crate) struct Blocking {
     platform: Platform,
-    places: Arc<Semaphore>,
+    permits: Arc<Semaphore>,
 }
 
-/// The right to run one job.
+/// The permit to run one job.
 pub(crate) struct Reservation {
     platform: Platform,
     permit: OwnedSemaphorePermit,
@@ -22,12 +23,12 @@ pub(crate) struct Reservation {
 
 impl Blocking {
     pub(crate) fn new(jobs_max: usize) -> Self {
-        Self { platform: Platform::current(), places: Arc::new(Semaphore::new(jobs_max)) }
+        Self { platform: Platform::current(), permits: Arc::new(Semaphore::new(jobs_max)) }
     }
 
     /// Waits until a further job may run.
     pub(crate) async fn reserve(&self) -> Reservation {
-        let permit = Arc::clone(&self.places).acquire_owned().await.expect("it is never closed");
+        let permit = Arc::clone(&self.permits).acquire_owned().await.expect("it is never closed");
         Reservation { platform: self.platform.clone(), permit }
     }
 
@@ -47,7 +48,7 @@ impl Blocking {
 }
 
 impl Reservation {
-    /// Runs the job. It keeps its place until its end, even if the future is dropped.
+    /// Runs the job. It keeps its permit until its end, even if the future is dropped.
     pub(crate) async fn run<T: Send + 'static>(
         self,
         job: impl FnOnce() -> T + Send + 'static,

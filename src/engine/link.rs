@@ -1,4 +1,9 @@
-//! Connects handles and sessions to the driver, without keeping the node running.
+//! The client side of the event loop: a [`Link`] sends requests to a replica, and waits for their
+//! replies. Handles and sessions use it. It does not keep the node running.
+//!
+//! A request takes a permit (backpressure), goes into the replica's mailbox, and is answered on a
+//! oneshot channel within the call timeout. The link also holds the watch channels with the
+//! replica's status, from which it explains a timeout.
 
 use std::fmt;
 use std::ops::Deref;
@@ -26,7 +31,7 @@ use crate::error::{
     ChangeMembershipError, InGroup, NamesMember, NotExecuted, ReadError, ReplicaDown,
     SnapshotError, StopReason, Symptom, TransferLeadershipError,
 };
-use crate::peers::Questions;
+use crate::peers::Rpcs;
 use crate::status::{FencingToken, GivenId, Leadership, LeadershipWatch, Members, Status};
 use crate::sync::lock;
 use crate::sync::watch;
@@ -34,16 +39,17 @@ use kontiki_driver::sessions::linger::Callers;
 use kontiki_driver::sessions::linger::HostLoad;
 
 /// Sends requests to the driver of a node. Clones share the connection.
-pub(crate) struct Link<R>(Arc<Shared<R>>);
+pub(crate) struct Link<R>(Arc<LinkState<R>>);
 
-pub(crate) struct Shared<R> {
+/// The channels, limits and status that all clones of a [`Link`] share.
+pub(crate) struct LinkState<R> {
     pub(crate) requests: Arc<Mailbox<Request<R>>>,
     /// A permit for each request that may still wait for the engine, which returns it.
-    pub(crate) room: Arc<Semaphore>,
+    pub(crate) request_permits: Arc<Semaphore>,
     pub(crate) blocking: Blocking,
     /// Runs queries, and other jobs that lock a state and may therefore wait for a query.
     pub(crate) locking: Blocking,
-    /// The times at which the replica may call for a check.
+    /// The times at which the replica may propose a check of the digests.
     pub(crate) checks: Pacer,
     /// A permit for each byte of commands that may still become pending.
     pub(crate) budget: Arc<Semaphore>,
@@ -70,7 +76,7 @@ pub(crate) struct Shared<R> {
     pub(crate) election_timeout: Duration,
     pub(crate) stopped: watch::Receiver<Option<StopReason>>,
     pub(crate) status: Arc<Mutex<Status>>,
-    pub(crate) questions: Questions,
+    pub(crate) rpcs: Rpcs,
     pub(crate) snapshots: Arc<dyn SnapshotStore>,
     /// Captures the state machine between two of its tasks. The call blocks.
     pub(crate) capture: Box<dyn Fn() -> Result<Captured, String> + Send + Sync>,
@@ -83,7 +89,8 @@ pub(crate) struct Shared<R> {
     pub(crate) first_id: OnceLock<NodeId>,
     /// A number that all members have stored, and that each restore or recovery changes. The builder sets it.
     pub(crate) origin: OnceLock<u64>,
-    /// Saves a state that is durable by itself, so that a snapshot can include all of it.
+    /// Writes a checkpoint of a state that is durable by itself, so that a snapshot can include all
+    /// of it.
     pub(crate) save: OnceLock<Box<dyn Fn() -> Boxed<'static, ()> + Send + Sync>>,
     /// The last change of an `App` that a replay may be unable to pass. `None` for other state machines.
     pub(crate) changed_at: Mutex<Option<Index>>,
@@ -125,10 +132,14 @@ pub(crate) enum Request<R> {
     Transfer(Option<NodeId>, TransferCaller),
     Snapshot(SnapshotCaller),
     SnapshotFile(SnapshotCaller),
-    /// The two kinds of snapshots that keep the history, with [`Shared::changed_at`].
+    /// This request and the next take a snapshot that keeps the history for a replay. The index is
+    /// [`LinkState::changed_at`].
     ExtraSnapshot(Index, SnapshotCaller),
     ExtraSnapshotFile(Index, SnapshotCaller),
+    /// Lets the next snapshot remove the entries up to this index.
     ReleaseLog(Index),
+    /// Makes peers get a snapshot instead of the entries up to this index, once a snapshot covers
+    /// them.
     WithholdLog(Index),
     /// Passes no further entries to the state machine. The answer is the last one that it was given.
     HoldEntries(oneshot::Sender<Index>),
@@ -154,7 +165,7 @@ const FOREVER: Duration = Duration::from_secs(1 << 30);
 /// The reason why the driver has not answered a request.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum NoAnswer {
-    /// The driver had no room for the request before the call timeout, so it was not sent.
+    /// The request got no permit before the call timeout, so it was not sent.
     NotSent,
     /// The node had stopped before the request was sent.
     Stopped,
@@ -165,7 +176,7 @@ pub(super) enum NoAnswer {
 }
 
 impl<R: Send + 'static> Link<R> {
-    pub(crate) fn new(shared: Shared<R>) -> Self {
+    pub(crate) fn new(shared: LinkState<R>) -> Self {
         Self(Arc::new(shared))
     }
 
@@ -207,7 +218,7 @@ impl<R: Send + 'static> Link<R> {
 
     /// Returns the reason why a command has waited behind others until its time was up. Commands also pile
     /// up while there is no leader, or during a replay, and that is not overload.
-    pub(crate) fn obstacle(&self) -> NotExecuted {
+    pub(crate) fn delay_cause(&self) -> NotExecuted {
         let Status { applied, committed, leadership, replay_target, .. } = *lock(&self.status);
         match leadership.leader {
             _ if self.stopped.borrow().is_some() => NotExecuted::Stopped,
@@ -217,15 +228,15 @@ impl<R: Send + 'static> Link<R> {
         }
     }
 
-    /// Returns the reason why a command has waited in vain for this replica to catch up.
+    /// Returns the reason why a command has timed out while it waited for this replica to catch up.
     pub(crate) fn lag(&self) -> NotExecuted {
         let Status { applied, committed, missing, .. } = *lock(&self.status);
         let committed = missing.unwrap_or(committed);
-        match self.obstacle() {
+        match self.delay_cause() {
             NotExecuted::Overloaded if applied < committed => {
                 NotExecuted::Behind { applied, committed }
             }
-            obstacle => obstacle,
+            cause => cause,
         }
     }
 
@@ -335,9 +346,12 @@ impl<R: Send + 'static> Link<R> {
         self.ask(Request::HoldEntries, deadline(Duration::MAX)).await.ok()
     }
 
-    /// Waits for room, and sends a request. Returns false if the node has stopped.
+    /// Waits for a permit, and sends a request. Returns false if the node has stopped.
     pub(crate) async fn send(&self, request: Request<R>) -> bool {
-        self.room.acquire().await.is_ok_and(|place| send(&self.requests, place, request))
+        self.request_permits
+            .acquire()
+            .await
+            .is_ok_and(|permit| send(&self.requests, permit, request))
     }
 
     /// Returns when a call that begins now ends at the latest.
@@ -345,6 +359,7 @@ impl<R: Send + 'static> Link<R> {
         deadline(self.call_timeout)
     }
 
+    /// Sends a request, and waits for its reply until the deadline.
     pub(super) async fn ask<T>(
         &self,
         request: impl FnOnce(oneshot::Sender<T>) -> Request<R>,
@@ -360,7 +375,7 @@ impl<R: Send + 'static> Link<R> {
         request: impl FnOnce(oneshot::Sender<T>) -> Request<R>,
         deadline: Instant,
     ) -> Result<oneshot::Receiver<T>, NoAnswer> {
-        submit(&self.requests, &self.room, request, deadline).await
+        submit(&self.requests, &self.request_permits, request, deadline).await
     }
 
     pub(crate) async fn request_shutdown(&self) {
@@ -401,7 +416,8 @@ impl<R: Send + 'static> Link<R> {
         }
     }
 
-    /// Replaces a symptom by its cause if this replica is down, and a hosted member by its host.
+    /// Rewrites an error for its caller. If this replica is down, the error says so instead of, for
+    /// example, "no leader". A member of a hosted group is named by its host.
     pub(crate) fn explain<E: Symptom + NamesMember>(&self, mut error: E) -> E {
         if let Some((host, member)) = self.host.get().zip(error.member()) {
             *member = host.process_of(*member);
@@ -453,16 +469,18 @@ pub(crate) fn deadline(call_timeout: Duration) -> Instant {
 /// Sends a request to the driver.
 async fn submit<R, T>(
     requests: &Mailbox<Request<R>>,
-    room: &Semaphore,
+    request_permits: &Semaphore,
     request: impl FnOnce(oneshot::Sender<T>) -> Request<R>,
     deadline: Instant,
 ) -> Result<oneshot::Receiver<T>, NoAnswer> {
     let (answer, answered) = oneshot::channel();
-    let place = match room.try_acquire() {
-        Ok(place) => Ok(place),
-        Err(_) => timeout_at(deadline, room.acquire()).await.map_err(|_| NoAnswer::NotSent)?,
+    let permit = match request_permits.try_acquire() {
+        Ok(permit) => Ok(permit),
+        Err(_) => {
+            timeout_at(deadline, request_permits.acquire()).await.map_err(|_| NoAnswer::NotSent)?
+        }
     };
-    if !place.is_ok_and(|place| send(requests, place, request(answer))) {
+    if !permit.is_ok_and(|permit| send(requests, permit, request(answer))) {
         return Err(NoAnswer::Stopped);
     }
     Ok(answered)
@@ -480,19 +498,19 @@ pub(super) async fn answer_of<T>(
 
 fn send<R>(
     requests: &Mailbox<Request<R>>,
-    place: SemaphorePermit<'_>,
+    permit: SemaphorePermit<'_>,
     request: Request<R>,
 ) -> bool {
     let is_sent = requests.send(request);
     if is_sent {
-        place.forget();
+        permit.forget();
     }
     is_sent
 }
 
 impl<R> Deref for Link<R> {
-    type Target = Shared<R>;
-    fn deref(&self) -> &Shared<R> {
+    type Target = LinkState<R>;
+    fn deref(&self) -> &LinkState<R> {
         &self.0
     }
 }
@@ -515,17 +533,18 @@ mod tests {
 
     #[tokio::test]
     async fn distinguishes_requests_that_were_not_sent() {
-        let (requests, room) =
+        let (requests, request_permits) =
             (Mailbox::<Request<()>>::new(&Arc::default(), None), Semaphore::new(1));
         let read = |answer| Request::Read(ReadKind::Confirmed, answer);
         let now = Instant::now();
-        let ask = async || answer_of(submit(&requests, &room, read, now).await?, now).await;
+        let ask =
+            async || answer_of(submit(&requests, &request_permits, read, now).await?, now).await;
         assert_eq!(ask().await.err(), Some(NoAnswer::TimedOut));
         assert_eq!(ask().await.err(), Some(NoAnswer::NotSent));
         assert_eq!(requests.close().len(), 1, "one was sent");
-        room.add_permits(1);
+        request_permits.add_permits(1);
         assert_eq!(ask().await.err(), Some(NoAnswer::Stopped));
-        assert_eq!(room.available_permits(), 1);
+        assert_eq!(request_permits.available_permits(), 1);
     }
 
     #[test]

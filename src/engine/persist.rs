@@ -1,4 +1,7 @@
-//! The storage thread. All writes that arrive during one sync are made durable by the next.
+//! Group commit on the storage thread: all writes that arrive during one sync are made durable by
+//! the next sync.
+//!
+//! The groups of a host share that sync. After the first error, the log takes no further write.
 
 use std::convert::Infallible;
 use std::mem;
@@ -11,7 +14,7 @@ use tokio::sync::oneshot;
 use crate::engine::completion::{Completion, Completions};
 use crate::sync::lock;
 
-/// The way to the log.
+/// The queue of jobs for the log.
 pub(crate) struct Writes {
     log: Arc<dyn Log>,
     /// A [quick](LogStore::is_quick) log needs no thread.
@@ -36,9 +39,9 @@ pub(crate) type Persist<S> =
 
 pub(crate) enum Job {
     Write(Vec<Write>),
-    /// Stores the knowledge after all earlier writes.
+    /// Stores the node's [`Knowledge`] after all earlier writes.
     Remember(Knowledge),
-    /// Checks that the log is still in its place.
+    /// Checks that the log has not been deleted or moved.
     CheckPresence,
     /// Lets the log begin its newest format.
     MembersUpgraded,
@@ -107,8 +110,8 @@ impl<S: LogStore, A: Send + 'static> Log for Writer<S, A> {
     fn flush(&self) -> Box<dyn FnOnce() + Send> {
         let jobs = mem::take(&mut *lock(&self.jobs));
         // Taken, so that a log that fails or panics is not closed as if it were intact.
-        let mut place = lock(&self.store);
-        let Some(mut store) = place.take() else { return Box::new(|| ()) };
+        let mut guard = lock(&self.store);
+        let Some(mut store) = guard.take() else { return Box::new(|| ()) };
         let (mut writes, mut groups, mut knowledge, mut tell_groups) = (vec![], vec![], None, None);
         let mut presence = Ok(());
         for job in jobs {
@@ -135,7 +138,7 @@ impl<S: LogStore, A: Send + 'static> Log for Writer<S, A> {
             self.root.send(Completion::StorageFailed(error.to_string()));
             return Box::new(|| ());
         }
-        *place = Some(store);
+        *guard = Some(store);
         let root = Arc::clone(&self.root);
         Box::new(move || {
             if let Some(newest) = writes.last() {

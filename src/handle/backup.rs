@@ -1,4 +1,6 @@
-//! Backups of a running node. [`Builder::found_from_backup`](crate::Builder::found_from_backup) founds a group from one.
+//! Online backups: a linearizable read, then a snapshot that is copied to a file.
+//! [`Builder::found_from_backup`](crate::Builder::found_from_backup) founds (bootstraps) a group
+//! from that file.
 
 #[cfg(feature = "wal")]
 use std::path::Path;
@@ -48,6 +50,7 @@ impl<R: Send + 'static> crate::handle::Handle<R> {
     ///
     /// # Errors
     /// See [`BackupError`]. The call needs a majority of the group.
+    #[doc(alias("snapshot save", "export"))]
     pub async fn backup(
         &self,
         path: impl AsRef<Path>,

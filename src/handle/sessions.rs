@@ -1,4 +1,5 @@
-//! Exactly-once execution for your own [`StateMachine`](crate::machine::StateMachine).
+//! Client sessions (thesis §6.3): exactly-once execution for your own
+//! [`StateMachine`](crate::machine::StateMachine).
 //!
 //! The state machine embeds a [`Sessions`] table, which recognises repeated commands, and stores
 //! the changes of the table together with the effects of the commands. Callers use a [`Session`]
@@ -84,10 +85,11 @@ pub(crate) use sender::{Sender, Ticket};
 /// Executes commands exactly once on a node whose state machine embeds a
 /// [`Sessions`] table.
 ///
-/// A [`Node`](crate::Node) has one built in. Those who implement
-/// [`StateMachine`](crate::machine::StateMachine) create one for each node when it has started: it
+/// A [`Node`](crate::Node) has one built in. With your own
+/// [`StateMachine`](crate::machine::StateMachine), create one for each node when it has started: it
 /// also keeps the replicated clock. Clones share it. It does not keep the node running.
 #[derive(Clone)]
+#[doc(alias("client session", "exactly once", "deduplication"))]
 pub struct Session {
     link: Link<Answer>,
     pub(crate) sender: Arc<Sender>,
@@ -122,7 +124,7 @@ impl Session {
     /// Works like [`idle`](Self::idle), with a route that ends at `link`.
     pub(crate) fn idle_on(route: Arc<dyn Route>, link: Link<Answer>) -> Self {
         link.time.start(link.host.get().and_then(|host| host.root_clock()).cloned());
-        link.questions.answer_for_clock(&link.time, link.clock);
+        link.rpcs.answer_for_clock(&link.time, link.clock);
         let linger = Linger::new(link.callers).within(link.host_load.clone());
         Self { sender: Sender::new(route, linger), link }
     }

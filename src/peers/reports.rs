@@ -1,5 +1,8 @@
-//! Carries the reports of members as questions. Both the question and its answer are an encoded
-//! [`PeerReport`]; an empty answer means that there is none.
+//! The RPC for rollback protection: two members exchange summaries of their logs (*reports*), which
+//! reveal a disk that was restored from an old copy.
+//!
+//! Both the request and the reply are an encoded [`PeerReport`]. An empty reply means that there is
+//! none.
 
 use std::sync::Arc;
 
@@ -9,12 +12,12 @@ use kontiki_driver::threshold::Threshold;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 
 use super::Peers;
-use super::wire::Question;
+use super::wire::Rpc;
 
-/// The maximum number of reports that wait for the engine. Further ones get no answer.
+/// The maximum number of reports that wait for the engine. Further ones get an empty reply.
 const WAITING_MAX: Threshold = Threshold { usual: 64, shrunk: 2 };
 
-/// The report of a peer that waits for this node's.
+/// The report of a peer that waits for this node's report in reply.
 pub(crate) struct IncomingReport {
     pub(crate) report: PeerReport,
     pub(crate) answer: oneshot::Sender<PeerReport>,
@@ -32,8 +35,8 @@ impl ReportReceiver {
         Self { deliver: Box::new(deliver), permits: Arc::new(Semaphore::new(WAITING_MAX.get())) }
     }
 
-    pub(super) async fn answer(&self, from: NodeId, question: &[u8]) -> Option<Bytes> {
-        let report = decode(from, question)?;
+    pub(super) async fn answer(&self, from: NodeId, request: &[u8]) -> Option<Bytes> {
+        let report = decode(from, request)?;
         let _permit = Arc::clone(&self.permits).try_acquire_owned().ok()?;
         let (answer, answered) = oneshot::channel();
         (self.deliver)(IncomingReport { report, answer, _permit });
@@ -47,7 +50,7 @@ pub(crate) fn ask_for_report(
     peer: NodeId,
     own: &PeerReport,
 ) -> impl Future<Output = Option<PeerReport>> + use<> {
-    let asking = transport.ask(peer, Question::LogSummary(own.encode().into()).encode());
+    let asking = transport.ask(peer, Rpc::LogSummary(own.encode().into()).encode());
     async move { decode(peer, &asking.await.ok()?) }
 }
 

@@ -1,4 +1,4 @@
-//! Decides when a connection is dead: when no byte has arrived on it for some time.
+//! A keepalive failure detector: a connection is dead when no byte has arrived on it for some time.
 //!
 //! A ping cannot decide that, because it waits behind the data of its sender, on a slow link for many
 //! seconds. Instead, both ends send *ticks* that need no answer. Each end then receives either data
@@ -86,7 +86,7 @@ impl Watchdog {
     }
 
     /// Returns a watchdog that only frees resources, because another timeout decides first.
-    pub(crate) fn patient(config: &Config) -> Self {
+    pub(crate) fn lenient(config: &Config) -> Self {
         Self { silent_max: 2 * CHECKS_MAX, ..Self::strict(config) }
     }
 

@@ -34,7 +34,7 @@ pub async fn listen_on_platform(address: &str) -> io::Result<Box<dyn Listener>> 
 pub(crate) struct Runtime {
     tokio: Handle,
     platform: Platform,
-    /// The last name that was dialled for any member, and its turn.
+    /// The last name that was dialled for any member, and the rotation of its addresses.
     last_turn: Arc<Mutex<(Uri, u64)>>,
 }
 
@@ -59,30 +59,30 @@ impl Runtime {
         self.platform.spawn(future)
     }
 
-    /// Opens a connection. The time for resolving a name does not count towards `patience`.
+    /// Opens a connection. The time for resolving a name does not count towards `max_wait`.
     pub(crate) async fn connect(
         &self,
         address: &Uri,
         expected: Expected,
-        patience: Duration,
+        max_wait: Duration,
     ) -> Result<Box<dyn Socket>, StdError> {
         if let Some(process) = self.platform.simulated() {
             let port = address.port_u16().unwrap_or_default();
             let host = process.resolve(address::host(address)).await?;
-            return Ok(timeout(patience, process.connect(&host, port)).await??);
+            return Ok(timeout(max_wait, process.connect(&host, port)).await??);
         }
         let mut connector = HttpConnector::new_with_resolver(Resolver {
             turn: if matches!(expected, Expected::Node(_)) { 0 } else { self.next_turn(address) },
         });
         connector.set_nodelay(true);
-        connector.set_connect_timeout(Some(patience));
+        connector.set_connect_timeout(Some(max_wait));
         connector.enforce_http(false);
         Ok(Box::new(connector.call(address.clone()).await?.into_inner()))
     }
 }
 
-/// Lets the addresses of a name take turns at being tried first. A name that stands for any member may have
-/// one address for each, and the first member may accept connections without answering.
+/// Round-robin DNS: rotates the addresses of a name. A name that stands for any member may have one
+/// address for each, and the first member may accept connections without answering.
 #[derive(Clone)]
 struct Resolver {
     turn: u64,

@@ -1,4 +1,5 @@
-//! Calls to peers: *questions* and their answers. Both are bytes that the transport does not interpret.
+//! RPCs to peers, here named *calls*, and *questions* in the public API. A request and its reply
+//! are bytes that the transport does not interpret.
 //!
 //! The calls of one lane to a peer share a [call stream](crate::peers::calls), which is opened for the first of
 //! them. The bulk lane is for calls that may be many or large, so that they delay no others. Each stream has a
@@ -39,6 +40,7 @@ const STREAM: StreamKind = StreamKind::Messages(Lane::Control);
 /// The reason why a question has no answer.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
+#[doc(alias = "RpcError")]
 pub enum QuestionError {
     /// The peer takes no questions: it runs an older release, or has not called
     /// [`answer_with`](crate::GrpcTransport::answer_with). The question was not delivered.
@@ -74,21 +76,21 @@ impl Calls {
         self.of_peers.get_or_init(|| answer);
     }
 
-    /// Sends a question at most once, and waits for its answer without a timeout.
+    /// Sends a request at most once, and waits for its reply without a timeout.
     pub(crate) async fn ask(
         &self,
         to: NodeId,
         lane: Lane,
-        question: Bytes,
+        request: Bytes,
     ) -> Result<Bytes, QuestionError> {
         let Some(peer) = self.handshaker.peers.get(to) else {
             return Err(QuestionError::Failed(format!("node {to:#} is not a peer")));
         };
         match self.connection_to(&peer, lane).await? {
             CallConnection::Stream(stream, free_bytes) => {
-                let bytes = question.len().clamp(CALL_BYTES_MIN, PENDING_BYTES_MAX);
+                let bytes = request.len().clamp(CALL_BYTES_MIN, PENDING_BYTES_MAX);
                 let _in_flight = free_bytes.acquire_many(bytes as u32).await;
-                stream.call(question).await.map_err(|error| {
+                stream.call(request).await.map_err(|error| {
                     if let CallError::TooLarge(limit) = error {
                         return QuestionError::TooLarge(limit);
                     }
@@ -98,7 +100,7 @@ impl Calls {
                 })
             }
             CallConnection::Unary(channel) => {
-                let answer = unary::call(&self.handshaker, &peer, channel, Some(question)).await;
+                let answer = unary::call(&self.handshaker, &peer, channel, Some(request)).await;
                 if answer.is_err() {
                     *peer.calls.of(lane).lock().await = None;
                 }

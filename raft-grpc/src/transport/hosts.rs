@@ -1,4 +1,5 @@
-//! Carries the messages of a *host*, which runs many groups, on the two lanes of each peer.
+//! Multi-Raft multiplexing: carries the messages of a *host*, which runs many groups, on the two
+//! lanes of each peer.
 //!
 //! ```text
 //!  send ──────────► root ───┐                      ┌──────────────► Inbound
@@ -28,6 +29,7 @@ impl GrpcTransport {
     ///
     /// # Panics
     /// Panics outside of a tokio runtime.
+    #[doc(alias = "multi-raft")]
     pub fn start_host(
         identity: Identity,
         config: Config,

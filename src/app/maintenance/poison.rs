@@ -1,16 +1,21 @@
-//! Proposes the decisions about poison commands: those that have panicked, and those that an operator skips.
+//! Proposes the decisions about poison commands: commands that have panicked in `apply`, and
+//! commands that an operator skips.
+//!
+//! The group decides through the log, so that all replicas do the same. A panic is rejected unless
+//! a member [vetoes](crate::app::rejecting) that. A skip needs the vote of every member.
 
 use bytes::Bytes;
 use kontiki_core::{Index, NodeId};
 use kontiki_driver::protocol::{Control, Skip, SkipVote};
 use tokio::time::{sleep, timeout};
 
-use super::{PATIENCE, RETRY_AFTER};
+use super::{REPORT_TIMEOUT, RETRY_AFTER};
 use crate::app::service::{Facts, Service};
 
 impl Service {
-    /// Rejects commands that have panicked if the node of their callers does not. A member that does not
-    /// reply to the poll first gets a check, and the time to report on it.
+    /// Rejects commands that have panicked. The node of their callers usually does that first, so
+    /// this is the fallback. If a member does not reply to the poll, this method proposes a check,
+    /// and gives the member time to report on it.
     pub(super) async fn decide_panics(&self) {
         loop {
             let open =
@@ -36,8 +41,11 @@ impl Service {
         let decided = self.wait(|overview| {
             overview.undecided.first().is_none_or(|first| Some(first) > commands.last())
         });
-        let _ = timeout(PATIENCE.min(self.link.call_timeout / 3) + 3 * self.digest_time(), decided)
-            .await;
+        let _ = timeout(
+            REPORT_TIMEOUT.min(self.link.call_timeout / 3) + 3 * self.digest_time(),
+            decided,
+        )
+        .await;
     }
 
     /// Votes for each command that this replica has skipped, and rejects it once all members have voted.
@@ -51,7 +59,7 @@ impl Service {
             }
             // The removal of a member changes no fact of the replica.
             let changed = self.until(|facts| (facts.open_skips != skips).then_some(()));
-            let _ = timeout(PATIENCE, changed).await;
+            let _ = timeout(REPORT_TIMEOUT, changed).await;
         }
     }
 

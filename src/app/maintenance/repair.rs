@@ -1,4 +1,9 @@
-//! Fetches the state of a sound replica for one that has diverged, from its [source](super::source).
+//! State transfer for a diverged replica: it fetches a snapshot from a healthy (*sound*) member,
+//! and replaces its own state.
+//!
+//! The replica stops applying entries, and asks one member after the other. The chunks arrive in
+//! the replies to RPCs, and a thread decodes them meanwhile. [`source`](super::source) is the
+//! sending side.
 
 use std::io::{self, Read};
 use std::sync::mpsc;
@@ -16,7 +21,7 @@ use super::source::{Refused, granted};
 use crate::app::service::{Facts, Service};
 use crate::engine::link::Request;
 use crate::peers::transfer::{self, Asked, Chunks, Stalled};
-use crate::peers::wire::ReplicaQuestion;
+use crate::peers::wire::ReplicaRpc;
 use crate::peers::{AskError, QUESTION_BYTES_MAX};
 
 /// The pause after no member has sent its state.
@@ -108,9 +113,10 @@ impl Service {
         false
     }
 
+    /// Downloads and installs a snapshot of `peer` that includes the entry `at_least`.
     async fn fetch(&self, peer: NodeId, at_least: Index) -> Result<(), NotFetched> {
-        let begin = ReplicaQuestion::BeginFetch(at_least);
-        let begun = self.link.questions.ask_replica(peer, &begin).await;
+        let begin = ReplicaRpc::BeginFetch(at_least);
+        let begun = self.link.rpcs.ask_replica(peer, &begin).await;
         let mut begun = granted(begun?)?;
         let index = begun.try_get_u64_le()?;
         let (protocol, chunks_max) = match begun[..] {
@@ -133,7 +139,8 @@ impl Service {
             received: 0,
             advanced_at: Instant::now(),
         };
-        // A snapshot that is cut short cannot be decoded, so only the decoder decides.
+        // A truncated snapshot cannot be decoded, so the result of the decoder decides, and not
+        // that of the download.
         let downloaded = tokio::select! {
             biased;
             downloaded = fetch.download(chunks_max.into()) => downloaded,
@@ -150,7 +157,7 @@ impl Service {
     }
 }
 
-/// The questions that the release of a peer knows.
+/// The version of the transfer protocol that a peer supports.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Protocol {
     /// The peer sends one part at a time, and chooses its size.
@@ -172,7 +179,7 @@ struct Fetch<'a> {
     advanced_at: Instant,
 }
 
-/// The end of one attempt at a transfer.
+/// The outcome of one attempt at a transfer.
 enum End {
     Ended(Result<(), NotFetched>),
     /// The chunks in flight are lost.
@@ -180,6 +187,7 @@ enum End {
 }
 
 impl Fetch<'_> {
+    /// Fetches all chunks. Resumes after an interruption if the peer supports that.
     async fn download(mut self, chunks_max: usize) -> Result<(), NotFetched> {
         let can_resume = self.protocol == Protocol::CheckedChunks;
         let result = loop {
@@ -193,13 +201,11 @@ impl Fetch<'_> {
             }
         };
         if can_resume {
-            let end = ReplicaQuestion::FetchCheckedChunk { offset: self.received, bytes: 0 };
+            let end = ReplicaRpc::FetchCheckedChunk { offset: self.received, bytes: 0 };
             let link = self.service.link.clone();
             let peer = self.peer;
-            // Ignore the answer: the peer also drops its state after a while.
-            kontiki_platform::spawn(
-                async move { drop(link.questions.ask_replica(peer, &end).await) },
-            );
+            // Ignore the reply: the peer also drops its state after a while.
+            kontiki_platform::spawn(async move { drop(link.rpcs.ask_replica(peer, &end).await) });
         }
         result
     }
@@ -214,17 +220,15 @@ impl Chunks for Fetch<'_> {
     async fn ask(&mut self, offset: u64, len: usize) -> Result<Option<Asked<Self>>, End> {
         let Self { protocol, peer, .. } = *self;
         let bytes = len as u32;
-        let (question, sizes) = match protocol {
-            Protocol::Parts => (ReplicaQuestion::FetchPart(self.received), 1..=QUESTION_BYTES_MAX),
-            Protocol::Chunks => (ReplicaQuestion::FetchChunk { offset, bytes }, len..=len),
-            Protocol::CheckedChunks => {
-                (ReplicaQuestion::FetchCheckedChunk { offset, bytes }, len..=len)
-            }
+        let (request, sizes) = match protocol {
+            Protocol::Parts => (ReplicaRpc::FetchPart(self.received), 1..=QUESTION_BYTES_MAX),
+            Protocol::Chunks => (ReplicaRpc::FetchChunk { offset, bytes }, len..=len),
+            Protocol::CheckedChunks => (ReplicaRpc::FetchCheckedChunk { offset, bytes }, len..=len),
         };
         let link = self.service.link.clone();
         let bytes = *sizes.end();
         let answer = Box::pin(async move {
-            let answer = link.questions.ask_replica_without_timeout(peer, &question).await;
+            let answer = link.rpcs.ask_replica_without_timeout(peer, &request).await;
             let chunk = match granted(answer?) {
                 Ok(chunk) if protocol == Protocol::CheckedChunks => verified(chunk)?,
                 Ok(chunk) => chunk,
@@ -273,6 +277,7 @@ fn verified(answer: Bytes) -> Result<Bytes, NotFetched> {
     }
 }
 
+/// Returns the action that resolves the divergence, or `None` if the replica has not diverged.
 fn remedy_of(facts: &Facts) -> Option<Remedy> {
     match &facts.overview.standing {
         Standing::Diverged(reason) => Some(reason.remedy),

@@ -1,4 +1,5 @@
-//! Creates a replica, and the link through which callers reach it.
+//! Starts a replica from its durable state, and creates the [`Link`] through which callers reach
+//! it. [`Facilities`] has the thread pools and the limits that replicas share.
 
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex};
@@ -20,14 +21,14 @@ use crate::engine::commits::CommitTimer;
 use crate::engine::completion::Completion;
 use crate::engine::config::Config;
 use crate::engine::erased::{AnyMachine, AnyReader};
-use crate::engine::link::{Link, Shared};
-use crate::engine::mailbox::{Bell, Mailbox};
+use crate::engine::link::{Link, LinkState};
+use crate::engine::mailbox::{Mailbox, Wakeup};
 use crate::engine::pacer::Pacer;
 use crate::engine::proposing::OpenRuns;
 use crate::engine::slots::Slots;
 use crate::engine::sources::Sources;
 use crate::error::{StartError, StopReason};
-use crate::peers::{Peers, Questions, ReportReceiver};
+use crate::peers::{Peers, ReportReceiver, Rpcs};
 use crate::status::transfers::Transfers;
 use crate::status::{Leadership, LeadershipWatch, Members, Status};
 use crate::sync::watch;
@@ -39,14 +40,14 @@ const REQUESTS_MAX: Threshold = Threshold { usual: 4096, shrunk: 8 };
 const BLOCKING_MAX: usize = 8;
 /// The maximum number of queries, and of other jobs that lock a state, at once.
 const LOCKING_MAX: usize = 64;
-/// The maximum number of threads that stand in for those which slow groups occupy.
+/// The maximum number of threads that replace the threads which slow groups occupy.
 const SPARE_THREADS_MAX: usize = 32;
 /// The maximum number of snapshots that are written at once.
 const BUILDING_MAX: usize = 2;
 /// The maximum number of diverged or lost states that are replaced at once. Each takes a thread.
 const FETCHING_MAX: usize = 4;
-/// The time between the checks of different groups, and the longest delay of one. A check costs as
-/// much as dozens of commands, however small its group is.
+/// The time between the digest checks of different groups, and the longest delay of one. A check
+/// costs as much as dozens of commands, however small its group is.
 const CHECK_SPACING: Duration = Duration::from_millis(10);
 const CHECK_DELAY_MAX: Duration = Duration::from_secs(10);
 const STALL_WARNING_PAUSE: Duration = Duration::from_secs(30);
@@ -55,7 +56,7 @@ const STALL_WARNING_PAUSE: Duration = Duration::from_secs(30);
 pub(crate) struct Facilities {
     pub(crate) config: Config,
     pub(crate) clock: Clock,
-    pub(crate) bell: Arc<Bell>,
+    pub(crate) wakeup: Arc<Wakeup>,
     pub(crate) pool: Pool,
     /// The maximum number of tasks of one replica in the pool. Only a single thread keeps several in
     /// order.
@@ -65,7 +66,9 @@ pub(crate) struct Facilities {
     pub(super) building: Blocking,
     /// The slots for sending snapshots. The root needs none.
     pub(super) slots: Option<Slots>,
-    pub(super) room: Arc<Semaphore>,
+    /// A permit for each request that may still wait for the engine.
+    pub(super) request_permits: Arc<Semaphore>,
+    /// A permit for each byte of commands that may still become pending.
     pub(crate) budget: Arc<Semaphore>,
     fetching: Arc<Semaphore>,
     checks: Pacer,
@@ -75,7 +78,7 @@ pub(crate) struct Facilities {
 }
 
 /// The durable state of a replica, and its connections.
-pub(crate) struct Seed<R> {
+pub(crate) struct ReplicaParts<R> {
     pub(crate) raft: kontiki_core::Config,
     pub(crate) saved: Saved,
     pub(crate) knowledge: Knowledge,
@@ -108,7 +111,7 @@ impl Facilities {
     pub(crate) fn start(
         config: Config,
         clock: Clock,
-        bell: Arc<Bell>,
+        wakeup: Arc<Wakeup>,
         threads: usize,
         slots: Option<Slots>,
     ) -> Result<(Arc<Self>, Threads), StartError> {
@@ -119,7 +122,7 @@ impl Facilities {
         let permits = |count: usize| Arc::new(Semaphore::new(count.min(Semaphore::MAX_PERMITS)));
         let facilities = Self {
             clock,
-            bell,
+            wakeup,
             pool,
             queued_max: if threads == 1 { usize::MAX } else { 1 },
             blocking: Blocking::new(BLOCKING_MAX),
@@ -127,7 +130,7 @@ impl Facilities {
             building: Blocking::new(BUILDING_MAX),
             slots,
             stall_warning_at: Mutex::default(),
-            room: permits(REQUESTS_MAX.get()),
+            request_permits: permits(REQUESTS_MAX.get()),
             budget: permits(config.proposing_bytes_max),
             fetching: permits(FETCHING_MAX),
             checks: Pacer::new(CHECK_SPACING, CHECK_DELAY_MAX),
@@ -142,11 +145,19 @@ impl<R: Send + 'static> Replica<R> {
     /// Restores a replica. This reads from its log and its snapshots.
     pub(crate) fn new(
         facilities: &Arc<Facilities>,
-        seed: Seed<R>,
+        parts: ReplicaParts<R>,
     ) -> Result<Created<R>, StartError> {
-        let Seed { raft, saved, knowledge, reader, snapshots, transport, mut machine, hosted } =
-            seed;
-        let Facilities { config, clock, bell, .. } = &**facilities;
+        let ReplicaParts {
+            raft,
+            saved,
+            knowledge,
+            reader,
+            snapshots,
+            transport,
+            mut machine,
+            hosted,
+        } = parts;
+        let Facilities { config, clock, wakeup, .. } = &**facilities;
         let start = Start {
             kind: if hosted.is_some() { ReplicaKind::Hosted } else { ReplicaKind::Root },
             config: raft,
@@ -169,8 +180,8 @@ impl<R: Send + 'static> Replica<R> {
         let raft = driver.raft();
         transport.on_membership_changed(raft.membership());
 
-        let requests = Mailbox::new(bell, hosted);
-        let completions = Mailbox::new(bell, hosted);
+        let requests = Mailbox::new(wakeup, hosted);
+        let completions = Mailbox::new(wakeup, hosted);
         let (leadership, leadership_seen) = watch::channel(Leadership::of(raft));
         let (members, members_seen) = watch::channel(Members::of(raft));
         let (applied, applied_seen) = watch::channel(raft.applied_index());
@@ -179,7 +190,7 @@ impl<R: Send + 'static> Replica<R> {
         let status = Arc::new(Mutex::new(Status::of(raft, &Transfers::default())));
         let queue = Arc::clone(&completions);
         let reports =
-            ReportReceiver::new(move |report| _ = queue.send(Completion::Question(report)));
+            ReportReceiver::new(move |report| _ = queue.send(Completion::ReportRequest(report)));
         let leader = LeadershipWatch(leadership_seen.clone());
         let commits = CommitTimer::new(raft.last().index);
         let (_alive, jobs_ended) = oneshot::channel();
@@ -192,9 +203,9 @@ impl<R: Send + 'static> Replica<R> {
             _alive,
         });
         let weak = Arc::downgrade(&worker);
-        let link = Link::new(Shared {
+        let link = Link::new(LinkState {
             requests: Arc::clone(&requests),
-            room: Arc::clone(&facilities.room),
+            request_permits: Arc::clone(&facilities.request_permits),
             budget: Arc::clone(&facilities.budget),
             budget_bytes: config.proposing_bytes_max,
             callers: config.callers,
@@ -216,13 +227,7 @@ impl<R: Send + 'static> Replica<R> {
             time,
             election_timeout: config.raft.election_timeout,
             status: Arc::clone(&status),
-            questions: Questions::start(
-                raft.id(),
-                &transport,
-                leader,
-                config.call_timeout,
-                reports,
-            ),
+            rpcs: Rpcs::start(raft.id(), &transport, leader, config.call_timeout, reports),
             snapshots: Arc::clone(&snapshots),
             capture: Box::new(move || weak.upgrade().ok_or("it has stopped")?.capture()),
             metrics: Sources::new(&commits),

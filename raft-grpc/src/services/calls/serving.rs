@@ -1,4 +1,5 @@
-//! Admits call streams, and answers their calls within limits.
+//! RPC multiplexing, server side: admits call streams, and handles their calls with admission
+//! control on their number, rate and size.
 //!
 //! One task polls all calls of a stream, so that those which arrive together reach the engine together.
 //! The task never waits for the connection, because a call may hold a lock that other streams need.
@@ -37,6 +38,7 @@ const REPLIES_MAX: usize = PENDING_BYTES_MAX / CALL_BYTES_MIN;
 /// The limits that each node has for callers that are no members.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
+#[doc(alias("admission control", "rate limit"))]
 pub struct CallerLimits {
     /// The number of connections. A caller has one to each node. Default 512.
     pub connections: usize,
@@ -122,9 +124,9 @@ impl Lines for Calls {
         let service = Service {
             limits: CallerLimits { calls: usize::MAX, call_bytes, ..CallerLimits::default() },
             count: |_| 1,
-            answer: Arc::new(move |question| {
+            answer: Arc::new(move |payload| {
                 let answer = Arc::clone(&answer);
-                Box::pin(in_task(async move { answer(id, question).await }))
+                Box::pin(in_task(async move { answer(id, payload).await }))
             }),
             bytes: permits(PENDING_BYTES_MAX),
         };
@@ -217,7 +219,7 @@ struct ServedStream {
 }
 
 impl ServedStream {
-    /// Runs until the stream ends or carries junk, or its peer is no longer admitted.
+    /// Runs until the stream ends or carries invalid data, or its peer is no longer admitted.
     async fn run(
         mut self,
         mut calls: Streaming<LineCall>,
@@ -253,7 +255,8 @@ impl ServedStream {
         }
     }
 
-    /// Returns a greeting if the other end does not know the limit, or a caller the present members.
+    /// Returns a greeting if the other end does not know the size limit yet, or is a caller that
+    /// does not know the present members.
     fn greet(&mut self) -> Option<Reply> {
         let introduction = match self.party {
             Party::Peer { .. } => None,

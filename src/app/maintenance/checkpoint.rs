@@ -1,4 +1,8 @@
-//! Tells the engine how far the tables of a replica are saved, or that they have failed.
+//! Checkpoints of on-disk tables: tells the engine up to which index the tables are durable, or
+//! that they have failed.
+//!
+//! The engine may compact the log up to a checkpoint. A call that takes a snapshot requests a
+//! checkpoint first.
 
 use std::sync::Arc;
 
@@ -9,7 +13,8 @@ use crate::engine::link::Request;
 use crate::error::StopReason;
 
 impl Service {
-    /// Reports every change until the replica stops.
+    /// Reports every checkpoint until the replica stops. Releases the rows if the replica was
+    /// removed.
     pub(in crate::app) fn follow_tables(self: &Arc<Self>) {
         let weak = Arc::downgrade(self);
         self.link.save.get_or_init(|| {
@@ -27,7 +32,7 @@ impl Service {
             let reason = tokio::select! {
                 biased;
                 reason = service.link.stopped() => reason,
-                () = service.report_savings() => return,
+                () = service.report_checkpoints() => return,
             };
             if reason == StopReason::Removed {
                 drop(service.blocking(|view| view.change(Replica::release_rows)).await);
@@ -35,19 +40,20 @@ impl Service {
         });
     }
 
-    async fn report_savings(&self) {
+    async fn report_checkpoints(&self) {
         let mut reported = None;
         loop {
-            let news = |Facts { overview, .. }: &Facts| {
+            let unreported = |Facts { overview, .. }: &Facts| {
                 let saved = overview.failure.clone().map(Err).or(overview.durable.map(Ok));
                 saved.filter(|it| Some(it) != reported.as_ref())
             };
-            let saved = self.until(news).await;
+            let saved = self.until(unreported).await;
             reported = Some(saved.clone());
             self.link.send(Request::Saved(saved)).await;
         }
     }
 
+    /// Writes a checkpoint, and reports its index.
     async fn save(&self) {
         let saved = self.blocking(|view| view.save());
         if let Ok(Some(index)) = saved.await {

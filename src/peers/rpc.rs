@@ -1,4 +1,8 @@
-//! Questions to the leader: requests that need its memory or its clock, but no entry in the log.
+//! RPCs between members: requests with a reply, which need no entry in the log.
+//!
+//! [`Rpcs`] sends them, and [`Answerer`] dispatches the received ones to their handlers. They serve
+//! the application, the replica of an `App`, the host, the replicated clock and rollback
+//! protection. The public API calls an RPC a *question*. One of the application takes this path:
 //!
 //! ```text
 //!   ask_leader ─▶ Peers::ask ══ peer port ══▶ Answerer::answer ─▶ function of answer_questions
@@ -21,22 +25,23 @@ use tokio::time::timeout;
 
 use super::Peers;
 use super::reports::ReportReceiver;
-use super::wire::{Answer, Question, Refusal, ReplicaQuestion};
+use super::wire::{Refusal, ReplicaRpc, Reply, Rpc};
 use crate::clock::Clock;
 use crate::error::error_from;
 use crate::status::LeadershipWatch;
 use crate::sync::lock;
 
-/// The maximum size of a question, and of an answer: 1 MiB.
+/// The maximum size of an RPC request (a question), and of its reply: 1 MiB.
 pub const QUESTION_BYTES_MAX: usize = 1 << 20;
-/// The maximum number of questions that a node has in flight. Further callers wait.
+/// The maximum number of RPCs that a node has in flight. Further callers wait.
 const ASKING_MAX: Threshold = Threshold { usual: 32, shrunk: 8 };
-/// The maximum number of questions that a node answers concurrently. Further ones are refused.
+/// The maximum number of RPCs that a node handles concurrently. Further ones are refused.
 const ANSWERING_MAX: usize = 256;
 
 /// The reason why a question to the leader has no answer.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
+#[doc(alias = "RpcError")]
 pub enum AskError {
     /// The question or its answer exceeds [`QUESTION_BYTES_MAX`].
     #[error("the question or its answer exceeds {QUESTION_BYTES_MAX} bytes; ask in smaller parts")]
@@ -75,22 +80,23 @@ pub enum AskError {
 
 error_from!(AskError);
 
-/// The reply to a question that [`Peers::ask`] has sent.
+/// The reply to a request that [`Peers::ask`] has sent.
 pub type Asking = Pin<Box<dyn Future<Output = Result<Bytes, AskError>> + Send>>;
 
-/// Answers the questions that a transport receives. Clones are cheap, and do not keep the node
-/// running.
+/// Handles the RPCs that a transport receives. Clones are cheap, and do not keep the node running.
 #[derive(Clone)]
+#[doc(alias = "RPC handler")]
 pub struct Answerer(Arc<Answering>);
 
+/// The handlers of one node.
 struct Answering {
     leadership: LeadershipWatch,
     call_timeout: Duration,
-    /// The function of the user. It is weak, because it may own a handle of the node.
+    /// The handler of the application. It is weak, because it may own a handle of the node.
     function: Mutex<Option<Weak<AnswerFn>>>,
-    /// The function of the replica of an `App`.
+    /// The handler of the replica of an `App`.
     replica: Mutex<Option<Weak<AnswerFn>>>,
-    /// The function of the host whose root this node is.
+    /// The handler of the host whose root this node is.
     host: Mutex<Option<Weak<AnswerFn>>>,
     /// The replicated clock and the local one, once the node has a session.
     clocks: OnceLock<(ReplicatedClock, Clock)>,
@@ -98,25 +104,26 @@ struct Answering {
     reports: ReportReceiver,
 }
 
+/// An RPC handler. It gets the sender and the request, and returns the reply.
 pub(crate) type AnswerFn =
     dyn Fn(NodeId, Bytes) -> Pin<Box<dyn Future<Output = Bytes> + Send>> + Send + Sync;
 
 impl Answerer {
-    /// Returns the reply to a question of the member `from`, within the call timeout. The transport
-    /// passes the reply unchanged to the caller of [`Peers::ask`]. It has at most one byte more than
-    /// [`QUESTION_BYTES_MAX`].
-    pub async fn answer(&self, from: NodeId, question: Bytes) -> Bytes {
-        let answer = match Question::decode(question) {
-            Some(Question::LogSummary(report)) => {
+    /// Returns the reply to a request of the member `from`, within the call timeout. The transport
+    /// passes the reply unchanged to the caller of [`Peers::ask`]. It has at most one byte more
+    /// than [`QUESTION_BYTES_MAX`].
+    pub async fn answer(&self, from: NodeId, request: Bytes) -> Bytes {
+        let answer = match Rpc::decode(request) {
+            Some(Rpc::LogSummary(report)) => {
                 return self.0.reports.answer(from, &report).await.unwrap_or_default();
             }
-            Some(Question::ForLeader(_)) if !self.0.leadership.current().is_leader() => {
+            Some(Rpc::ForLeader(_)) if !self.0.leadership.current().is_leader() => {
                 Err(Refusal::NotLeader)
             }
-            Some(Question::ForLeader(body)) => self.call(&self.0.function, from, body).await,
-            Some(Question::ForReplica(body)) => self.call(&self.0.replica, from, body).await,
-            Some(Question::Time) => self.tell_time(),
-            Some(Question::ForHost(body)) => {
+            Some(Rpc::ForLeader(body)) => self.call(&self.0.function, from, body).await,
+            Some(Rpc::ForReplica(body)) => self.call(&self.0.replica, from, body).await,
+            Some(Rpc::Time) => self.tell_time(),
+            Some(Rpc::ForHost(body)) => {
                 let host = lock(&self.0.host).as_ref().and_then(Weak::upgrade);
                 match host.map(|host| host(from, body)) {
                     Some(reply) => Ok(reply.await),
@@ -125,7 +132,7 @@ impl Answerer {
             }
             None => Err(Refusal::NotAnswering),
         };
-        answer.map_or_else(Answer::Refused, Answer::Given).encode()
+        answer.map_or_else(Reply::Refused, Reply::Given).encode()
     }
 
     fn tell_time(&self) -> Result<Bytes, Refusal> {
@@ -137,18 +144,18 @@ impl Answerer {
         &self,
         function: &Mutex<Option<Weak<AnswerFn>>>,
         from: NodeId,
-        question: Bytes,
+        request: Bytes,
     ) -> Result<Bytes, Refusal> {
         let Answering { call_timeout, permits, .. } = &*self.0;
         let limited = |bytes: Bytes| match bytes.len() {
             ..=QUESTION_BYTES_MAX => Ok(bytes),
             _ => Err(Refusal::TooLarge),
         };
-        let question = limited(question)?;
+        let request = limited(request)?;
         let function = lock(function).as_ref().and_then(Weak::upgrade);
         let function = function.ok_or(Refusal::NotAnswering)?;
         let _permit = permits.try_acquire().map_err(|_| Refusal::Busy)?;
-        let answering = function(from, question);
+        let answering = function(from, request);
         drop(function);
         limited(timeout(*call_timeout, answering).await.map_err(|_| Refusal::TimedOut)?)
     }
@@ -160,8 +167,8 @@ impl fmt::Debug for Answerer {
     }
 }
 
-/// Asks and answers the questions of one node.
-pub(crate) struct Questions {
+/// The RPC client of one node. It also registers the node's handlers.
+pub(crate) struct Rpcs {
     id: NodeId,
     /// Weak, because a transport closes its connections when it is dropped.
     transport: Weak<dyn Peers>,
@@ -169,7 +176,7 @@ pub(crate) struct Questions {
     permits: Semaphore,
 }
 
-impl Questions {
+impl Rpcs {
     /// Connects the transport to a new answerer.
     pub(crate) fn start(
         id: NodeId,
@@ -193,17 +200,17 @@ impl Questions {
         Self { id, transport, answerer, permits: Semaphore::new(ASKING_MAX.get()) }
     }
 
-    /// Answers questions with `function` until it is dropped or replaced.
+    /// Handles the application's RPCs with `function` until it is dropped or replaced.
     pub(crate) fn answer_with(&self, function: &Arc<AnswerFn>) {
         *lock(&self.answerer.0.function) = Some(Arc::downgrade(function));
     }
 
-    /// Answers the questions of [`ask_replica`](Self::ask_replica) until `function` is dropped.
+    /// Handles the RPCs of [`ask_replica`](Self::ask_replica) until `function` is dropped.
     pub(crate) fn answer_for_replica(&self, function: &Arc<AnswerFn>) {
         *lock(&self.answerer.0.replica) = Some(Arc::downgrade(function));
     }
 
-    /// Answers the questions of other hosts until `function` is dropped.
+    /// Handles the RPCs of other hosts until `function` is dropped.
     #[cfg(all(feature = "wal", feature = "grpc-plaintext"))]
     pub(crate) fn answer_for_host(&self, function: &Arc<AnswerFn>) {
         *lock(&self.answerer.0.host) = Some(Arc::downgrade(function));
@@ -214,40 +221,41 @@ impl Questions {
         &self.answerer
     }
 
-    /// Answers the questions of [`ask_for_time`](Self::ask_for_time) from now on.
+    /// Handles the RPCs of [`ask_for_time`](Self::ask_for_time) from now on.
     pub(crate) fn answer_for_clock(&self, replicated: &ReplicatedClock, local: Clock) {
         self.answerer.0.clocks.get_or_init(|| (replicated.clone(), local));
     }
 
-    /// Takes no permit, so that the questions of the application cannot delay it.
+    /// Returns a peer's reading of the replicated clock. Takes no permit, so that the RPCs of the
+    /// application cannot delay it.
     pub(crate) async fn ask_for_time(&self, peer: NodeId) -> Result<Option<Reading>, AskError> {
-        let question = Question::Time.encode();
-        let asking = self.transport.upgrade().ok_or(AskError::Stopped)?.ask(peer, question);
+        let request = Rpc::Time.encode();
+        let asking = self.transport.upgrade().ok_or(AskError::Stopped)?.ask(peer, request);
         Ok(Reading::decode(&decode(peer, &asking.await?)?))
     }
 
     pub(crate) async fn ask_replica(
         &self,
         peer: NodeId,
-        question: &ReplicaQuestion,
+        request: &ReplicaRpc,
     ) -> Result<Bytes, AskError> {
-        let asking = self.ask_replica_without_timeout(peer, question);
+        let asking = self.ask_replica_without_timeout(peer, request);
         timeout(self.answerer.0.call_timeout, asking).await.map_err(|_| AskError::TimedOut(peer))?
     }
 
     pub(crate) async fn ask_replica_without_timeout(
         &self,
         peer: NodeId,
-        question: &ReplicaQuestion,
+        request: &ReplicaRpc,
     ) -> Result<Bytes, AskError> {
-        let question = question.encode();
-        if question.len() > QUESTION_BYTES_MAX {
+        let request = request.encode();
+        if request.len() > QUESTION_BYTES_MAX {
             return Err(AskError::TooLarge);
         }
-        decode(peer, &self.send(peer, Question::ForReplica(question)).await?)
+        decode(peer, &self.send(peer, Rpc::ForReplica(request)).await?)
     }
 
-    /// Waits until the rate limit of snapshots allows an answer of this size.
+    /// Waits until the rate limit of snapshots allows a reply of this size.
     pub(crate) async fn pace_snapshot(&self, bytes: usize) {
         if let Some(pause) =
             self.transport.upgrade().map(|transport| transport.pace_snapshot(bytes))
@@ -256,8 +264,8 @@ impl Questions {
         }
     }
 
-    pub(crate) async fn ask_leader(&self, question: Bytes) -> Result<Bytes, AskError> {
-        if question.len() > QUESTION_BYTES_MAX {
+    pub(crate) async fn ask_leader(&self, request: Bytes) -> Result<Bytes, AskError> {
+        if request.len() > QUESTION_BYTES_MAX {
             return Err(AskError::TooLarge);
         }
         let mut leadership = self.answerer.0.leadership.clone();
@@ -271,33 +279,33 @@ impl Questions {
                 changed = leadership.wait_for(|now| now.leader != Some(leader)) => {
                     Err(changed.map_or(AskError::Stopped, |_| AskError::LeaderChanged))
                 }
-                reply = self.send(leader, Question::ForLeader(question)) => decode(leader, &reply?),
+                reply = self.send(leader, Rpc::ForLeader(request)) => decode(leader, &reply?),
             }
         };
         let answer = timeout(self.answerer.0.call_timeout, asking).await;
         answer.unwrap_or_else(|_| Err(asked.map_or(AskError::NoLeader, AskError::TimedOut)))
     }
 
-    async fn send(&self, peer: NodeId, question: Question) -> Result<Bytes, AskError> {
+    async fn send(&self, peer: NodeId, request: Rpc) -> Result<Bytes, AskError> {
         let _permit = self.permits.acquire().await;
-        let question = question.encode();
+        let request = request.encode();
         if peer == self.id {
-            return Ok(self.answerer.answer(self.id, question).await);
+            return Ok(self.answerer.answer(self.id, request).await);
         }
-        let asking = self.transport.upgrade().ok_or(AskError::Stopped)?.ask(peer, question);
+        let asking = self.transport.upgrade().ok_or(AskError::Stopped)?.ask(peer, request);
         asking.await
     }
 }
 
-/// Returns the answer in a reply of `leader`.
+/// Returns the payload of a reply of `leader`, or its refusal as an error.
 fn decode(leader: NodeId, reply: &Bytes) -> Result<Bytes, AskError> {
-    match Answer::decode(reply.clone()) {
-        Some(Answer::Given(answer)) if answer.len() <= QUESTION_BYTES_MAX => Ok(answer),
-        Some(Answer::Given(_) | Answer::Refused(Refusal::TooLarge)) => Err(AskError::TooLarge),
-        Some(Answer::Refused(Refusal::NotLeader)) => Err(AskError::LeaderChanged),
-        Some(Answer::Refused(Refusal::NotAnswering)) => Err(AskError::NotAnswering(leader)),
-        Some(Answer::Refused(Refusal::Busy)) => Err(AskError::Busy(leader)),
-        Some(Answer::Refused(Refusal::TimedOut)) => Err(AskError::TimedOut(leader)),
+    match Reply::decode(reply.clone()) {
+        Some(Reply::Given(answer)) if answer.len() <= QUESTION_BYTES_MAX => Ok(answer),
+        Some(Reply::Given(_) | Reply::Refused(Refusal::TooLarge)) => Err(AskError::TooLarge),
+        Some(Reply::Refused(Refusal::NotLeader)) => Err(AskError::LeaderChanged),
+        Some(Reply::Refused(Refusal::NotAnswering)) => Err(AskError::NotAnswering(leader)),
+        Some(Reply::Refused(Refusal::Busy)) => Err(AskError::Busy(leader)),
+        Some(Reply::Refused(Refusal::TimedOut)) => Err(AskError::TimedOut(leader)),
         None => {
             let reason = format!("its reply is of an unknown kind ({:?})", reply.first());
             Err(AskError::Unreachable { leader, reason })
@@ -341,7 +349,7 @@ mod tests {
 
     /// Node 1, whose function counts the questions and never answers.
     struct Node {
-        questions: Questions,
+        rpcs: Rpcs,
         leadership: watch::Sender<Leadership>,
         delivered: Arc<AtomicUsize>,
         kept: (Arc<dyn Peers>, Arc<AnswerFn>),
@@ -351,15 +359,15 @@ mod tests {
         let (leadership, seen) = watch::channel(led_by(leader));
         let transport: Arc<dyn Peers> = Arc::new(Plain);
         let (seen, reports) = (LeadershipWatch(seen), ReportReceiver::new(drop));
-        let questions = Questions::start(id(1), &transport, seen, call_timeout, reports);
+        let rpcs = Rpcs::start(id(1), &transport, seen, call_timeout, reports);
         let delivered = Arc::new(AtomicUsize::new(0));
         let count = Arc::clone(&delivered);
         let function: Arc<AnswerFn> = Arc::new(move |_, _| {
             count.fetch_add(1, Ordering::Relaxed);
             Box::pin(pending())
         });
-        questions.answer_with(&function);
-        Node { questions, leadership, delivered, kept: (transport, function) }
+        rpcs.answer_with(&function);
+        Node { rpcs, leadership, delivered, kept: (transport, function) }
     }
 
     /// Polls a future once, and checks that it has to wait.
@@ -373,39 +381,39 @@ mod tests {
     #[tokio::test]
     async fn every_question_ends_within_the_call_timeout() {
         let brief = Duration::from_millis(1);
-        let answer = node(0, brief).questions.ask_leader(Bytes::new()).await;
+        let answer = node(0, brief).rpcs.ask_leader(Bytes::new()).await;
         assert_eq!(answer, Err(AskError::NoLeader));
         let leader = node(1, brief);
-        let answer = leader.questions.ask_leader(Bytes::new()).await;
+        let answer = leader.rpcs.ask_leader(Bytes::new()).await;
         assert_eq!(answer, Err(AskError::TimedOut(id(1))));
-        let reply = leader.questions.answerer.answer(id(2), EMPTY_QUESTION).await;
+        let reply = leader.rpcs.answerer.answer(id(2), EMPTY_QUESTION).await;
         assert_eq!(decode(id(1), &reply), Err(AskError::TimedOut(id(1))));
     }
 
     #[tokio::test]
     async fn a_question_ends_when_the_leader_changes_or_the_node_stops() {
-        let Node { questions, leadership, kept: _kept, .. } = node(1, LONG);
-        let asking = begin(questions.ask_leader(Bytes::new())).await;
+        let Node { rpcs, leadership, kept: _kept, .. } = node(1, LONG);
+        let asking = begin(rpcs.ask_leader(Bytes::new())).await;
         leadership.send_replace(led_by(0));
         assert_eq!(asking.await, Err(AskError::LeaderChanged));
-        let reply = questions.answerer.answer(id(2), EMPTY_QUESTION).await;
+        let reply = rpcs.answerer.answer(id(2), EMPTY_QUESTION).await;
         assert_eq!(decode(id(1), &reply), Err(AskError::LeaderChanged));
-        let asking = begin(questions.ask_leader(Bytes::new())).await;
+        let asking = begin(rpcs.ask_leader(Bytes::new())).await;
         drop(leadership);
         assert_eq!(asking.await, Err(AskError::Stopped));
     }
 
     #[tokio::test]
     async fn answering_ends_when_the_function_is_dropped() {
-        let Node { questions, leadership: _leadership, kept, .. } = node(1, LONG);
+        let Node { rpcs, leadership: _leadership, kept, .. } = node(1, LONG);
         drop(kept);
-        assert_eq!(questions.ask_leader(Bytes::new()).await, Err(AskError::NotAnswering(id(1))));
+        assert_eq!(rpcs.ask_leader(Bytes::new()).await, Err(AskError::NotAnswering(id(1))));
     }
 
     #[tokio::test]
     async fn a_transport_need_not_carry_questions() {
         let follower = node(2, LONG);
-        let answer = follower.questions.ask_leader(Bytes::new()).await;
+        let answer = follower.rpcs.ask_leader(Bytes::new()).await;
         assert_eq!(answer, Err(AskError::Unsupported(id(2))));
     }
 
@@ -414,10 +422,10 @@ mod tests {
         let leader = node(1, LONG);
         let mut own = Vec::new();
         for _ in 0..=ASKING_MAX.get() {
-            own.push(begin(leader.questions.ask_leader(Bytes::new())).await);
+            own.push(begin(leader.rpcs.ask_leader(Bytes::new())).await);
         }
         assert_eq!(leader.delivered.load(Ordering::Relaxed), ASKING_MAX.get());
-        let receive = || leader.questions.answerer.answer(id(2), EMPTY_QUESTION);
+        let receive = || leader.rpcs.answerer.answer(id(2), EMPTY_QUESTION);
         let mut received = Vec::new();
         for _ in ASKING_MAX.get()..ANSWERING_MAX {
             received.push(begin(receive()).await);
@@ -430,13 +438,13 @@ mod tests {
     #[tokio::test]
     async fn rejects_invalid_questions_and_replies_of_peers() {
         let large = Bytes::from(vec![0; QUESTION_BYTES_MAX + 2]);
-        let reply = node(1, LONG).questions.answerer.answer(id(2), large.clone()).await;
+        let reply = node(1, LONG).rpcs.answerer.answer(id(2), large.clone()).await;
         for reply in [reply, large] {
             assert_eq!(decode(id(1), &reply), Err(AskError::TooLarge));
         }
-        let answerer = node(1, LONG).questions.answerer;
+        let answerer = node(1, LONG).rpcs.answerer;
         assert_eq!(
-            answerer.answer(id(2), Question::LogSummary("junk".into()).encode()).await,
+            answerer.answer(id(2), Rpc::LogSummary("junk".into()).encode()).await,
             Bytes::new()
         );
         for reply in [Bytes::new(), Bytes::from_static(&[99])] {
