@@ -1,7 +1,8 @@
-//! Many groups in one process, for example one for each shard of a service.
+//! Multi-Raft: many groups in one process, for example one for each shard of a service.
 //!
-//! All groups of a [`Host`] share one engine, one log with one sync, and one set of connections to
-//! each other host. Idle groups sleep, and then cost no CPU time and no writes.
+//! All groups of a [`Host`] share one engine, one log with one sync (group commit), and one set of
+//! connections to each other host. Idle groups sleep (quiescence), and then cost no CPU time and no
+//! writes.
 //!
 //! ```no_run
 //! # use kontiki::{App, GroupId, Node};
@@ -18,28 +19,29 @@
 //! # }
 //! ```
 //!
-//! The hosts are the members of the *root* group, an ordinary [`Node`](crate::Node) that never sleeps.
-//! Its `App` is the place for what all hosts must know, such as the group of each key, or `()`.
+//! The hosts are the members of the *root* group, an ordinary [`Node`](crate::Node) that never
+//! sleeps. Its `App` holds the metadata that all hosts need, such as the group of each key, or is
+//! `()`.
 
 // The layers, from the top. Each uses only those below it, and `tests/architecture` checks that.
 //
 //   api        `Host` and its calls
-//   service    puts the parts together, and passes each question to the part that answers it
-//   placement  chooses the hosts of groups
-//   backup     one backup of all groups, and the backup of one
+//   service    assembles the parts, and dispatches each RPC to its handler
+//   placement  chooses the hosts of groups, and rebalances them
+//   backup     a consistent backup of all groups, and the backup of one
 //   remote     calls to groups on other hosts: `Remote` and `Caller`
 //   groups     creates, moves, finds, recovers and removes groups
-//   replicas   the engine's turn for the replicas, and the start of one
-//   transfer   copies the state of a replica to another host
+//   replicas   the event loop of the replicas, and the start of one
+//   transfer   sends the snapshot of a replica to another host
 //   table      the replicas that have started
-//   cluster    the root group, and the way to ask another host
-//   messages   the questions between hosts
+//   cluster    the root group, and the RPC client for other hosts
+//   messages   the RPCs between hosts
 //   files      the files of the replicas' states
 //   error      `HostError`
 //
-// A command for a group on another host enters `remote`, which asks that host through `cluster`. There,
-// `service` passes the question to `remote` again, which finds the replica in the `table` and proposes the
-// command. The replica appends it in its next turn in `replicas`.
+// A command for a group on another host enters `remote`, which sends an RPC to that host through
+// `cluster`. There, `service` dispatches the RPC to `remote` again, which finds the replica in the
+// `table` and proposes the command. The replica appends it in its next turn in `replicas`.
 
 mod api;
 mod backup;

@@ -1,4 +1,5 @@
-//! [`Host`], and its calls for single groups.
+//! The public API of multi-Raft: [`Host`], and its calls that create, open, move and remove a
+//! group.
 
 mod disaster;
 mod erased;
@@ -28,8 +29,9 @@ use crate::error::StopReason;
 /// starts it. Clones are cheap and share it. It stops with its [root](Self::root), which stops when
 /// the last clone of both is dropped. Dropping the handles of other groups stops nothing.
 ///
-/// Hosts are named by the numbers that their builders were given, also after the loss of a disk. All calls can be repeated, and
-/// end within the call timeout unless they say otherwise.
+/// Hosts are named by the ids that their builders were given, even after the loss of a disk. All
+/// calls are idempotent, and return within the call timeout unless they say otherwise.
+#[doc(alias("multi-raft", "NodeHost", "shard"))]
 pub struct Host<R> {
     root: Node<R>,
     service: Arc<HostService>,
@@ -46,10 +48,12 @@ impl<R: App> Host<R> {
         self.service.local.cluster.this_host
     }
 
-    /// Returns this host's node of the root group. Change its members to add or remove a host. A
-    /// host that answers and has replicas is not removed; move them first. A silent one is
-    /// [not removed](crate::membership::ChangeMembershipError::HostSilent) unless every group keeps a
-    /// majority that answers.
+    /// Returns this host's node of the root group. Change its members to add or remove a host.
+    ///
+    /// A reachable host that has replicas is not removed; move them first. An unreachable host is
+    /// [not removed](crate::membership::ChangeMembershipError::HostSilent) unless every group keeps
+    /// a reachable majority.
+    #[doc(alias = "meta group")]
     pub fn root(&self) -> &Node<R> {
         &self.root
     }
@@ -70,6 +74,7 @@ impl<R: App> Host<R> {
     /// [`HostError::Conflict`] if the id was registered with other arguments,
     /// [`HostError::Lost`] if no host has the group any more, [`HostError::ReplicaDown`] if the
     /// group exists and all its reachable replicas are down, [`HostError::TooManyGroups`], and others.
+    #[doc(alias("create_shard", "bootstrap"))]
     pub async fn create(
         &self,
         group: GroupId,
@@ -109,6 +114,7 @@ impl<R: App> Host<R> {
     ///
     /// The replicas refuse a caller with another `App`. In one [version](App::VERSION), it must be
     /// the same type in the same module. Across versions, it must have the same name for serde.
+    #[doc(alias("proxy", "route"))]
     pub fn remote<A: App>(
         &self,
         group: GroupId,
@@ -133,25 +139,27 @@ impl<R: App> Host<R> {
     }
 
     /// Replaces the replica on the host `from` by one on the host `to`. An old voter leaves, and is
-    /// deleted, once the new one has caught up; a learner leaves at once. Any host takes the call.
-    /// With placement, it [pins](Self::pin) the group, and so needs a majority of the root.
+    /// deleted, once the new one has caught up; a learner leaves at once. Any host accepts the
+    /// call. With placement, it [pins](Self::pin) the group, and so needs a majority of the root.
     ///
     /// A group moves one voter at a time. To cancel a pending move, swap `from` and `to`.
     ///
     /// # Errors
-    /// [`HostError::TooManyGroups`] if `to` has no room; the members are then as before.
-    /// [`HostError::MoveCancelled`] if another call cancels the move. After
-    /// [`HostError::TimedOut`] the move may continue; repeat the call to wait for it.
+    /// [`HostError::TooManyGroups`] if `to` is full; the members are then unchanged.
+    /// [`HostError::MoveCancelled`] if another call cancels the move. After [`HostError::TimedOut`]
+    /// the move may continue; repeat the call to wait for it.
+    #[doc(alias("rebalance", "relocate", "migrate"))]
     pub async fn move_replica(&self, group: GroupId, from: u64, to: u64) -> Result<(), HostError> {
         self.service.arrange(group, Arrangement::Move { from, to }).await
     }
 
-    /// Lets the replica on this `host` lead the group whenever it is up to date. Any host takes the
-    /// call. Without it, the leaders spread over the hosts. Placement moves this replica only off a host
-    /// that is gone or drained.
+    /// Lets the replica on this `host` lead the group whenever it is up to date. Any host accepts
+    /// the call. Without it, the leaders spread over the hosts. Placement moves this replica only
+    /// off a host that is gone or drained.
     ///
     /// # Errors
     /// See [`HostError`].
+    #[doc(alias("leader affinity", "leaseholder preference"))]
     pub async fn prefer_leader(&self, group: GroupId, host: u64) -> Result<(), HostError> {
         self.service.arrange(group, Arrangement::Leader(host)).await
     }
@@ -170,6 +178,7 @@ impl<R: App> Host<R> {
     /// # Errors
     /// The host has stopped, its disk is stalled, the root has no majority, or only hosts that do not
     /// answer may have a replica. Repeat the call.
+    #[doc(alias("delete_shard", "tombstone"))]
     pub async fn remove(&self, group: GroupId) -> Result<(), HostError> {
         self.service.remove(group).await
     }
@@ -186,11 +195,13 @@ impl<R: App> Host<R> {
         self.service.accept_loss(group).await
     }
 
-    /// Returns the hosts of a group, as the best informed of its reachable replicas knows them. The call wakes
-    /// no group. It needs a majority of the root only to tell that no replica exists.
+    /// Returns the hosts of a group, according to the most up-to-date of its reachable replicas.
+    /// The call wakes no group. It needs a majority of the root only to report that no replica
+    /// exists.
     ///
     /// # Errors
     /// [`HostError::NoGroup`], [`HostError::Lost`], or [`HostError::TimedOut`] if no host with a replica answers.
+    #[doc(alias("lookup", "routing"))]
     pub async fn locate(&self, group: GroupId) -> Result<GroupLocation, HostError> {
         self.service.locate(group).await
     }
@@ -208,6 +219,7 @@ impl<R: App> Host<R> {
     ///
     /// # Errors
     /// The host has stopped.
+    #[doc(alias = "prometheus")]
     pub async fn metrics(
         &self,
         groups: impl IntoIterator<Item = GroupId>,
@@ -215,7 +227,7 @@ impl<R: App> Host<R> {
         self.service.metrics(groups.into_iter().collect()).await
     }
 
-    /// Stops all groups, then the root. Leaders transfer their leadership first, and open calls
+    /// Stops all groups, then the root. Leaders transfer their leadership first, and pending calls
     /// have an election timeout to complete.
     pub async fn shutdown(&self) -> StopReason {
         self.service.stop_replicas().await;

@@ -1,16 +1,17 @@
-//! One backup of all groups, at one point in time.
+//! A consistent snapshot of all groups at one point in time, by double collect. This file is the
+//! coordinator; `capturing.rs` is the participant on each host.
 //!
-//! 1. The leader of each group captures its state, if it has applied its whole log. It answers with the
-//!    *mark* of that state: its term and its last index.
-//! 2. The marks are collected until two collections in a row are complete and equal.
+//! 1. The leader of each group captures its state, if it has applied its whole log. It replies with
+//!    the *mark* of that state: its term and its last index.
+//! 2. The coordinator collects the marks until two consecutive collections are complete and equal.
 //! 3. Each leader confirms with a majority that it still leads in that term.
-//! 4. The captured states are copied into the file.
+//! 4. The coordinator copies the captured states into the file.
 //!
 //! Take any moment between the two collections. Each of these leaders led then, and its log ended at
 //! its mark. So the backup has every command that had returned by then, and none that was called later.
 //!
-//! During step 2, the hosts hold new commands back, so that busy groups stand still. The argument does
-//! not depend on that: a host that fails to do so only causes another attempt.
+//! During step 2, the hosts pause new commands, so that the marks of busy groups stop changing.
+//! Safety does not depend on that: a host that fails to pause only causes another attempt.
 
 mod capturing;
 pub(super) mod single;
@@ -68,7 +69,8 @@ impl From<Obstacle> for HostError {
     }
 }
 
-/// Returns a backup in a file without a name, in this directory.
+/// Writes a backup to an unlinked temporary file in `dir`, and returns it for sending to an
+/// operator.
 pub(super) async fn to_send(
     cluster: &Arc<Cluster>,
     dir: &Path,
@@ -107,7 +109,7 @@ struct Coordinator<'a> {
 }
 
 impl Coordinator<'_> {
-    /// Keeps a call open on every host, until the result is dropped.
+    /// Keeps an RPC pending on every host, until the returned tasks are dropped.
     fn keep_asking(&self, step: BackupStep) -> JoinSet<Infallible> {
         let id = self.id;
         let ask = |host| {
@@ -122,7 +124,8 @@ impl Coordinator<'_> {
         self.cluster.hosts().members().iter().map(|it| ask(it.id)).collect()
     }
 
-    /// Lets idle groups capture their states, and holds no command back for a backup that cannot succeed.
+    /// Waits until every group has a leader, so that no command is paused for a backup that cannot
+    /// succeed. Idle groups capture their states meanwhile.
     async fn wait_for_leaders(&self) -> Result<(), Obstacle> {
         let deadline = self.cluster.root().link().deadline();
         loop {
@@ -135,7 +138,7 @@ impl Coordinator<'_> {
         }
     }
 
-    /// Performs steps 2 and 3.
+    /// Finds a consistent cut: steps 2 and 3 above.
     async fn cut(&self) -> Result<Marks, Obstacle> {
         let holding = self.keep_asking(BackupStep::Hold);
         let deadline = capturing::end_of_hold(self.cluster);

@@ -1,5 +1,5 @@
-//! This host's view of the cluster: the root group, which lists the hosts and registers the groups, and the
-//! way to ask another host.
+//! This host's view of the cluster: the root group, which is the metadata group that lists the
+//! hosts and registers the groups, and the RPC client for other hosts.
 
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
@@ -36,17 +36,17 @@ pub(super) struct Root {
     registry: RootRegistry,
     started_at: Instant,
     answers: Weak<dyn Answers>,
-    /// The function to which the root passes the questions of other hosts.
+    /// The callback to which the root passes the RPCs of other hosts.
     _receiver: Arc<AnswerFn>,
 }
 
-/// The part of a host that answers questions.
+/// The RPC server of a host.
 pub(super) trait Answers: Send + Sync {
-    /// Answers the host `from`, which may be this one.
+    /// Handles an RPC from the host `from`, which may be this one.
     fn answer(&self, from: NodeId, question: Question) -> Boxed<'_, Result<Reply, Refusal>>;
 }
 
-/// The reason why a question has no reply. It may have been delivered.
+/// The reason why an RPC has no reply. The request may have been delivered.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum NoReply {
     #[error("this host has stopped")]
@@ -54,7 +54,7 @@ pub(super) enum NoReply {
     /// The error of the transport.
     #[error("{0}")]
     Connection(String),
-    /// The question was not delivered.
+    /// The request was not delivered.
     #[error("the question exceeds the host's limit; give all hosts the same entry_bytes_max")]
     TooLarge,
     #[error(transparent)]
@@ -111,7 +111,8 @@ impl Cluster {
         self.registry().look(|it| it.is_restored(self.id, group.0)).await
     }
 
-    /// Waits until this host has all registrations, and all hosts know placement and backups of all groups.
+    /// Waits until this host has all registrations, and all hosts run a release with placement and
+    /// backups of all groups.
     pub(super) async fn wait_for_upgrade(&self) -> Result<(), HostError> {
         let deadline = Instant::now() + self.root().link().call_timeout / 2;
         loop {
@@ -143,7 +144,8 @@ impl Cluster {
         is_leaving(&self.root().link().members.borrow().membership, host)
     }
 
-    /// Returns the record of a group, with every registration that has returned on any host.
+    /// Returns the record of a group after a linearizable read, so it reflects every registration
+    /// that has returned on any host.
     pub(super) async fn newest_record(
         &self,
         group: GroupId,
@@ -157,12 +159,12 @@ impl Cluster {
         }
     }
 
-    /// Returns the id of a host, which has changed if it has lost its disk.
+    /// Returns the current id of a host, which changes when the host loses its disk.
     pub(super) fn present_id(&self, host: u64) -> u64 {
         NodeId::new(host).map_or(host, |id| current_id(&self.hosts(), id).get())
     }
 
-    /// Returns the id that a host was given.
+    /// Returns the id in a host's settings, and its generation.
     pub(super) fn given_id(&self, host: u64) -> GivenId {
         let unknown = GivenId { id: host, generation: 0 };
         NodeId::new(host).map_or(unknown, |id| GivenId::of(&self.hosts(), id))
@@ -191,7 +193,7 @@ impl Cluster {
         self.registry().register(registration, is_done).await.ok_or(HostError::Stopped)
     }
 
-    /// Ends a call at the call timeout. Its error names hosts by the ids that they were given.
+    /// Runs a call with the call timeout. Its error names hosts by the ids in their settings.
     pub(super) async fn in_time<T>(
         &self,
         group: GroupId,
@@ -227,7 +229,7 @@ impl Cluster {
         }
     }
 
-    /// Asks a host, which may be this one. Has no timeout.
+    /// Sends an RPC to a host, which may be this one. Has no timeout.
     pub(super) async fn ask(&self, host: NodeId, question: Question) -> Result<Reply, NoReply> {
         if host == self.this_host {
             return Ok(answer(self.started_root().answers.upgrade(), host, question).await);
@@ -257,7 +259,8 @@ pub(super) fn is_leaving(root: &Membership, host: NodeId) -> bool {
         || root.was_removed(host)
 }
 
-/// Returns the function that decodes the questions of other hosts, and encodes their replies.
+/// Returns the callback that decodes the RPCs of other hosts, handles them, and encodes the
+/// replies.
 fn receiver(answers: Weak<dyn Answers>) -> Arc<AnswerFn> {
     Arc::new(move |from, question| {
         let answers = answers.upgrade();

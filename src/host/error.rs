@@ -221,7 +221,7 @@ pub enum HostError {
 error_from!(HostError);
 
 impl HostError {
-    /// Renames the hosts in this error.
+    /// Maps the host ids in this error.
     pub(super) fn with_hosts(mut self, rename: impl Fn(u64) -> u64) -> Self {
         let hosts = match &mut self {
             Self::Conflict { hosts, .. } => &mut hosts[..],

@@ -1,8 +1,9 @@
-//! The files in which replicas keep their states, besides snapshots: the database of the tables, and
-//! a directory `machines/{group}-{member}` for each state machine of the application.
+//! The state files of a host's replicas, and their crash-safe deletion. Besides snapshots, these
+//! are the database of the tables, and a directory `machines/{group}-{member}` for each state
+//! machine of the application.
 //!
-//! The files are deleted only after the tombstone of their replica is durable. The directory goes last, so
-//! that a start finds every deletion that was interrupted.
+//! The files are deleted only after the tombstone of their replica is durable. The directory is
+//! deleted last, so that a start finds every deletion that was interrupted.
 
 mod earlier_groups;
 
@@ -18,10 +19,11 @@ use kontiki_storage::{Access, Disk, GroupFiles, list_or_empty};
 use crate::aborts::Aborts;
 use crate::sync::lock;
 
-/// The start of the names of backups that wait in the data directory to be sent to an operator.
+/// The name prefix of backups that wait in the data directory to be sent to an operator.
 pub(super) const OUTGOING: &str = "outgoing-backup-";
 const MACHINES: &str = "machines";
-/// The file with which an operator gives up the state of a machine, in its directory.
+/// The marker file that an operator creates in the directory of a state machine, to discard its
+/// state.
 pub(super) const REBUILD: &str = "REBUILD";
 
 /// The function with which the application deletes its other data of a group.
@@ -75,9 +77,10 @@ impl StateFiles {
         Ok(Self { disk, data_dir: data_dir.to_owned(), database, aborts, on_removed, machines })
     }
 
-    /// Lets a replica continue from the state that it had received into the database when it stopped.
+    /// Lets a replica continue from a snapshot that it had received into the database before it
+    /// stopped.
     pub(crate) fn resume(&self, replica: &SavedReplica) {
-        // Ignore the error: the file keeps it, and stops the host.
+        // Ignore the error: the database file records it, and stops the host.
         let _ = self.database.resume(replica.id, replica.saved.snapshot.index);
     }
 
@@ -140,7 +143,8 @@ impl StateFiles {
             delete(id.group).map_err(FileError::OnRemoved)?;
         }
         let dir = self.dir_of(id);
-        // If the directory returned, the function would delete the data of a successor.
+        // Sync the removal. If the directory reappeared after a crash, `on_removed` would delete
+        // the data of a successor.
         let removed =
             self.remove_tree(&dir).and_then(|()| self.disk.sync_dir(&self.data_dir.join(MACHINES)));
         removed.map_err(failed("remove", &dir))?;

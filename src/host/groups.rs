@@ -1,5 +1,5 @@
-//! The operations on groups, one in each file. Most have a part that asks other hosts, and a part that answers
-//! them.
+//! The control plane for groups, with one operation in each file. Most files have a client part,
+//! which sends RPCs to other hosts, and the handler of those RPCs.
 
 pub(super) mod arranging;
 pub(super) mod creating;

@@ -1,8 +1,9 @@
-//! The requests that one host makes of another. They travel as questions of the root.
+//! The RPCs between hosts, and the requests of callers. Hosts send them through the transport of
+//! the root group.
 //!
-//! Requests are part of the peer protocol, in bincode. Append variants, and never change one: a host
-//! that cannot decode a question replies [`Reply::Refused`], and so, in effect, does a node that is
-//! not a host. The transport limits their size.
+//! They are part of the peer protocol, in bincode. Append variants, and never change one: a host
+//! that cannot decode an RPC replies [`Reply::Refused`], and so, in effect, does a node that is not
+//! a host. The transport limits their size.
 
 mod bodies;
 pub(super) mod run;
@@ -29,7 +30,7 @@ use crate::app::relay::Attempt;
 
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) enum Question {
-    /// Asks what the host knows of a group.
+    /// Asks whether the host has a replica of a group, and if not, whether it can accept one.
     Find(GroupId),
     Create {
         group: GroupId,
@@ -41,7 +42,7 @@ pub(super) enum Question {
         app: AppId,
         entry: Bytes,
     },
-    /// Passes a question of one replica to another.
+    /// Relays an RPC from one replica to another.
     ForReplica {
         address: Address,
         question: Bytes,
@@ -57,15 +58,16 @@ pub(super) enum Question {
     },
     /// Asks for the replicas of the host.
     Replicas,
-    /// Asks the host to ask another one for the replicas that it keeps.
+    /// An indirect probe: asks the host to ask another host for the replicas that it keeps.
     ReplicasOn(NodeId),
-    /// Asks of which of these groups the host has no replica.
+    /// Asks which of these groups have no replica on the host.
     Lacking(Vec<GroupId>),
     /// Asks for the id of the host's member of a group.
     Member(GroupId),
     /// Asks whether the host refuses all further replicas of a group.
     HasBanned(GroupId),
-    /// An offer whose chunks do not wait for each other's replies, and may arrive in any order.
+    /// A snapshot offer whose chunks do not wait for each other's replies, and may arrive in any
+    /// order.
     PipelinedOffer {
         address: Address,
         offer: Offer,
@@ -77,7 +79,7 @@ pub(super) enum Question {
     Arrange(GroupId, Arrangement),
     /// Asks for the state of all replicas, for placement.
     Survey,
-    /// Asks the host's replica to take a step of placement.
+    /// Asks the host's replica for a membership change that placement has planned.
     Step(GroupId, ChangeSet),
     /// Asks the leader of the root for the state of placement.
     Placement(Freshness),
@@ -97,19 +99,19 @@ pub(super) enum Question {
     },
     /// Asks for the state of the host's replica of one group.
     Locate(GroupId),
-    /// Works like `ReplicasOn`, within the time for which the sender waits. All hosts know it from format 5 on.
+    /// Works like `ReplicasOn`, with the sender's timeout. All hosts support it from format 5 on.
     ReplicasOnWithin(NodeId, Duration),
 }
 
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) enum Reply {
-    /// The question had no effect, for this reason.
+    /// The request had no effect, for this reason.
     Refused(String),
     Found(Presence),
     /// The result of the proposal, and the leader that the replica knows.
     Proposed(Attempt, Option<NodeId>),
     OfReplica(Bytes),
-    /// The question had no effect, and may succeed later.
+    /// The request had no effect, and may succeed later.
     Busy,
     /// The host has this many bytes of the snapshot. If that is all, the snapshot is durable.
     Received(u64),
@@ -122,7 +124,7 @@ pub(super) enum Reply {
     /// The result of the query, and the leader that the replica knows.
     Queried(Queried, Option<NodeId>),
     Absence(Option<Absence>),
-    /// The request of a caller that is no member had no effect, and a retry would have none.
+    /// The request of an external caller had no effect, and a retry would have none.
     Invalid(String),
     Done,
     NotArranged(NotArranged),
@@ -143,8 +145,8 @@ pub(super) enum Reply {
     FormatNumber(Option<u8>),
 }
 
-/// All that a process which is no member can ask. It travels in bincode, so append variants, and never
-/// change one.
+/// The requests that an external caller, which is not a member, can send. They are encoded in
+/// bincode, so append variants, and never change one.
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) enum Request {
     Propose {
@@ -163,7 +165,7 @@ pub(super) enum Request {
         app: AppId,
         run: PackedRun,
     },
-    /// A run whose sender waits for so many milliseconds. Only for a root in format 4.
+    /// A run of commands with the sender's timeout, in milliseconds. Only for a root in format 4.
     ProposeWithin {
         group: GroupId,
         app: AppId,
@@ -188,11 +190,11 @@ pub(super) enum Request {
 pub(super) enum Absence {
     NoGroup,
     Lost,
-    /// This host has one. Only callers that are no members get this answer.
+    /// This host has a replica. Only external callers get this reply.
     Elsewhere(NodeId),
 }
 
-/// The reason why a question had no effect. It travels as the text of [`Reply::Refused`].
+/// The reason why an RPC had no effect. It is sent as the text of [`Reply::Refused`].
 #[derive(Debug, thiserror::Error)]
 pub(super) enum Refusal {
     #[error("node {0:#} is not a host; start it with start_host")]
@@ -229,7 +231,8 @@ impl From<Refusal> for Reply {
 }
 
 impl Question {
-    /// Returns the bulk lane for what users can make many or large, so that it delays no other question.
+    /// Returns the lane for this RPC. Those that users can make numerous or large use the bulk
+    /// lane, so that they cause no head-of-line blocking for the others.
     pub(super) fn lane(&self) -> Lane {
         match self {
             Self::Propose { .. } | Self::Remote(_) | Self::Backup(..) => Lane::Bulk,

@@ -1,4 +1,5 @@
-//! Chooses the hosts of groups, and repairs and balances them. Its rules are in `kontiki_driver::host::planner`.
+//! The rebalancer: chooses the hosts of groups, replaces lost replicas, and balances the hosts. Its
+//! rules are in `kontiki_driver::host::planner`.
 
 mod controller;
 mod new_groups;
@@ -24,7 +25,7 @@ pub(super) async fn direct(cluster: &Cluster, directive: Directive) -> Result<()
     cluster.in_time(GroupId::ROOT, cluster.record(directive)).await
 }
 
-/// Returns the status of a round of the root's leader.
+/// Fetches the status of a round from the root's leader.
 pub(super) async fn status(
     local: &LocalHost,
     freshness: Freshness,

@@ -1,5 +1,5 @@
-//! Runs the replicas of this host: the engine's turn for them, the start of one, and the way of other tasks to
-//! both.
+//! The multi-Raft runtime: the event loop for the replicas of this host (`engine`), the start of a
+//! replica (`factory`), and the access of other tasks to both (`local`).
 
 pub(super) mod admission;
 mod engine;

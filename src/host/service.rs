@@ -1,4 +1,4 @@
-//! Puts the parts of a host together, and passes each question to the part that answers it.
+//! The RPC server of a host: assembles its parts, and dispatches each RPC to its handler.
 
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
@@ -42,7 +42,8 @@ pub(crate) struct Hosting {
     pub(crate) rejoins: bool,
 }
 
-/// All that a host gets from the node of its root: its identity, its log and its transport.
+/// The resources that a host gets from the node of its root: its identity, its log and its
+/// transport.
 pub(crate) struct RootParts {
     pub(crate) cluster: u64,
     pub(crate) id: NodeId,
@@ -61,7 +62,8 @@ pub(crate) struct HostService {
     pub(super) remotes: Arc<OnHost>,
     pub(super) controller: Option<Arc<Controller>>,
     pub(super) everywhere: Arc<Everywhere>,
-    /// True if the host itself gets its replicas back after the loss of its disk.
+    /// True if the host rebuilds its own replicas after the loss of its disk, because there is no
+    /// placement.
     reclaims: bool,
     backups: Backups,
     recovery: Arc<Recovery>,
@@ -109,14 +111,15 @@ impl HostService {
         (service, setup)
     }
 
-    /// Begins to answer questions, and starts the tasks of the host.
+    /// Starts the RPC server and the background tasks of the host.
     pub(crate) fn on_root_started(self: &Arc<Self>, root: &Arc<Service>) {
         let cluster = &self.local.cluster;
         let registry = RootRegistry::of(Arc::clone(root));
         cluster.on_root_started(root.session().clone(), registry, Arc::<Self>::downgrade(self));
         let root = cluster.root().link();
         root.host.get_or_init(|| Box::new(RootRules(Arc::downgrade(cluster))));
-        // Its first call also causes the turn in which the replicas start, which wait for the root.
+        // The replicas wait for the root. The first call of this task also triggers the turn in
+        // which they start.
         root.platform.spawn(restored::catch_up(Arc::clone(&self.local)));
         root.platform.spawn(remnants::run(Arc::clone(&self.local)));
         if self.reclaims {
@@ -202,7 +205,7 @@ impl HostService {
         })
     }
 
-    /// Returns the replica to which a member on the host `from` has addressed a question.
+    /// Returns the replica to which a member on the host `from` has addressed an RPC.
     fn receiver(&self, from: NodeId, address: Address) -> Result<Arc<Running>, Refusal> {
         let id = ReplicaId { group: address.group, member: address.to };
         let replica = self.local.table.member(id, address.fingerprint);

@@ -1,4 +1,5 @@
-//! The replicas of this host that have started, as other tasks than the engine see them.
+//! The routing table from group ids to the started replicas of this host, for tasks outside the
+//! event loop.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -42,7 +43,7 @@ pub(super) struct Running {
     pub(super) handle: Handle<Answer>,
     pub(super) completions: Completions<(Caller, Option<Applied<Answer>>)>,
     pub(super) service: Arc<dyn Relay>,
-    /// Locked while the disk works.
+    /// The receiver of snapshots. It stays locked during disk I/O.
     pub(super) receiver: Mutex<Receiver>,
 }
 
@@ -89,7 +90,7 @@ impl ReplicaTable {
         }
     }
 
-    /// Leaves the reason for the callers of a replica that stops while its host runs.
+    /// Records the reason for the callers of a replica that stops while its host keeps running.
     pub(super) fn on_stopping(&self, group: GroupId, reason: &StopReason) {
         if let Some(replica) = self.running(group)
             && !self.is_shutting_down.load(Ordering::Relaxed)

@@ -1,4 +1,5 @@
-//! Moves the state of a replica to another host, as questions. The rules are in `kontiki_driver::transfer`.
+//! Snapshot transfer (InstallSnapshot) between hosts, in chunks over their RPCs. The rules are in
+//! `kontiki_driver::transfer`.
 
 pub(super) mod receiving;
 pub(super) mod sending;

@@ -1,6 +1,7 @@
-//! Backs up all groups, creates a group from a backup, and salvages a group that has no majority.
+//! Disaster recovery: backs up all groups, restores a group from a backup, and salvages a group
+//! that has lost its quorum.
 //!
-//! A restored group begins on one host, with the backup as its snapshot. Its other replicas begin
+//! A restored group starts on one host, with the backup as its snapshot. Its other replicas start
 //! without a configuration, like new members, so none of them can lead without that state.
 
 use std::path::Path;
@@ -30,8 +31,9 @@ impl<R: App> Host<R> {
     /// Writes one backup of the root and of all other groups, on whichever hosts they are.
     /// [`Builder::found_from_backup`](crate::Builder::found_from_backup) founds a new cluster from the file.
     ///
-    /// The backup has every command that was acknowledged before this call. If it has a command, it also
-    /// has all that had returned before that one was called, in any group.
+    /// The backup has every command that was acknowledged before this call. It is consistent across
+    /// groups: if it has a command, it also has every command that had returned before that one was
+    /// called.
     ///
     /// All commands wait while the leaders of busy groups capture their states, for at most half the call
     /// timeout in each of three attempts. Writing has no timeout. The file is durable when the call
@@ -39,6 +41,7 @@ impl<R: App> Host<R> {
     ///
     /// # Errors
     /// [`HostError::NoBackup`] names a group without a leader, or another cause.
+    #[doc(alias("consistent cut", "dump"))]
     pub async fn backup(&self, path: impl AsRef<Path>) -> Result<Backup, HostError> {
         let saving = backup::save(&self.service.local.cluster, path.as_ref().to_owned());
         self.root.link().platform.scope(Box::pin(saving)).await
@@ -105,7 +108,8 @@ impl<R: App> Host<R> {
                 &local.in_time(group, restore).await?,
             )?;
         }
-        // A leader confirms a read only after it has committed an entry behind the snapshot.
+        // A leader confirms a read only after it has committed an entry after the snapshot. That
+        // proves that a majority has the state.
         let replica = local.in_time(group, local.started(group)).await?;
         let confirmed = async {
             loop {
@@ -142,12 +146,14 @@ impl<R: App> Host<R> {
     /// [Restore](Self::restore) it as a new group, and [remove](Self::remove) the old one.
     ///
     /// **Commands that this replica lacks are missing**, even acknowledged ones, and uncommitted
-    /// commands in its log are included. They are executed on `app`, a first state as for
-    /// [`Group::start`](crate::host::Group::start). The replica is not changed. The call has no timeout.
+    /// commands in its log are included. They are executed on `app`, an initial state as for
+    /// [`Group::start`](crate::host::Group::start). The replica is not changed. The call has no
+    /// timeout.
     ///
     /// # Errors
     /// The errors of [`open`](Self::open), [`HostError::Unsalvageable`], and [`HostError::Backup`] if
     /// the file cannot be written.
+    #[doc(alias("unsafe recovery", "quorum loss"))]
     pub async fn salvage<A: App>(
         &self,
         group: GroupId,

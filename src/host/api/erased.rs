@@ -1,5 +1,5 @@
-//! The work of a [`Host`](super::Host)'s calls. The futures are boxed, so that they are compiled here, and not
-//! in each program for the type of its root.
+//! The type-erased implementations of the calls of [`Host`](super::Host). The futures are boxed, so
+//! that they are compiled once here, and not in each program for the type of its root.
 
 use std::any::{Any, TypeId};
 use std::collections::BTreeSet;
@@ -69,8 +69,8 @@ impl HostService {
             if replica.service.rust_type().0 == requested {
                 return Ok(replica);
             }
-            // The caller may have the right type, and the replica may have failed for the wrong one. It
-            // is shown as down before it has stopped.
+            // The caller may have the right type, and the replica may have failed because it runs
+            // the wrong one. A failing replica is reported as down before it has stopped.
             if replica.link.down().is_some_and(|down| !down.awaits_repair)
                 && !self.local.table.is_remnant(group)
                 && let StopReason::StateMachine(_) = replica.link.stopped().await

@@ -1,4 +1,4 @@
-//! The calls with which a host begins, at each of its starts, and with which it ends.
+//! The lifecycle of a host: idempotent bootstrap of its groups at each start, and decommissioning.
 
 use std::sync::Arc;
 
@@ -19,6 +19,7 @@ impl<R: App> Host<R> {
     ///
     /// # Errors
     /// Returns the errors of `create` that a retry would not cure, such as [`HostError::Conflict`].
+    #[doc(alias("bootstrap", "create_if_not_exists"))]
     pub async fn ensure(
         &self,
         group: GroupId,
@@ -38,6 +39,7 @@ impl<R: App> Host<R> {
     ///
     /// # Errors
     /// See `ensure`; also [`HostError::Lost`]. While the group has no leader, a host without a replica waits.
+    #[doc(alias("global group", "replicate everywhere"))]
     pub async fn ensure_everywhere(&self, group: GroupId, kind: &str) -> Result<(), HostError> {
         self.service.ensure_everywhere(group, kind).await
     }
@@ -49,6 +51,7 @@ impl<R: App> Host<R> {
     /// [`HostError::CannotDrain`], or [`ChangeMembershipError::HostInUse`] without placement, if replicas are
     /// left. The host then stays a member, and the call can be repeated. After a failed drain, it
     /// stays draining, and its groups of `ensure_everywhere` get new replicas, so [open](Self::open) them again.
+    #[doc(alias = "decommission")]
     pub async fn leave(&self) -> Result<(), HostError> {
         if self.root.status().stopped == Some(StopReason::Removed) {
             return Ok(());
@@ -76,7 +79,8 @@ impl HostService {
             let mut awaited = None;
             loop {
                 match self.create(group, hosts.clone(), &kind).await {
-                    // The first creation may have been interrupted, so this one goes on.
+                    // The first creation may have been interrupted, so continue it in the
+                    // background.
                     Err(HostError::TimedOut(_)) if existed => break,
                     Err(HostError::TimedOut(_)) => {
                         tracing::warn!(%group, "waiting for a majority of the root and of the group's hosts");

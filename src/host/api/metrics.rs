@@ -1,5 +1,5 @@
-//! The metrics of a host. They are counted when the page is requested, so idle groups need no
-//! objects for them.
+//! The Prometheus metrics of a host. They are computed on each scrape, so idle groups need no
+//! metric objects.
 
 use std::collections::BTreeMap;
 

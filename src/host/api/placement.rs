@@ -1,4 +1,4 @@
-//! The calls that direct and show placement.
+//! The operator's API for the rebalancer: status, drain, pin and pause.
 
 use kontiki_core::GroupId;
 use kontiki_driver::App;
@@ -11,11 +11,12 @@ use crate::host::error::HostError;
 use crate::host::messages::Freshness;
 use crate::status::GivenId;
 
-/// [`Placement`](crate::Placement). Any host takes these calls. They need a majority of the root, which
-/// remembers their effects, and they fail with [`HostError::NoPlacement`] without the setting.
+/// [`Placement`](crate::Placement). Any host accepts these calls. They need a majority of the root,
+/// which stores their effects, and they fail with [`HostError::NoPlacement`] without the setting.
 impl<R: App> Host<R> {
-    /// Returns the hosts, the moves in flight, and the groups in danger, from a survey of all hosts
+    /// Returns the hosts, the moves in flight, and the groups at risk, from a poll of all hosts
     /// that begins after this call.
+    #[doc(alias = "rebalance")]
     pub async fn placement(&self) -> Result<PlacementStatus, HostError> {
         let mut status = self.service.placement(Freshness::Next).await?;
         let given = |host| self.service.given_id(host);
@@ -39,6 +40,7 @@ impl<R: App> Host<R> {
     ///
     /// # Errors
     /// [`HostError::CannotDrain`] if only replicas are left that cannot move.
+    #[doc(alias("decommission", "evacuate", "cordon"))]
     pub async fn drain(&self, host: u64) -> Result<(), HostError> {
         let host = self.service.present_id(host);
         self.service.direct(Directive::Drain(host)).await?;
@@ -58,11 +60,12 @@ impl<R: App> Host<R> {
     }
 
     /// Lets a host take replicas again.
+    #[doc(alias("uncordon", "recommission"))]
     pub async fn undrain(&self, host: u64) -> Result<(), HostError> {
         self.service.direct(Directive::Undrain(self.service.present_id(host))).await
     }
 
-    /// Lets placement leave a group alone, also when one of its hosts is gone.
+    /// Excludes a group from placement, even when one of its hosts is gone.
     pub async fn pin(&self, group: GroupId) -> Result<(), HostError> {
         self.service.direct(Directive::Pin(group.0)).await
     }
@@ -73,7 +76,9 @@ impl<R: App> Host<R> {
         self.service.direct(Directive::Unpin(group.0)).await
     }
 
-    /// Lets placement begin no further moves, not even repairs. Those that it has decided still end.
+    /// Stops placement from starting further moves, even repairs. Moves that it has already decided
+    /// still complete.
+    #[doc(alias = "stop_balancer")]
     pub async fn pause_placement(&self) -> Result<(), HostError> {
         self.service.direct(Directive::Pause).await
     }

@@ -1,7 +1,8 @@
-//! The part of every host in a backup: it captures the groups that it leads, and holds commands back.
+//! The participant in a backup of all groups: each host captures a snapshot of the groups that it
+//! leads, and pauses new commands (a *hold*).
 //!
-//! The captured states and the hold each last as long as a call is open. So they end with the
-//! connection if the host that takes the backup fails.
+//! The captured states and the hold each last as long as an RPC of the coordinator is pending. If
+//! the coordinator fails, they end with its connection.
 
 use std::collections::BTreeMap;
 use std::future::pending;
@@ -34,7 +35,7 @@ const PIECE_BYTES: Threshold = Threshold { usual: 1 << 20, shrunk: 4 << 10 };
 #[derive(Default)]
 pub(in crate::host) struct Backups {
     attended: Mutex<BTreeMap<u64, Weak<Captures>>>,
-    /// Each hold has a clone.
+    /// Each hold has a clone, so the reference count shows whether one is active.
     holds: Arc<()>,
 }
 
@@ -136,7 +137,8 @@ async fn groups(local: &LocalHost) -> Result<Vec<GroupId>, HostError> {
     Ok(groups)
 }
 
-/// Waits for more bytes than the budgets of pending commands have. Later commands queue behind that.
+/// Pauses new commands. It requests more permits than the budgets of pending commands have, so
+/// later commands queue behind that request.
 async fn hold(local: &LocalHost, backups: &Backups) {
     let _hold = Arc::clone(&backups.holds);
     let Ok(of_groups) = local.call(|it| Arc::clone(&it.facilities.budget)).await else { return };

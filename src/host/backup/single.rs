@@ -1,4 +1,5 @@
-//! Reads the backup of one group, and writes one from the log of a replica.
+//! Helpers to restore one group from its backup, and to salvage one: log replay turns the files of
+//! a single replica into a backup.
 
 use std::error::Error;
 use std::io::Read;
@@ -21,7 +22,7 @@ use crate::status::Status;
 
 pub(in crate::host) type Failure = Box<dyn Error + Send + Sync>;
 
-/// The end of a [`replay`].
+/// The outcome of a [`replay`].
 pub(in crate::host) enum Replayed<A> {
     /// The last entry, and the encoded state after it.
     Complete(LogPosition, Box<dyn Read + Send>),
@@ -30,7 +31,7 @@ pub(in crate::host) enum Replayed<A> {
     Compacted(Runner<A>),
 }
 
-/// Returns the number that tells the groups of different backups apart.
+/// Returns a checksum that distinguishes groups restored from different backups.
 pub(in crate::host) fn checksum(file: &SnapshotFile) -> u32 {
     let LogPosition { term, index } = file.snapshot().last;
     file.check() ^ index.0 as u32 ^ (term.0 as u32).rotate_left(16)
@@ -94,11 +95,11 @@ fn span(
         reader.read(index, index, 0, &mut entries)?;
         Ok(entries.first().map(|entry| entry.position()))
     };
-    // Saved tables serve like a snapshot that is installed already.
+    // A checkpoint of tables counts as a snapshot that is already installed.
     let snapshot = match applied {
         index if index <= file.index => Some(file),
         index if status.base < index && index <= status.durable => position(index)?,
-        // The entry is gone. A backup needs only a term that is not below its term.
+        // The entry was compacted. A backup only needs a term that is not below the entry's term.
         index => Some(LogPosition { term: status.leadership.term, index }),
     };
     let Some(snapshot) = snapshot else { return Ok(None) };

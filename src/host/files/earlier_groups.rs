@@ -1,5 +1,6 @@
-//! The file with the groups of which a restored host may have forgotten a replica. It exists only while
-//! there are any.
+//! Rollback protection: the file that lists the groups of which a host may have forgotten a
+//! replica, because its disk was restored from a copy. The file exists only while there are such
+//! groups.
 //!
 //! ```text
 //!   the id of each group: u64 │ CRC-32C of the ids: u32          Numbers are little-endian.

@@ -1,4 +1,5 @@
-//! Moves a replica or prefers a leader, through any host that has a replica of the group.
+//! Request forwarding for replica moves and leader preferences (*arrangements*): runs them on this
+//! host, or on any other host that has a replica of the group.
 
 use std::sync::Arc;
 
@@ -12,7 +13,8 @@ use crate::host::error::HostError;
 use crate::host::messages::{Arrangement, Question, Reply};
 use crate::host::replicas::LocalHost;
 
-/// Has no timeout. Each arrangement can be repeated, so a failed connection leads to the next host.
+/// Performs an arrangement, without a timeout. Arrangements are idempotent, so after a failed
+/// connection the next host is tried.
 pub(in crate::host) async fn arrange(
     local: &LocalHost,
     group: GroupId,

@@ -1,7 +1,10 @@
-//! Creates and removes groups. A creation has three steps, and each can be repeated:
+//! Bootstraps (*founds*) and removes groups. The *founders* are the hosts of a group's first
+//! voters. A creation has three idempotent steps:
 //!
-//! 1. The founders say whether they have room, so that a refused call does not use up the id.
-//! 2. The root registers the id. Of several calls with different arguments, only the first passes.
+//! 1. The founders report whether they have capacity, so that a refused call does not use up the
+//!    id.
+//! 2. The root registers the id. Of several calls with different arguments, only the first
+//!    succeeds.
 //! 3. The founders store the group.
 
 use std::collections::BTreeSet;
@@ -50,8 +53,8 @@ pub(in crate::host) fn founding(
     Founding::new(kind, hosts).ok_or(HostError::InvalidGroup(group))
 }
 
-/// Returns the members of the root that the application means by these hosts: the founders of the group
-/// if it was created with them, and otherwise their present ids.
+/// Resolves the application's host ids to members of the root: to the founders of the group if it
+/// was created with these hosts, and otherwise to their current ids.
 pub(in crate::host) async fn resolve(
     cluster: &Cluster,
     group: GroupId,
@@ -160,7 +163,7 @@ pub(in crate::host) async fn reserve(
 }
 
 /// Records the removal in the root, and only then deletes this host's replica. A host without a
-/// replica leaves the record of a group alone, unless that is lost.
+/// replica changes the group's record only if the group is lost.
 pub(in crate::host) async fn remove(local: &LocalHost, group: GroupId) -> Result<(), HostError> {
     let ban = || local.change(move |host| host.ban(group));
     while let Some(Registered::Created(founding)) = local.cluster.newest_record(group).await?
@@ -188,7 +191,7 @@ pub(in crate::host) async fn remove(local: &LocalHost, group: GroupId) -> Result
     ban().await
 }
 
-/// Returns the record that is in force after this one was proposed.
+/// Proposes a record to the root, and returns the record that is in effect afterwards.
 async fn register(
     cluster: &Cluster,
     group: GroupId,
@@ -215,7 +218,7 @@ async fn register(
     cluster.registry().register(registration, decided).await.ok_or(HostError::Stopped)?
 }
 
-/// Returns the knowledge of the founders that answer.
+/// Asks the live founders whether they have a replica, and returns the replies.
 async fn find_on_founders(
     local: &LocalHost,
     group: GroupId,
@@ -259,7 +262,7 @@ pub(in crate::host) async fn create_here(
     local.change(move |host| presence(&founding, host.create(group, &founding))).await
 }
 
-/// Returns a host's knowledge after a creation.
+/// Converts the result of a local creation to a reply.
 pub(in crate::host) fn presence(
     founding: &Founding,
     created: Result<(), CreateRefused>,
@@ -274,7 +277,7 @@ pub(in crate::host) fn presence(
     }
 }
 
-/// Fails if a founder's knowledge forbids the creation.
+/// Fails if a founder's reply forbids the creation.
 pub(in crate::host) fn check(
     group: GroupId,
     founding: &Founding,

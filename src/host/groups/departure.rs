@@ -1,13 +1,16 @@
-//! Keeps a host from leaving the root with replicas, because it would stop for good.
+//! Safe decommissioning: refuses to remove a host from the root while it has replicas, because a
+//! removed host stops permanently.
 //!
-//! 1. Before a removal, every host asks the leaving one for its replicas. If it has any, the removal
-//!    is refused. If it has none, it promises to take none while the request may be on its way.
-//! 2. From the request on, the root's members show the host as leaving, and it takes no replica.
-//! 3. A host that does not answer may be alive. It leaves only if a majority of the root's voters has
-//!    no answer either, and [every group keeps a majority that answers](super::majorities).
-//! 4. Otherwise a group may end with it. That takes a forced change, or
-//!    the host's own answer with another disk. A refused connection proves no more than silence,
-//!    because a firewall or a proxy may refuse it.
+//! 1. Before a removal, every host asks the leaving host for its replicas. If it has any, the
+//!    removal is refused. If it has none, it promises to accept none while the removal may be in
+//!    flight.
+//! 2. Once the removal is requested, the root's membership shows the host as leaving, and it
+//!    accepts no replica.
+//! 3. A host that does not reply may be alive. It is removed only if a majority of the root's
+//!    voters gets no reply either, and [every group keeps a reachable majority](super::majorities).
+//! 4. Otherwise the removal may destroy a group. It then needs a forced change, or a reply from the
+//!    host itself with another disk. A refused connection proves no more than silence, because a
+//!    firewall or a proxy may refuse it.
 
 use std::collections::BTreeSet;
 use std::pin::pin;
@@ -31,8 +34,8 @@ use crate::host::error::HostError;
 use crate::host::messages::{Question, Reply};
 use crate::host::replicas::LocalHost;
 
-/// The time that a host has to connect, and to delete the replicas that were moved away, in election
-/// timeouts. Those who ask it have one more for their own answer.
+/// The time that a host has to connect, and to delete the replicas that were moved away, in
+/// election timeouts. The hosts that probe it get one more for their own reply.
 const LEAVING_TIMEOUTS: u32 = 2;
 
 /// The rules for the membership changes of the root.
@@ -64,7 +67,8 @@ impl HostRules for RootRules {
     }
 }
 
-/// Fails unless the host has no replicas, or may leave without an answer. `set` removes it.
+/// Fails unless the host has no replicas, or may be removed without a reply. `set` is the change
+/// that removes it.
 async fn check(
     cluster: &Cluster,
     host: NodeId,
@@ -101,8 +105,8 @@ async fn check(
     }
 }
 
-/// Ends the drain of a host that has left, and is about to return as `next`. Its next generation would
-/// take that drain over, as after the loss of a disk.
+/// Ends the drain of a host that has left, and is about to return as `next`. Its next generation
+/// would otherwise inherit the drain, as after the loss of a disk.
 async fn end_drain(cluster: &Cluster, next: NodeId) -> Result<(), ChangeMembershipError> {
     let root = cluster.hosts();
     let Some(first) = NodeId::new(next.get() % ID_STEP) else { return Ok(()) };
@@ -120,11 +124,12 @@ async fn end_drain(cluster: &Cluster, next: NodeId) -> Result<(), ChangeMembersh
     Ok(())
 }
 
-/// Asks a host for the replicas on `leaving`. Only a host that has connected gets the time for its own
-/// answer, so that dead hosts do not use up a call timeout of three election timeouts.
+/// An indirect probe: asks the host `asked` for the replicas on `leaving`. Only a connected host
+/// gets extra time for its own reply, so that dead hosts do not use up a call timeout of three
+/// election timeouts.
 async fn ask_about(cluster: &Cluster, asked: NodeId, leaving: NodeId) -> Option<(NodeId, Reply)> {
     let limit = cluster.election_timeout * LEAVING_TIMEOUTS;
-    // The other host may have a longer election timeout, so the question names the time.
+    // The other host may have a longer election timeout, so the request carries the time limit.
     let question = || {
         if cluster.registry().format() >= FormatNumber::FIVE {
             Question::ReplicasOnWithin(leaving, limit)
@@ -148,12 +153,13 @@ async fn ask_about(cluster: &Cluster, asked: NodeId, leaving: NodeId) -> Option<
     }
 }
 
-/// Returns whether a host that does not answer may take groups with it.
+/// Returns whether an unreachable host may be removed even if that destroys groups.
 fn is_given_up(cluster: &Cluster, host: NodeId, set: &ChangeSet) -> bool {
     set.force || cluster.transport.upgrade().is_some_and(|peers| peers.has_other_disk(host))
 }
 
-/// Answers with the replicas that `host` keeps. Refuses if it does not answer, at the latest after `limit`.
+/// Handles an indirect probe: replies with the replicas that `host` keeps. Refuses if that host
+/// does not reply, at the latest after `limit`.
 pub(in crate::host) async fn lasting_replicas(
     cluster: &Cluster,
     host: NodeId,
@@ -171,12 +177,12 @@ pub(in crate::host) async fn lasting_replicas(
             cluster.pause().await;
         }
     };
-    // Either outcome leaves the last answer.
+    // Ignore a timeout: `known` has the last reply in either case.
     let _ = timeout(limit.min(cluster.election_timeout * LEAVING_TIMEOUTS), asking).await;
     known
 }
 
-/// Answers with the number of this host's replicas, and the first of their groups.
+/// Replies with the number of this host's replicas, and the first of their groups.
 pub(in crate::host) async fn own_replicas(local: &LocalHost) -> Result<Reply, HostError> {
     let replicas = local.call(|groups| {
         let first = groups.host.replicas().next().map(|(id, _)| id.group);

@@ -1,10 +1,13 @@
-//! Keeps a replica of some groups on this host, with the role that the host has in the root.
+//! A reconciliation loop for groups with a replica on every host: it keeps this host's replica in
+//! the role that the host has in the root.
 //!
-//! The list of these groups is not stored. Every host names them at each start, and then asks their leaders
-//! for its own changes. The host that leads also removes the members of hosts that have left the root.
+//! The list of these groups is not stored. Every host names them at each start, and then asks their
+//! leaders for the changes that concern it. The host that leads also removes the members on hosts
+//! that have left the root.
 //!
-//! Invariant: a host gets its vote in the same change in which a former voter of the root loses its own. Beside
-//! a dead voter, it would raise the majority, and its next failure would stop the group.
+//! Invariant: a host becomes a voter in the same change in which a former voter of the root loses
+//! its vote. If it were added beside a dead voter, the quorum would grow, and its next failure
+//! would stop the group.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
@@ -63,7 +66,8 @@ impl Everywhere {
         lock(&self.groups).contains(&group)
     }
 
-    /// Gives up this host's replicas. It asks for them again when the result is dropped.
+    /// Removes this host's replicas from their groups. The host asks for them again once the
+    /// returned guard is dropped.
     pub(in crate::host) async fn withdraw(&self) -> Result<impl Send + '_, HostError> {
         let turn = self.turn.lock().await;
         let groups = lock(&self.groups).clone();
@@ -86,7 +90,8 @@ impl Everywhere {
         while !self.local.has_stopped() {
             let turn = self.turn.lock().await;
             let plan = |group: &Located| plan(&cluster.hosts(), cluster.this_host, group);
-            // At rest, the own replica shows that nothing is to be done, and no message is sent.
+            // In the steady state, the local replica shows that nothing is to be done, so no RPC is
+            // sent.
             if Located::among(own_report(&self.local, group))
                 .is_none_or(|own| !plan(&own).is_empty())
                 && self.has_room_for(group).await

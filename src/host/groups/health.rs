@@ -1,4 +1,5 @@
-//! Finds out whether an existing group is down, so that its repeated creation does not hide that.
+//! A health check for an existing group, so that a repeated creation does not succeed while the
+//! group is down.
 
 use kontiki_core::{Founding, GroupId, NodeId, ReplicaId};
 use tokio::time::timeout;
@@ -10,7 +11,7 @@ use crate::host::error::HostError;
 use crate::host::messages::{Health, Question, Reply};
 use crate::host::replicas::LocalHost;
 
-/// Fails if a replica of the group is down, and no reachable host has a sound one.
+/// Fails if a replica of the group is down, and no reachable host has a healthy one.
 pub(super) async fn check(
     cluster: &Cluster,
     group: GroupId,
@@ -30,7 +31,7 @@ pub(super) async fn check(
                 }
                 Ok(Ok(Reply::Health(Health::InDoubt)) | Err(_)) | Err(_) => is_undecided = true,
                 Ok(Ok(Reply::Health(Health::Sound))) => return Ok(()),
-                // A host of an earlier release cannot tell, and may have a sound replica.
+                // A host of an earlier release cannot tell, and may have a healthy replica.
                 Ok(Ok(_)) => return Ok(()),
             }
         }

@@ -1,4 +1,4 @@
-//! Finds the members and the leader of a group, from any host.
+//! Group lookup by scatter-gather: finds the members and the leader of a group, from any host.
 
 use futures_util::future::join_all;
 use kontiki_core::{Change, ChangeSet, GroupId, Membership, NodeId};
@@ -22,14 +22,15 @@ pub struct GroupLocation {
     pub learners: Vec<u64>,
 }
 
-/// A group, as its best informed replica knows it.
+/// A group, according to its most up-to-date replica.
 pub(in crate::host) struct Located {
     pub(in crate::host) report: ReplicaReport,
     pub(super) membership: Membership,
 }
 
 impl Located {
-    /// Returns `None` if none of these replicas of one group knows its members.
+    /// Picks the most up-to-date of the reports of one group. Returns `None` if no replica knows
+    /// its members.
     pub(super) fn among(reports: impl IntoIterator<Item = ReplicaReport>) -> Option<Self> {
         let informed = reports.into_iter().filter(|report| report.membership.is_some());
         let report = informed.max_by_key(|report| (report.term, report.is_leader, report.index))?;
@@ -50,7 +51,8 @@ impl Located {
         GroupLocation { leader, voters: hosts(true), learners: hosts(false) }
     }
 
-    /// Lets the leader make changes, unless the members have changed since. The caller looks again later.
+    /// Asks the leader for changes, on the condition that the membership has not changed since.
+    /// Failures are only logged, because the caller checks again later.
     pub(super) async fn change(&self, cluster: &Cluster, changes: Vec<Change>) {
         let ReplicaReport { group, member, index, is_leader, .. } = self.report;
         if is_leader && !changes.is_empty() {

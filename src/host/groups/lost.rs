@@ -1,4 +1,5 @@
-//! Finds the registered groups of which no host has a replica.
+//! Data loss detection: finds the groups that the root has registered, but of which no host has a
+//! replica.
 
 use std::time::Duration;
 
@@ -12,14 +13,14 @@ use crate::host::cluster::Cluster;
 use crate::host::messages::{Question, Refusal, Reply};
 use crate::host::replicas::LocalHost;
 
-/// The maximum number of ids in one question.
+/// The maximum number of ids in one RPC.
 pub(super) const IDS_MAX: Threshold = Threshold { usual: 10_000, shrunk: 2 };
-/// The number of lost groups at which the search ends, and the time after which it does.
+/// The limits of a search: the number of lost groups, and the time.
 const LOST_MAX: usize = 100;
 const PATIENCE: Duration = Duration::from_secs(2);
 
-/// Returns the first lost groups, with their kinds. Only the leader of the root searches, and
-/// only while all hosts answer: a silent one may have any group.
+/// Returns the first lost groups, with their kinds. Only the leader of the root searches, and only
+/// while all hosts reply, because a silent host may have any group.
 pub(in crate::host) async fn lost_groups(cluster: &Cluster) -> Vec<(GroupId, String)> {
     let mut lost = Vec::new();
     if cluster.root().link().fencing_token().is_some() {
@@ -28,7 +29,8 @@ pub(in crate::host) async fn lost_groups(cluster: &Cluster) -> Vec<(GroupId, Str
     lost
 }
 
-/// Returns the first registered group that is not known, and of which none of these hosts shows a replica.
+/// Returns the first registered group for which `is_known` is false, and of which none of these
+/// hosts reports a replica.
 pub(super) async fn first_lacking(
     cluster: &Cluster,
     hosts: &[NodeId],
@@ -53,7 +55,7 @@ pub(super) async fn first_lacking(
     }
 }
 
-/// Returns the next registered groups, as many as fit into a question.
+/// Returns the next registered groups, as many as fit into one RPC.
 async fn created_after(cluster: &Cluster, after: GroupId) -> Vec<GroupId> {
     let next = |it: &Registry| {
         it.created_after(cluster.id, after.0).take(IDS_MAX.get()).map(GroupId).collect()
@@ -67,7 +69,7 @@ async fn find_lost(cluster: &Cluster, lost: &mut Vec<(GroupId, String)>) -> Opti
         let groups = created_after(cluster, after).await;
         after = *groups.last()?;
         for group in lacking_everywhere(cluster, groups).await? {
-            // The group may be new, or have moved between two answers.
+            // The group may be new, or have moved between two replies.
             let record = cluster.registry().look(|it| it.get(cluster.id, group.0)).await;
             if let Some(Registered::Created(founding)) = record
                 && search::is_lost(cluster, group, &founding).await?
@@ -81,7 +83,7 @@ async fn find_lost(cluster: &Cluster, lost: &mut Vec<(GroupId, String)>) -> Opti
     }
 }
 
-/// Returns those of the groups that no host has, or `None` if a host does not answer.
+/// Returns the `groups` that no host has, or `None` if a host does not reply.
 pub(super) async fn lacking_everywhere(
     cluster: &Cluster,
     mut groups: Vec<GroupId>,
@@ -99,7 +101,7 @@ pub(super) async fn lacking_everywhere(
     Some(groups)
 }
 
-/// Returns those of the groups of which this host has no replica.
+/// Replies with the `groups` of which this host has no replica.
 pub(in crate::host) async fn lacking(
     local: &LocalHost,
     mut groups: Vec<GroupId>,

@@ -1,7 +1,8 @@
-//! Decides whether the groups can do without a silent host.
+//! The quorum check before an unreachable (*silent*) host is removed.
 //!
-//! Invariant: every group keeps a majority that answers. A group without one counts even if its reachable
-//! replicas do not name the host, because it may have moved there without them.
+//! Invariant: every group keeps a reachable majority. A group without one blocks the removal even
+//! if its reachable replicas do not list the host, because the group may have moved there without
+//! their knowledge.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,12 +17,12 @@ use super::lost;
 use crate::host::cluster::{Cluster, is_leaving};
 use crate::host::messages::{Question, Reply};
 
-/// The replicas on the hosts that answer.
+/// The replicas on the hosts that have replied.
 #[derive(Default)]
 struct Answers {
     /// The replicas that know their members.
     groups: BTreeMap<GroupId, Vec<ReplicaReport>>,
-    /// The hosts of a release without surveys, whose replicas count as sound.
+    /// The hosts of a release without the `Survey` RPC. Their replicas count as healthy.
     earlier_releases: Vec<NodeId>,
 }
 
@@ -57,7 +58,7 @@ impl Answers {
                         }
                     }
                 }
-                // All hosts know surveys from format 3 on.
+                // All hosts support the `Survey` RPC from format 3 on.
                 Ok(_) if cluster.registry().format() < FormatNumber::THREE => {
                     answers.earlier_releases.push(host)
                 }
@@ -79,7 +80,8 @@ impl Answers {
             return !membership
                 .has_quorum(|voter| answers(voter) && !is_leaving(root, voter.host()));
         }
-        // The removal of a successor gives its voter the place back, for which the group may be waiting.
+        // Removing a successor reinstates the voter that it was to replace, and the group may be
+        // waiting for that.
         let state = root.member(silent).map(|member| member.state);
         state != Some(MemberState::Learner { promote: true }) && !membership.has_quorum(answers)
     }

@@ -1,5 +1,5 @@
-//! Moves a replica to another host. Each call finds the state of the move in the group's members, so
-//! it can be repeated.
+//! Replica migration: moves a replica to another host by a membership change. Each call derives the
+//! progress of the move from the group's membership, so it is idempotent.
 
 use kontiki_core::{Change, ChangeError, ChangeSet, GroupId, MemberState, Membership, NodeId};
 use kontiki_driver::host::placement::{
@@ -35,7 +35,7 @@ pub(super) async fn move_replica(
     }
 }
 
-/// Begins or resumes a move through this host's replica, and waits for its end.
+/// Starts or resumes a move through this host's replica, and waits until it completes.
 async fn move_through_replica(
     local: &LocalHost,
     group: GroupId,
@@ -61,12 +61,12 @@ async fn move_through_replica(
         pin_for_move(&local.cluster, group).await?;
         let set = ChangeSet { changes, expected: Some(index), force: false };
         match link.change_membership(set).await {
-            // This replica may be gone before it hears the outcome.
+            // This replica may be deleted before it learns the outcome.
             Err(ChangeMembershipError::Unknown) if from == local.cluster.this_host.get() => {}
             changed => drop(changed?),
         }
     }
-    // Other groups may take the last room on the host meanwhile.
+    // Other groups may fill the target host meanwhile.
     let refused = async {
         loop {
             sleep(local.cluster.election_timeout).await;
@@ -104,11 +104,11 @@ async fn wait_for_move(
     new: NodeId,
 ) -> Result<(), HostError> {
     let host = local.cluster.this_host.get();
-    // A move that is sent elsewhere still replaces the voter with which it began.
+    // A redirected move still replaces the voter with which it began.
     let is_leaving = from == host
         || on_host(before, host)
             .is_some_and(|it| matches!(it.state, MemberState::Voter { retiring: Some(_) }));
-    // A replica that leads stays until it has handed over.
+    // A replica that leads stays until it has transferred its leadership.
     if from == host || !is_replaced(link, from, new).await {
         match link.stopped().await {
             StopReason::Removed if is_leaving => {}
@@ -124,14 +124,14 @@ async fn wait_for_move(
     Ok(())
 }
 
-/// Returns whether this host has given its replica away, and the host `to` has one.
+/// Returns whether this host's replica was removed, and the host `to` has one.
 async fn has_moved(local: &LocalHost, group: GroupId, to: u64) -> Result<bool, HostError> {
     let was_removed =
         matches!(creating::find(local, group).await?, Presence::Absent { was_removed: true, .. });
     Ok(was_removed && has_replica(&local.cluster, group, local.cluster.known_host(to)?).await)
 }
 
-/// Asks a host until it answers.
+/// Returns whether a host has a replica of the group. Retries until the host replies.
 async fn has_replica(cluster: &Cluster, group: GroupId, host: NodeId) -> bool {
     loop {
         match cluster.ask(host, Question::Find(group)).await {
@@ -141,7 +141,7 @@ async fn has_replica(cluster: &Cluster, group: GroupId, host: NodeId) -> bool {
     }
 }
 
-/// Fails if the host of a new member says that it cannot take it.
+/// Fails if the host of a new member replies that it cannot accept the replica.
 async fn check_room(cluster: &Cluster, group: GroupId, new: NodeId) -> Result<(), HostError> {
     let host = new.host().get();
     let found =

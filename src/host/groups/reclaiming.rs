@@ -1,7 +1,8 @@
-//! Gets the replicas of a host back after it has lost its disk, if there is no placement to do that.
+//! Re-replication after a disk loss: rebuilds the replicas of a host, if there is no placement to
+//! do that.
 //!
-//! The host is a new member of the root, and groups still name its former id. It surveys the other hosts,
-//! and lets the leader of each such group move that member here.
+//! The host is a new member of the root, but its groups still list its former id. It polls the
+//! other hosts for their replicas, and asks the leader of each such group to move that member here.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -22,8 +23,8 @@ use crate::status::ids::ID_STEP;
 
 /// The most requests to leaders in flight.
 const REQUESTS_MAX: Threshold = Threshold { usual: 32, shrunk: 2 };
-/// The longest pause between two surveys, in election timeouts. They never end, because a silent host may
-/// return with a group that nobody else knows.
+/// The longest backoff between two polls, in election timeouts. Polling never ends, because a
+/// silent host may return with a group that no other host knows.
 const PAUSE_TIMEOUTS_MAX: u32 = 64;
 
 /// Runs until the host stops.
@@ -32,7 +33,8 @@ pub(in crate::host) async fn run(local: Arc<LocalHost>) {
     let mut timeouts = 1;
     while cluster.this_host.get() > ID_STEP {
         sleep(cluster.election_timeout * timeouts).await;
-        // Before its promotion, this host is withdrawn with all its replicas if its former disk returns.
+        // Wait for this host's promotion in the root. Until then, it is withdrawn with all its
+        // replicas if its former disk returns.
         let hosts = cluster.hosts();
         if hosts
             .members()

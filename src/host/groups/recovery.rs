@@ -1,9 +1,9 @@
-//! Decides the fate of replicas that may lack entries: damaged and restored ones, and those that
-//! were being removed when their host stopped.
+//! Recovery of replicas that may lack entries: damaged replicas, replicas from a restored disk
+//! (rollback protection), and replicas that were being removed when their host stopped.
 //!
-//! Such a replica may know only outdated members, because its group may have grown or moved since.
-//! Its host therefore asks all other hosts for theirs. If no voter is left that could bring the
-//! replica up to date, it is down, and says so.
+//! Such a replica may know only an outdated membership, because its group may have grown or moved
+//! since. Its host therefore asks all other hosts for their members of the group. If no voter is
+//! left that could bring the replica up to date, the replica is marked as down.
 
 use std::sync::Arc;
 
@@ -20,8 +20,8 @@ use crate::host::table::Running;
 use crate::status::Status;
 use crate::sync::lock;
 
-/// The first and the longest pause between two searches for one replica, in election timeouts. The
-/// members that a replica knows usually help it within the first.
+/// The first and the longest backoff between two searches for one replica, in election timeouts.
+/// The members that a replica knows usually repair it within the first.
 const PAUSE_TIMEOUTS: (u32, u32) = (3, 24);
 
 /// The searches of one host.
@@ -37,7 +37,7 @@ impl Recovery {
     }
 }
 
-/// Looks after a replica that has just started, for as long as it may lack entries.
+/// Monitors a replica that has just started, for as long as it may lack entries.
 pub(in crate::host) fn watch(recovery: &Arc<Recovery>, replica: &Arc<Running>) {
     let status = replica.link.current_status();
     if !status.is_in_doubt() {
@@ -82,7 +82,7 @@ pub(in crate::host) async fn accept_loss(
     }
 }
 
-/// Returns whether [`accept_loss`] lets a replica serve that is down.
+/// Returns whether [`accept_loss`] would return this replica, which is down, to service.
 pub(super) fn can_accept_loss(down: &ReplicaDown, status: &Status) -> bool {
     down.awaits_repair && is_sole_voter(status) && status.repair_target.is_none()
 }
@@ -107,7 +107,7 @@ async fn search_until_recovered(recovery: &Recovery, replica: &Running) {
     }
 }
 
-/// Marks a replica as down if none of the members on other hosts can help it.
+/// Marks a replica as down if none of the members on other hosts can repair it.
 fn judge(replica: &Running, elsewhere: &[NodeId]) {
     let status = replica.link.current_status();
     let is_sole_voter = is_sole_voter(&status);
@@ -130,13 +130,13 @@ fn is_sole_voter(status: &Status) -> bool {
     !group.is_joint() && group.voters().eq([status.id])
 }
 
-/// Returns the group's members on the other hosts, once all of those have answered.
+/// Returns the group's members on the other hosts, once all of those hosts have replied.
 async fn members_elsewhere(cluster: &Cluster, group: GroupId) -> Vec<NodeId> {
     let mut earlier = None;
     let mut logged = None;
     loop {
         match ask_for_members(cluster, group).await {
-            // A replica may move between two answers, so two rounds must agree.
+            // A replica may move between two replies, so two rounds must agree.
             Ok(members) if earlier.as_ref() == Some(&members) => return members,
             Ok(members) => earlier = Some(members),
             Err(reason) => {

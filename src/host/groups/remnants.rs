@@ -1,10 +1,12 @@
-//! Takes the replicas of removed groups out of service, such as those of a host that was down meanwhile.
+//! Fences the orphaned replicas of removed groups, such as those on a host that was down during the
+//! removal.
 //!
-//! The removal of one replica does not end a group, but that of most voters does. The other replicas are then
-//! *remnants*. They serve nothing, and count for no creation, search or backup.
+//! Removing one replica does not end a group, but removing a majority of its voters does. The other
+//! replicas are then *remnants*. They serve no calls, and creations, searches and backups ignore
+//! them.
 //!
-//! A remnant is neither deleted nor stopped: the application may want to salvage it, and the voters that it
-//! knows may be outdated. It serves again if a leader sends it other ones.
+//! A remnant is neither deleted nor stopped: the application may want to salvage it, and its list
+//! of voters may be outdated. It serves again if a leader sends it other voters.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -79,7 +81,8 @@ async fn is_remnant(cluster: &Cluster, replica: &Running, members: &Membership) 
     members.members().is_empty() || are_most(&removed_on)
 }
 
-/// Returns the hosts that have deleted a replica of a group, if all other hosts answer that they have none.
+/// Returns the hosts that have deleted a replica of a group, if all other hosts reply that they
+/// have none.
 async fn former_hosts(cluster: &Cluster, group: GroupId) -> Option<Vec<NodeId>> {
     let mut others: Vec<_> = cluster.hosts().members().iter().map(|member| member.id).collect();
     others.retain(|host| *host != cluster.this_host);

@@ -1,8 +1,10 @@
-//! Tells a restored host what the root knows of the time since the copy of its disk: the groups that
-//! it has founded, those that it has removed, and all that it may have had.
+//! Rollback protection for a host whose disk was restored from a copy. The host learns from the
+//! root what it may have forgotten: the groups that it has founded (bootstrapped), those that it
+//! has removed, and all that it may have had.
 //!
-//! Invariant: a replica that this host may have forgotten begins as a restored one, also after a restart. So the
-//! host stores the groups that it may have had, until it knows their members.
+//! Invariant: a replica that this host may have forgotten starts as a restored replica, even after
+//! a restart. The host therefore stores the groups that it may have had, until it knows their
+//! members.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -18,10 +20,10 @@ use crate::host::cluster::Cluster;
 use crate::host::error::HostError;
 use crate::host::replicas::LocalHost;
 
-/// The longest pause between two surveys, in election timeouts.
+/// The longest backoff between two polls of the other hosts, in election timeouts.
 const PAUSE_TIMEOUTS_MAX: u32 = 64;
 
-/// The past of a host, according to the root.
+/// The history of a host, according to the root.
 #[derive(Default)]
 struct Past {
     registered: BTreeSet<GroupId>,
@@ -29,7 +31,8 @@ struct Past {
     banned: Vec<GroupId>,
 }
 
-/// Does nothing unless the host was restored.
+/// Learns the host's history from the root, and tracks the groups in doubt until none is left. Does
+/// nothing unless the host was restored.
 pub(in crate::host) async fn catch_up(local: Arc<LocalHost>) -> Result<(), HostError> {
     if local.call(|it| it.host.lacks_groups()).await? {
         learn_past(&local).await?;
@@ -62,7 +65,8 @@ async fn learn_past(local: &LocalHost) -> Result<(), HostError> {
     caught_up.await
 }
 
-/// Drops the groups that no host has, and those whose leader names no member that this host lacks.
+/// Returns the groups that are still in doubt. A group is settled if no host has it, or if its
+/// leader lists no member on this host that this host lacks.
 async fn still_in_doubt(
     local: &LocalHost,
     mut groups: BTreeSet<GroupId>,

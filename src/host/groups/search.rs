@@ -1,4 +1,5 @@
-//! Asks the hosts where replicas are. The root knows only where each group was founded.
+//! Scatter-gather search for the replicas of a group. The root records only the hosts on which each
+//! group was founded (bootstrapped), not where its replicas are now.
 
 use std::time::Duration;
 
@@ -13,15 +14,16 @@ use crate::host::messages::{Presence, Question, Reply};
 pub(in crate::host) enum Search {
     /// A host has a replica with this encoded founding.
     Found(Vec<u8>),
-    /// All hosts have given these answers, and none has a replica.
+    /// All hosts have sent these replies, and none has a replica.
     Nowhere(Vec<(NodeId, Presence)>),
-    /// Some hosts have not answered, and the others have no replica.
+    /// Some hosts have not replied, and the others have no replica.
     Undecided,
 }
 
 pub(in crate::host) async fn search(cluster: &Cluster, group: GroupId) -> Search {
     match search_once(cluster, group).await {
-        // A replica may have moved between two answers, or to a host that has just joined.
+        // Search again: a replica may have moved between two replies, or to a host that has just
+        // joined.
         Search::Nowhere(_) => match cluster.root().link().newest_members().await {
             Ok(_) => search_once(cluster, group).await,
             Err(_) => Search::Undecided,
@@ -46,7 +48,7 @@ async fn search_once(cluster: &Cluster, group: GroupId) -> Search {
     }
 }
 
-/// Returns whether another host than its founders has a replica of a group.
+/// Returns whether a host that is not a founder has a replica of the group.
 pub(super) async fn has_spread(cluster: &Cluster, group: GroupId, founding: &Founding) -> bool {
     let mut hosts = cluster.reachable_hosts();
     hosts.retain(|id| !founding.founders().contains(id));
@@ -55,8 +57,8 @@ pub(super) async fn has_spread(cluster: &Cluster, group: GroupId, founding: &Fou
     answers.iter().any(|(_, presence)| matches!(presence, Presence::Replica(_)))
 }
 
-/// Returns whether the founders can no longer store a group: one has given its replica away, or
-/// most have left the root.
+/// Returns whether the founders can no longer bootstrap a group: the replica of one was removed, or
+/// a majority of them has left the root.
 pub(super) fn is_past_founding(
     cluster: &Cluster,
     founding: &Founding,
@@ -70,7 +72,7 @@ pub(super) fn is_past_founding(
 }
 
 /// Returns whether no host has a replica of a registered group, and none will get one. `None` if
-/// that depends on a host that has not answered.
+/// that depends on a host that has not replied.
 pub(in crate::host) async fn is_lost(
     cluster: &Cluster,
     group: GroupId,
@@ -86,7 +88,7 @@ pub(in crate::host) async fn is_lost(
     }
 }
 
-/// Returns the replies that arrive in time.
+/// Sends an RPC to these hosts in parallel, and returns the replies that arrive within `limit`.
 pub(super) async fn ask_all(
     cluster: &Cluster,
     hosts: &[NodeId],

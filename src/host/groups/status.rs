@@ -1,4 +1,4 @@
-//! The state of the replicas of a host, for its application, its metrics and the command line.
+//! Status reports on the replicas of a host, for its application, its metrics and the command line.
 
 use kontiki_core::{GroupId, NodeId};
 use kontiki_driver::host::ReplicaState;
@@ -20,6 +20,7 @@ pub struct GroupStatus {
     /// The kind with which the group was created.
     pub kind: String,
     /// True if the replica is idle, and needs neither timers nor heartbeats.
+    #[doc(alias("quiesced", "hibernated"))]
     pub is_asleep: bool,
     /// The status of the replica. `None` unless it has started.
     pub status: Option<Status>,
@@ -32,7 +33,7 @@ pub struct GroupStatus {
     pub can_accept_loss: bool,
 }
 
-/// The numbers of the replicas of a host.
+/// The counts of a host's replicas, by state.
 #[derive(Default)]
 pub(crate) struct Counts {
     pub(crate) groups: u64,
@@ -86,8 +87,8 @@ pub(in crate::host) async fn groups(local: &LocalHost) -> Result<Vec<GroupStatus
     Ok(replicas.into_iter().map(describe).collect())
 }
 
-/// Says why a replica without members or a leader cannot serve, because it can name no missing host.
-/// Placement must not take that for a failure: the leader may only be restarting.
+/// Sets a failure for a replica that knows neither members nor a leader, because it can name no
+/// missing host. Placement must not see this failure: the leader may only be restarting.
 pub(in crate::host) fn explain_orphan(group: &mut GroupStatus) {
     let is_orphan =
         |it: &Status| it.members.membership.members().is_empty() && it.leadership.leader.is_none();

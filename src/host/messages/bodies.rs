@@ -1,4 +1,5 @@
-//! The values within questions and replies. They travel in bincode, so append variants, and never change one.
+//! The payload types of the RPCs between hosts. They are encoded in bincode, so append variants,
+//! and never change one.
 
 use bytes::Bytes;
 use kontiki_core::{
@@ -9,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use crate::error::ChangeMembershipError;
 use crate::host::error::HostError;
 
-/// The two replicas between which a question travels.
+/// The sending and the receiving replica of an RPC.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub(in crate::host) struct Address {
     pub(in crate::host) group: GroupId,
@@ -18,12 +19,12 @@ pub(in crate::host) struct Address {
     pub(in crate::host) to: NodeId,
 }
 
-/// A host's knowledge of a group.
+/// A host's reply on whether it has a replica of a group.
 #[derive(Debug, Serialize, Deserialize)]
 pub(in crate::host) enum Presence {
     /// The host has a replica with this encoded founding.
     Replica(Vec<u8>),
-    /// The host has no replica, and may lack the room for one.
+    /// The host has no replica, and may lack the capacity for one.
     Absent { was_removed: bool, is_full: bool },
 }
 
@@ -32,7 +33,7 @@ pub(in crate::host) enum Presence {
 pub(in crate::host) enum Health {
     Absent,
     Sound,
-    /// The host is still looking for a member that can help the replica.
+    /// The host is still looking for a member that can repair the replica.
     InDoubt,
     Down(String),
 }
@@ -70,19 +71,19 @@ pub(in crate::host) struct Offer {
     pub(in crate::host) check: u32,
 }
 
-/// The round whose status a caller wants.
+/// The round of placement whose status a caller wants.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub(crate) enum Freshness {
     Last,
     Next,
 }
 
-/// A host's part in a backup of all groups.
+/// A request of the coordinator in a backup of all groups.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub(in crate::host) enum BackupStep {
-    /// Keeps the captured states until the call is cancelled.
+    /// Keeps the captured states until the RPC is cancelled.
     Attend,
-    /// Holds commands back until the call is cancelled, or for half the call timeout.
+    /// Pauses new commands until the RPC is cancelled, or for half the call timeout.
     Hold,
     /// Captures the states that have changed, and returns the marks of all replicas.
     Capture,
@@ -92,7 +93,7 @@ pub(in crate::host) enum BackupStep {
     Read { group: GroupId, last: LogPosition, offset: u64 },
 }
 
-/// The state of a replica, from the least useful.
+/// The state of a replica in a backup. The variants are ordered from the least to the most useful.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(in crate::host) enum Mark {
     Leaderless,

@@ -1,4 +1,5 @@
-//! The entries of a batch on their way to a replica, and their results on the way back.
+//! Request batching: the wire format of a *run* (consecutive commands) that is sent to a replica,
+//! and the size limit of its reply.
 
 use std::time::Duration;
 
@@ -12,7 +13,7 @@ use crate::app::relay::Attempt;
 /// The size of the responses in one reply, apart from its first one.
 const REPLY_BYTES_MAX: Threshold = Threshold { usual: 4 << 20, shrunk: 2 << 10 };
 
-/// Entries in one buffer. It travels in bincode, so never change it.
+/// The entries of a run in one buffer. It is encoded in bincode, so never change it.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(in crate::host) struct PackedRun {
     /// The time for which the entries may still wait for a group commit.
@@ -53,7 +54,7 @@ impl PackedRun {
     }
 }
 
-/// Returns the first results, as many as one reply takes.
+/// Returns as many leading results as fit into one reply.
 pub(in crate::host) fn fitting(mut attempts: Vec<Attempt>) -> Vec<Attempt> {
     let mut bytes = 0;
     let fits = attempts.iter().skip(1).take_while(|attempt| {

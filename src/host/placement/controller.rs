@@ -1,11 +1,13 @@
-//! Runs placement on the leader of the root, in rounds:
+//! The reconciliation loop of the rebalancer. It runs on the leader of the root, in rounds:
 //!
-//! 1. All reachable hosts answer a survey.
+//! 1. All reachable hosts report their replicas (the `Survey` RPC).
 //! 2. A linearizable read shows that this host has led throughout, and yields the directives.
-//! 3. The planner returns the steps, and the leader of each group takes its own.
+//! 3. The planner returns the *steps*, which are membership changes. The leader of each group
+//!    proposes its own.
 //!
-//! A step names the configuration that the planner has seen, so a late one changes nothing. Each group
-//! finishes its move by itself, and the next leader of the root finds it in the next survey.
+//! A step is a compare-and-swap on the configuration that the planner has seen, so a late step
+//! changes nothing. Each group completes its move by itself, and a new leader of the root finds the
+//! move in its first round.
 
 use std::collections::BTreeMap;
 use std::mem;
@@ -88,8 +90,8 @@ impl Controller {
     }
 }
 
-/// A host that has lost its disk first takes over the drain of its former id. No replica moves to it
-/// before it has a zone.
+/// Registers the zone of this host in the root. A host that has lost its disk first inherits the
+/// drain of its former id. That is in time, because no replica moves to a host without a zone.
 async fn register(cluster: &Cluster, zone: &str) -> Result<(), HostError> {
     cluster.wait_for_upgrade().await?;
     let host = cluster.this_host.get();
@@ -123,7 +125,7 @@ pub(in crate::host) async fn answer(
     status.map(encode).map_or(Reply::Busy, |it| Reply::Placement(Some(it.into())))
 }
 
-/// The rounds of one leadership.
+/// The state of the loop during one term as the root's leader.
 struct Rounds<'a> {
     cluster: &'a Cluster,
     controller: &'a Controller,
@@ -153,7 +155,7 @@ impl<'a> Rounds<'a> {
             let least = self.period / BUSY_FACTOR;
             pause = if has_stepped { least } else { (pause * 3 / 2).clamp(least, self.period) };
             sleep(least).await;
-            // Either outcome ends the pause.
+            // Start the next round after the pause, or as soon as a caller waits for it.
             let _ = timeout(pause - least, self.controller.is_wanted.notified()).await;
         }
     }
@@ -225,7 +227,8 @@ impl<'a> Rounds<'a> {
         planning.await.ok()
     }
 
-    /// Returns whether the step was taken in time. The next round plans a failed one again.
+    /// Sends a step to the leader of its group, and returns whether it succeeded in time. The next
+    /// round plans a failed step again.
     async fn take(&self, view: &View, step: Step) -> bool {
         let begun = view.move_in(&step);
         let Step { group, changes } = step;
@@ -246,7 +249,8 @@ impl<'a> Rounds<'a> {
         true
     }
 
-    /// A missing group may also be new, be on a silent host, or have only replicas that cannot start.
+    /// Returns the missing groups that a search has confirmed as lost. A missing group may also be
+    /// new, be on a silent host, or have only replicas that cannot start.
     async fn find_lost(&mut self, view: &View) -> Vec<GroupId> {
         let now = Instant::now();
         let later = Some(now + self.cluster.election_timeout * SEARCH_TIMEOUTS);
@@ -276,7 +280,8 @@ impl Drop for Rounds<'_> {
     }
 }
 
-/// Hosts that do not answer are gone, so they leave nothing undecided.
+/// Returns whether a group is lost. Hosts that do not reply are gone by now, so an undecided search
+/// counts as a loss.
 async fn is_lost(cluster: &Cluster, group: GroupId) -> bool {
     match cluster.registry().look(|it| it.get(cluster.id, group.0)).await {
         Some(Registered::Created(it)) => search::is_lost(cluster, group, &it).await != Some(false),

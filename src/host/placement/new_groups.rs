@@ -1,4 +1,4 @@
-//! Creates a group whose hosts the application has left open.
+//! Initial placement: chooses the hosts of a group that is created without a list of hosts.
 
 use kontiki_core::{Founding, GroupId, NodeId};
 use kontiki_driver::host::planner::{Candidate, first_hosts};
@@ -11,11 +11,12 @@ use crate::host::groups::creating::{self, ChosenBy, founding};
 use crate::host::groups::search::{self, Search};
 use crate::host::replicas::LocalHost;
 
-/// The time after its start in which a host waits for all others, in election timeouts. Otherwise the
-/// first groups would crowd on the quickest hosts.
+/// The time after its start in which a host waits for all others, in election timeouts. Otherwise
+/// the first groups would all be placed on the hosts that start first.
 const STARTING_TIMEOUTS: u32 = 3;
 
-/// The first call that registers the id decides the hosts, and all others adopt them.
+/// Creates the group. The first call that registers the id decides the hosts, and all other calls
+/// adopt them.
 pub(in crate::host) async fn create(
     local: &LocalHost,
     settings: &Placement,

@@ -1,4 +1,4 @@
-//! The settings of placement.
+//! The settings of placement, the rebalancer.
 
 use std::time::Duration;
 
@@ -18,6 +18,7 @@ const MOVES_MAX: usize = 1000;
 /// ```
 ///
 /// Give all hosts the same settings, except for the zone. Those of the root's leader decide the moves.
+#[doc(alias("rebalance", "balancer", "scheduler", "replication factor"))]
 #[derive(Clone, Debug)]
 #[must_use]
 pub struct Placement {
@@ -37,6 +38,7 @@ impl Placement {
     /// Names the hosts that may fail together with this one, such as a rack, in at most 64 bytes. The
     /// replicas of each group and the votes in the root spread over the zones, and a group that one zone
     /// can stop is [at risk](crate::host::PlacementStatus::at_risk). By default there are no zones.
+    #[doc(alias("rack", "failure domain", "locality"))]
     pub fn zone(mut self, zone: impl Into<String>) -> Self {
         self.zone = zone.into();
         self
@@ -45,6 +47,7 @@ impl Placement {
     /// Sets how long a host may be silent before its replicas are rebuilt elsewhere, and how long a
     /// replica may be down on a running host. Make it longer than a restart. The time begins again when
     /// the root gets another leader. 5 minutes by default, and at least an election timeout.
+    #[doc(alias("down_time", "dead timeout"))]
     pub fn gone_after(mut self, silence: Duration) -> Self {
         self.gone_after = silence;
         self

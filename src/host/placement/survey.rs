@@ -1,4 +1,5 @@
-//! The part of every host in placement: it reports its replicas, and takes steps in those that lead.
+//! The agent of the rebalancer on every host: it reports the host's replicas, and proposes the
+//! planned membership changes in the groups that the host leads.
 
 use kontiki_core::{ChangeSet, GroupId};
 use kontiki_driver::host::planner::Survey;
@@ -9,7 +10,7 @@ use crate::host::groups::status::{GroupStatus, groups, report};
 use crate::host::messages::{Refusal, Reply};
 use crate::host::replicas::LocalHost;
 
-/// Wakes no group.
+/// Reports the replicas and the capacity of this host. Wakes no group.
 pub(in crate::host) async fn survey(
     local: &LocalHost,
     backups: &Backups,

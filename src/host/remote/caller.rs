@@ -1,4 +1,4 @@
-//! A process that calls a cluster without being a member of it.
+//! The client library: [`Caller`] calls a cluster from a process that is not a member of it.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -40,6 +40,7 @@ const TIMEOUT_MAX: Duration = Duration::from_secs(3600);
 ///
 /// The caller learns the other members, keeps a connection to each, and follows their changes. It stays
 /// with the cluster that has answered first, so connect again after a restore.
+#[doc(alias("client", "SDK"))]
 #[derive(Clone)]
 pub struct Caller {
     outside: Arc<Outside>,
@@ -150,8 +151,8 @@ impl CallerBuilder {
         self
     }
 
-    /// Names the [election timeout](crate::Builder::election_timeout) of the nodes. The caller gives up
-    /// a connection that is silent for this long. 1 s by default.
+    /// Sets the [election timeout](crate::Builder::election_timeout) that the nodes use. The caller
+    /// closes a connection that is silent for this long. 1 s by default.
     pub fn election_timeout(mut self, timeout: Duration) -> Self {
         self.election_timeout = timeout.min(TIMEOUT_MAX);
         self

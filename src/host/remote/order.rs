@@ -1,8 +1,8 @@
-//! The order in which a caller tries the hosts of a group.
+//! Leader caching and hedged requests: the order in which a caller tries the hosts of a group.
 //!
-//! Each answer names the leader, which saves later calls a hop. But a leader whose state machine is
-//! slow answers after its followers. So a caller stays away from a host that was *late*, and afterwards
-//! waits only briefly for it, until it answers in time again.
+//! Each reply names the leader, which saves later calls a hop. But a leader with a slow state
+//! machine replies later than its followers. A caller therefore avoids a host that was *late* for a
+//! while. Afterwards it waits only briefly for that host, until the host replies in time again.
 
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ use tokio::time::Instant;
 
 /// The time after which a call also tries other hosts, in election timeouts.
 const PATIENCE_TIMEOUTS: u32 = 2;
-/// The part of an election timeout for which a call waits for a host that was late.
+/// A call waits for a host that was late for an election timeout divided by this number.
 const RETRIAL_DIVISOR: u32 = 10;
 /// The time for which a late host is not preferred as the leader, in election timeouts.
 const AVOIDANCE_TIMEOUTS: u32 = 10;
@@ -20,7 +20,8 @@ pub(super) struct HostOrder {
     election_timeout: Duration,
     /// The hosts to try first, the most promising one at the front.
     first: Vec<NodeId>,
-    /// The hosts that have not answered since they were late, each with the end of its avoidance.
+    /// The hosts that have not replied since they were late, each with the time until which it is
+    /// avoided.
     late: Vec<(NodeId, Instant)>,
 }
 
@@ -38,13 +39,14 @@ impl HostOrder {
         self.election_timeout * PATIENCE_TIMEOUTS
     }
 
-    /// Returns that time for the first host of a call.
+    /// Returns the hedge delay for the first host of a call, which is shorter if that host was
+    /// late.
     pub(super) fn first_patience(&self) -> Duration {
         let is_retrial = self.late.iter().any(|(host, _)| Some(host) == self.first.first());
         if is_retrial { self.election_timeout / RETRIAL_DIVISOR } else { self.patience() }
     }
 
-    /// Handles the answer of a host, which has named the host of its leader.
+    /// Handles the reply of a host, which has named the host of its leader.
     pub(super) fn on_answered(&mut self, host: NodeId, leader: Option<NodeId>) {
         self.late.retain(|(late, _)| *late != host);
         self.prefer(host);
@@ -56,14 +58,14 @@ impl HostOrder {
         }
     }
 
-    /// Handles a host that has not answered in time. `all` are the candidates, in their order.
+    /// Handles a host that has not replied in time. `all` are the candidates, in their order.
     pub(super) fn on_late(&mut self, host: NodeId, all: Vec<NodeId>) {
         self.late.retain(|(late, _)| *late != host && all.contains(late));
         self.late.push((host, Instant::now() + self.election_timeout * AVOIDANCE_TIMEOUTS));
         self.on_failed(host, all);
     }
 
-    /// Lets all other candidates come before this host.
+    /// Moves this host behind all other candidates.
     pub(super) fn on_failed(&mut self, host: NodeId, mut all: Vec<NodeId>) {
         all.retain(|other| *other != host);
         all.push(host);

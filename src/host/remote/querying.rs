@@ -1,4 +1,5 @@
-//! Takes a query from one replica to the next, until one answers it.
+//! Remote reads with failover: tries a query on one replica after another, with a timeout that
+//! doubles in each round, until one answers.
 
 use std::time::Duration;
 
@@ -67,6 +68,7 @@ impl<A: App> Remote<A> {
     ///
     /// # Errors
     /// See [`QueryError`].
+    #[doc(alias("read", "linearizable read"))]
     pub async fn query<Q, R>(&self, query: Query<A, Q, R>, argument: Q) -> Result<R, QueryError>
     where
         Q: Serialize + DeserializeOwned,
@@ -80,6 +82,7 @@ impl<A: App> Remote<A> {
     ///
     /// # Errors
     /// See [`QueryError`].
+    #[doc(alias("stale read", "follower read"))]
     pub async fn query_with<Q, R>(
         &self,
         consistency: Consistency,
@@ -129,7 +132,8 @@ impl RemoteCaller {
         }
     }
 
-    /// Returns `None` if a replica has waited in vain.
+    /// Tries the replicas until the call timeout. Returns `None` if the long poll of a waiting
+    /// query has ended without an answer.
     async fn query(
         &self,
         mut call: QueryCall,
@@ -189,7 +193,7 @@ impl RemoteCaller {
         })
     }
 
-    /// Returns `None` if the host has no replica.
+    /// Sends the query to one host. Returns `None` if the host has no replica.
     async fn query_at(
         &self,
         host: NodeId,
@@ -211,7 +215,8 @@ impl RemoteCaller {
             Ok(Ok(Reply::Invalid(reason))) => Queried::Refused(reason),
             Ok(Ok(Reply::Busy)) => Queried::Failed("the caller exceeds its limits".to_owned()),
             Ok(Ok(_)) => return None,
-            // The read has succeeded within its patience, and the connection broke during the wait.
+            // The read has succeeded within its timeout, and the connection broke during the long
+            // poll.
             Ok(Err(_)) if !wait.is_zero() && began.elapsed() > call.patience => Queried::Waiting,
             Ok(Err(error)) => Queried::Failed(error.to_string()),
             Err(_) => Queried::Failed("there is no answer".to_owned()),

@@ -1,5 +1,8 @@
-//! The engine's turn for all groups besides the root. The rules are in `kontiki_driver::host`; this
-//! module connects them to the log, the transport and the threads.
+//! The multi-Raft event loop, for all groups besides the root.
+//!
+//! Each iteration, a *turn*, takes the inputs, steps the replicas that are ready, and ends with one
+//! batch of messages and one log write for all of them (group commit). The rules are in
+//! `kontiki_driver::host`; this module connects them to the log, the transport and the threads.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::convert::Infallible;
@@ -35,13 +38,14 @@ use crate::sync::watch;
 
 /// The maximum number of batches that are taken from each channel in one turn.
 const DRAIN_MAX: Threshold = Threshold { usual: 64, shrunk: 1 };
-/// The bounds of the number of threads for the state machines, which is that of the cores.
+/// The bounds on the number of threads for the state machines. Within them, there is one for each
+/// core.
 const THREADS: (usize, usize) = (2, 16);
-/// The maximum number of starts in the queue of those threads. The replicas that have started share
-/// that queue, and would otherwise apply nothing until the last one has.
+/// The maximum number of replica starts in the queue of those threads. Running replicas share that
+/// queue, and would otherwise apply nothing until the last replica has started.
 const STARTS_MAX: Threshold = Threshold { usual: 64, shrunk: 1 };
 
-/// The maximum number of calls that wait for the engine. Further callers wait.
+/// The maximum number of calls in the engine's queue. Further callers wait (backpressure).
 pub(in crate::host) const CALLS_MAX: usize = 1024;
 
 /// A function that the engine calls in its next turn.
@@ -50,7 +54,7 @@ pub(in crate::host) type Call = Box<dyn FnOnce(&mut HostGroups) + Send>;
 /// A function that the engine calls with each replica that has started.
 type OnStarted = Box<dyn Fn(&Arc<table::Running>) + Send>;
 
-/// All that the groups of a host need, besides the facilities of the root.
+/// The inputs that the groups of a host need, besides the facilities of the root.
 pub(crate) struct Setup {
     pub(in crate::host) cluster: Arc<Cluster>,
     pub(in crate::host) table: Arc<ReplicaTable>,
@@ -78,7 +82,8 @@ pub(crate) struct HostGroups {
     /// other hosts, and neither starts nor creates a replica; see [`admission`].
     pub(in crate::host) is_open: bool,
     hosts: Arc<Membership>,
-    /// The end of a promise to take no replica, which a host gives before it leaves the root.
+    /// The time until which this host has promised to accept no replica, because it is about to
+    /// leave the root.
     empty_until: Instant,
     control: mpsc::Receiver<Vec<HostMessage>>,
     bulk: mpsc::Receiver<Vec<HostMessage>>,
@@ -115,7 +120,7 @@ struct Changing {
     next: Option<Box<SavedReplica>>,
     /// A removed replica, whose files are deleted before that.
     removed: Option<ReplicaId>,
-    /// Dropped when the change has ended.
+    /// The waiters, which are woken by dropping these senders when the start or stop has ended.
     callers: Vec<oneshot::Sender<Infallible>>,
 }
 
@@ -209,7 +214,7 @@ impl HostGroups {
         Some(receiver)
     }
 
-    /// Takes no replica for as long as a request to remove this host may be on its way.
+    /// Refuses new replicas for as long as a request to remove this host may be in flight.
     pub(in crate::host) fn stay_empty(&mut self) {
         self.empty_until = self.facilities.clock.now() + self.facilities.config.call_timeout;
         self.host.set_leaving(true);
@@ -223,7 +228,7 @@ impl HostGroups {
             .collect()
     }
 
-    /// Follows the root's members, which are the hosts.
+    /// Updates the list of hosts from the root's membership.
     fn follow(&mut self, now: Instant, root: &Raft) {
         if !self.is_open && admission::is_admitted(root, self.facilities.config.raft.incarnation) {
             self.is_open = true;
@@ -387,7 +392,7 @@ impl HostGroups {
         self.stop_replica(id.group, reason);
     }
 
-    /// Ends a turn with one send and one write.
+    /// Ends a turn with one send and one log write for all groups (group commit).
     fn flush(&mut self, now: Instant, writes: &Writes) {
         let mut sends = self.host.take_sends(now);
         if !sends.is_empty()
@@ -484,7 +489,8 @@ impl Groups for HostGroups {
         }
         self.flush(self.facilities.clock.now(), writes);
         self.table.clear();
-        // Replicas that are starting hold the pool, whose threads end without it.
+        // Replicas that are starting keep the thread pool alive, and its threads exit only once it
+        // is dropped.
         self.events.close();
         let (mut stopping, threads) =
             (std::mem::take(&mut self.stopping), std::mem::take(&mut self.threads));

@@ -1,4 +1,5 @@
-//! Starts the `App` or the state machine of a replica, with the function that the application has given.
+//! The state machine factory: calls the application's function to start the `App` or the state
+//! machine of a replica.
 
 use std::any::Any;
 use std::fmt;
@@ -40,6 +41,7 @@ pub(crate) type Factory = dyn Fn(Group) -> Result<Started, StartError> + Send + 
 /// A replica that is about to start: after its creation, after a move to this host, or after a
 /// restart of the host. [`Host::restore`](crate::Host::restore) also passes one to check its backup
 /// with the group's `App`; that one never runs.
+#[doc(alias("shard", "partition"))]
 pub struct Group(Purpose, Options);
 
 /// The settings of one replica.
@@ -70,7 +72,7 @@ pub(in crate::host) struct Trial {
     pub(in crate::host) state: Box<dyn Read + Send + Sync>,
 }
 
-/// The parts of a replica besides its `App`.
+/// The inputs of a replica's start, besides its `App`.
 pub(super) struct Launch {
     pub(super) saved: SavedReplica,
     pub(super) config: kontiki_core::Config,
@@ -123,8 +125,8 @@ impl Group {
         self
     }
 
-    /// Runs `app` in this replica. As with [`Builder::start`](crate::Builder::start), it is the state
-    /// of a new group, and an existing group ignores it.
+    /// Runs `app` in this replica. As with [`Builder::start`](crate::Builder::start), it is the
+    /// initial state of a new group, and an existing group ignores it.
     ///
     /// # Errors
     /// The state cannot be encoded, or the replica's snapshot is missing or damaged.
@@ -263,7 +265,8 @@ impl Launch {
         applied < self.saved.saved.log.base().index && lacks_snapshot(&self.files.log, &self.saved)
     }
 
-    /// Creates the replica. Returns its handle, and the function that adds the service around that.
+    /// Creates the replica. Returns its handle, and a function that completes the launch with the
+    /// service built on that handle.
     fn create(
         self,
         machine: AnyMachine<Answer>,

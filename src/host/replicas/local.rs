@@ -1,4 +1,5 @@
-//! The way from any task to the replicas of this host, and to the engine that runs them.
+//! The handle through which any task reaches the replicas of this host, and sends closures to their
+//! event loop.
 
 use std::sync::Arc;
 
@@ -24,7 +25,8 @@ pub(crate) struct LocalHost {
 }
 
 impl LocalHost {
-    /// Returns whether the engine has ended, also without a reason, because its runtime is gone.
+    /// Returns whether the engine has ended. That includes the shutdown of its runtime, which
+    /// leaves no stop reason.
     pub(in crate::host) fn has_stopped(&self) -> bool {
         self.calls.is_closed()
     }
@@ -37,7 +39,7 @@ impl LocalHost {
         }
     }
 
-    /// Ends a call for a group at the call timeout.
+    /// Runs a call for a group with the call timeout.
     pub(in crate::host) async fn in_time<T>(
         &self,
         group: GroupId,
@@ -98,7 +100,7 @@ impl LocalHost {
                 return replica.map_err(|StartFailure(reason)| HostError::Failed { group, reason });
             }
             let start = self.call(move |groups| groups.start_of(group)).await?;
-            // The sender is dropped when the start has ended, in whichever way.
+            // The sender is dropped when the start has ended, whether or not it has succeeded.
             drop(
                 start
                     .ok_or(HostError::NoReplica { group, host: self.cluster.this_host.get() })?

@@ -1,4 +1,5 @@
-//! Runs a state machine of the application in a group of a host.
+//! Runs a custom replicated state machine in a group of a host, with client sessions and version
+//! gating for rolling upgrades.
 
 use std::any::{Any, TypeId, type_name};
 use std::fmt;
@@ -33,13 +34,15 @@ use crate::peers::wire::ReplicaQuestion;
 /// The groups of a host share a few threads, so a machine that waits delays others. They also share
 /// one log, which a [durable](StateMachine::durable) machine frees only up to the index that it
 /// reports after `apply`.
+#[doc(alias("FSM", "IStateMachine"))]
 pub trait HostedMachine: StateMachine<Response = Answer> {
     /// The version of this release, from 1 on. A new group has version 1, until it
     /// [activates](MachineNode::activate_version) another one. `apply` finds the active version in
     /// [`Context::version`](crate::Context::version), and must fail if that is above its own.
     const VERSION: u32 = 1;
 
-    /// The way in which callers read the state while the machine runs, such as a pool of connections.
+    /// The handle through which callers read the state while the machine runs, such as a connection
+    /// pool.
     type Reader: Send + Sync + 'static;
 
     /// Returns the reader. The host asks once, at the start.
@@ -58,7 +61,7 @@ pub trait HostedMachine: StateMachine<Response = Answer> {
 /// a [`Handle`], for the status, the members and backups.
 pub struct MachineNode<M: HostedMachine>(Arc<MachineService>, PhantomData<fn() -> M>);
 
-/// The type of a [`HostedMachine`].
+/// The type-erased description of a [`HostedMachine`].
 pub(super) struct MachineType {
     id: AppId,
     rust_type: (TypeId, &'static str),
@@ -74,7 +77,7 @@ pub(in crate::host) struct MachineService {
     reader: Box<dyn Any + Send + Sync>,
     /// A version that is known to be active.
     active: AtomicU32,
-    /// Tells the other replicas the version of this release.
+    /// The RPC handler that tells the other replicas the version of this release.
     _answer: Arc<AnswerFn>,
 }
 
@@ -99,6 +102,7 @@ impl<M: HostedMachine> MachineNode<M> {
     ///
     /// # Errors
     /// [`ExecuteError`] says whether the command was executed.
+    #[doc(alias = "propose")]
     pub async fn execute(&self, command: impl Into<Bytes>) -> Result<Bytes, ExecuteError> {
         self.0.execute(command.into()).await
     }
@@ -116,6 +120,7 @@ impl<M: HostedMachine> MachineNode<M> {
     ///
     /// # Errors
     /// The call is refused while a member runs an earlier version, or does not answer.
+    #[doc(alias("rolling upgrade", "finalize"))]
     pub async fn activate_version(&self, version: u32) -> Result<(), ActivateError> {
         self.0.activate_version(version).await
     }

@@ -1,4 +1,5 @@
-//! The transport of one replica: the host's connections, addressed by member ids.
+//! The transport of one replica, multiplexed over the host's connections and addressed by member
+//! ids.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -21,7 +22,7 @@ pub(super) struct GroupPeers {
     group: GroupId,
     member: NodeId,
     fingerprint: u64,
-    /// The last transfer to each host, which ends when its sender is dropped.
+    /// The last snapshot transfer to each host. Dropping its sender cancels it.
     transfers: Mutex<BTreeMap<NodeId, oneshot::Sender<Infallible>>>,
 }
 

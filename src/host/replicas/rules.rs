@@ -1,4 +1,5 @@
-//! The rules that a host adds to the membership changes of its replicas.
+//! Validates the membership changes of a host's groups: each member is on a known host, and no host
+//! has two.
 
 use std::sync::{Arc, Weak};
 
@@ -53,8 +54,8 @@ impl HostRules for GroupRules {
     }
 }
 
-/// Refuses to add a member on an unknown host, or a second one on any host. The result is refused in
-/// turn if the members change before it is executed.
+/// Refuses to add a member on an unknown host, or a second member on any host. The returned change
+/// is conditional: it fails if the membership changes before it is executed.
 async fn check_placement(
     root: &Session,
     link: &Link<Answer>,

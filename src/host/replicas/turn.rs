@@ -1,4 +1,4 @@
-//! The turn of one replica on a host.
+//! One replica's step (*turn*) in the multi-Raft event loop.
 
 use kontiki_core::{GroupId, Instant, ReplicaId};
 use kontiki_driver::host::{Host, ReplicaState};
@@ -48,7 +48,8 @@ impl Replica<Answer> {
     }
 }
 
-/// Returns the span that names a group in log messages. Its level keeps it when only errors are shown.
+/// Returns the span that names a group in log messages. It has the error level, so that no log
+/// filter drops it while errors are shown.
 pub(super) fn span(group: GroupId) -> tracing::Span {
     tracing::error_span!("group", id = group.0)
 }

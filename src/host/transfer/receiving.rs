@@ -1,5 +1,5 @@
-//! Passes the offers and chunks of other hosts to the [`Receiver`] of each replica, as far as this
-//! host has [slots](transfers) for them.
+//! The receiving side of InstallSnapshot: passes the offers and chunks of other hosts to the
+//! [`Receiver`] of each replica. The host's [slots](transfers) limit the concurrent transfers.
 
 use std::sync::{Arc, Mutex, Weak};
 
@@ -132,7 +132,8 @@ impl Incoming {
     }
 }
 
-/// Deletes the bytes of a stream once its sender has given up.
+/// Deletes the partial data of a stream once it has stalled for so long that its sender has given
+/// up.
 async fn expire(replica: Weak<Running>, offer: Arc<SnapshotOffer>) -> Option<()> {
     let mut seen = None;
     loop {

@@ -1,4 +1,5 @@
-//! Connects the [`Sender`] of a group's snapshot to the questions and the rate limit of its host.
+//! The sending side of InstallSnapshot: connects the [`Sender`] of a group's snapshot to the RPCs
+//! and the rate limit of its host.
 
 use std::error::Error;
 use std::sync::Arc;
@@ -79,7 +80,7 @@ struct Outgoing<'a> {
     address: Address,
     sender: Sender,
     began: Instant,
-    /// The number of chunks that the peer takes at a time.
+    /// The number of chunks that may be in flight to the peer.
     chunks_max: usize,
     /// True once the last chunk was read.
     is_read: bool,
