@@ -1,6 +1,8 @@
-//! The member's side of the requests for a place in the group.
+//! Automatic membership changes: a member's handler for the join and rejoin requests of other
+//! nodes, and the failure detector on which it relies.
 //!
-//! [`admit`] decides. This module gathers its inputs, calls the node back, and proposes the changes.
+//! The pure function [`admit`] decides. This module gathers its inputs, calls the node back to
+//! verify its address, and proposes the changes.
 
 pub(crate) mod asking;
 mod wire;
@@ -24,11 +26,11 @@ use crate::peers::AskError;
 use crate::status::Members;
 use crate::sync::lock;
 
-/// The time between two looks at the connections to the other members.
+/// The interval at which the connections to the other members are polled.
 const WATCH_PAUSE: Duration = Duration::from_millis(250);
 
-/// Answers the requests of other nodes. Returns the duties that go with that, to run until the node stops.
-/// `address` is that of this node.
+/// Registers the handler for join requests. Returns its background tasks, which must run until the
+/// node stops. `address` is the address of this node.
 pub(crate) fn serve<R: Send + 'static>(
     transport: &Arc<GrpcTransport>,
     link: Link<R>,
@@ -74,7 +76,8 @@ impl<R: Send + 'static> Admissions<R> {
         self.grant(&wire::read_request(node, request)?, node, session, credentials).await
     }
 
-    /// Grants the request of the process that answers as `node`. Earlier releases have no session.
+    /// Grants the request of the process that identifies itself as `node`. Earlier releases send no
+    /// session.
     async fn grant(
         &self,
         request: &Request,
@@ -125,7 +128,8 @@ impl<R: Send + 'static> Admissions<R> {
                 return Err(Refusal::NotCalledBack(address.clone()));
             }
         }
-        // A plain addition rests on nothing that the leader does not check again, so many can wait in line.
+        // The leader checks all preconditions of a plain addition again. It therefore needs no
+        // expected index, and many additions can queue.
         let is_plain = call_back.is_none() && policy.replaces_after.is_none();
         let set = ChangeSet { changes, expected: (!is_plain).then_some(index), force: false };
         let removed = set.changes.iter().find_map(|change| match change {
@@ -133,7 +137,8 @@ impl<R: Send + 'static> Admissions<R> {
             _ => None,
         });
         let changed = if is_at_old_address && request.claim == Claim::LostDisk {
-            // A host that answers with an empty disk has no replicas, so its rules have nothing to protect.
+            // A host that replies with an empty disk has no replicas, so the host rules have
+            // nothing to protect.
             self.link.request_change(&set, self.link.deadline()).await
         } else {
             self.link.change_membership(set).await
@@ -163,8 +168,8 @@ impl<R: Send + 'static> Admissions<R> {
         Ok(Liveness { own, leader, silences })
     }
 
-    /// Returns the voters that do not answer. A machine may have lost its power so recently that its
-    /// connections still look open.
+    /// Pings the voters, and returns those that do not reply. A machine may have lost its power so
+    /// recently that its connections still look open.
     async fn probe(&self, group: &Membership, own: NodeId) -> BTreeMap<NodeId, Duration> {
         let probes = group.voters().filter(|id| *id != own).map(|id| async move {
             let answer =
@@ -175,8 +180,11 @@ impl<R: Send + 'static> Admissions<R> {
         join_all(probes).await.into_iter().flatten().collect()
     }
 
-    /// Measures on every member, so that a new leader need not begin again. The time without a leader does
-    /// not count, because this node may be the one that is unreachable. Neither does a pause of this process.
+    /// Measures for how long each member has been unreachable.
+    ///
+    /// Every member measures, so that a new leader need not start from zero. Time without a leader
+    /// does not count, because this node may be the one that is unreachable. A pause of this
+    /// process does not count either.
     async fn measure_silences(&self) {
         while self.policy.rejoins || self.policy.replaces_after.is_some() {
             sleep(WATCH_PAUSE).await;
@@ -201,12 +209,13 @@ impl<R: Send + 'static> Admissions<R> {
         status.app.as_ref().is_some_and(|app| app.has_open_skip || status.replay_target.is_some())
     }
 
-    /// Serves the nodes of earlier releases, whose request is a handshake with another disk.
+    /// Handles the rejoin of nodes of earlier releases. They send no request, only a handshake with
+    /// another disk.
     async fn watch_refused_disks(&self) -> Option<()> {
         if !self.policy.rejoins {
             return None;
         }
-        // The refused disks of members that have come back with the right one since.
+        // The refused disks of members that have since returned with the right disk.
         let mut outdated = BTreeMap::new();
         loop {
             sleep(WATCH_PAUSE).await;

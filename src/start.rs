@@ -1,11 +1,13 @@
-//! Configures and starts a node on the built-in log and transport, or on those of the user.
+//! Bootstrap and restart: configures a node, and starts it on the built-in log and transport, or on
+//! those of the user.
 //!
 //! ```text
 //!   Builder ─▶ Settings ─validate─▶ Plan ─▶ open: decide, perform, repeat ─▶ Opened ─▶ running node
 //! ```
 //!
-//! The rules of founding and joining are in [`kontiki_driver::life`]. This module gathers their facts,
-//! and performs their steps.
+//! The rules for founding (bootstrapping) and joining a group are pure functions in
+//! [`kontiki_driver::life`]. This module gathers their inputs, and performs the steps that they
+//! choose.
 
 #[cfg(feature = "grpc-plaintext")]
 mod addresses;

@@ -1,4 +1,4 @@
-//! Sends the request of this node for a place in the group.
+//! The client side of the join RPC: asks the group to add this node, or to keep it.
 
 use std::sync::Weak;
 
@@ -10,7 +10,7 @@ use super::wire;
 use crate::engine::link::Link;
 use crate::status::Members;
 
-/// Sends a request to the member at `address`. `transport` answers the call back.
+/// Sends a join request to the member at `address`. `transport` handles the leader's call back.
 pub(crate) fn ask(
     transport: &GrpcTransport,
     address: &str,
@@ -20,8 +20,9 @@ pub(crate) fn ask(
     async move { wire::read_response(asking.await.map_err(Refusal::Failed)?) }
 }
 
-/// Asks the group to keep this running member whenever its disk was given up as lost. Otherwise it would
-/// retire for ever, for a successor that no longer exists.
+/// Asks the group to cancel the replacement of this running member, whenever the group has given up
+/// its disk as lost. Otherwise the member would retire forever, waiting for a successor that no
+/// longer exists.
 pub(super) async fn keep_place<R: Send + 'static>(
     link: &Link<R>,
     transport: &Weak<GrpcTransport>,
@@ -31,7 +32,8 @@ pub(super) async fn keep_place<R: Send + 'static>(
     let request =
         Request { id, address, claim: Claim::KeptDisk(incarnation), metadata: String::new() };
     let has_place = |members: Members| successor(&members.membership, id).is_none();
-    // An operator may announce the replacement of a running member, so only a successor that has come counts.
+    // An operator may announce the replacement of a running member, so only a successor that has
+    // joined counts.
     let is_given_up = |members: &Members| {
         successor(&members.membership, id).is_some_and(|next| next.incarnation.is_some())
     };

@@ -1,4 +1,4 @@
-//! Converts requests and refusals from and to the messages of the transport.
+//! Converts join requests and refusals to and from the messages of the transport.
 
 use std::time::Duration;
 

@@ -1,5 +1,7 @@
-//! Keeps a running node reachable at its address in the membership. A node that has moved corrects
-//! that address, and one that does not listen there yet begins to.
+//! Handles address changes: keeps a running node reachable at its address in the membership.
+//!
+//! A node that has moved updates that address. A node that does not listen at that address yet
+//! binds it.
 
 use std::sync::Weak;
 use std::time::Duration;
@@ -41,7 +43,8 @@ impl<R: Send + 'static> Addresses<R> {
         self.listen().await;
     }
 
-    /// Replaces the stored address by the new one, if only that one leads here for good.
+    /// Replaces the stored address by the new one, if only the new one will keep leading to this
+    /// node.
     async fn correct(&self) -> Option<()> {
         let new = self.moved_to.as_deref()?;
         loop {
@@ -69,7 +72,8 @@ impl<R: Send + 'static> Addresses<R> {
         }
     }
 
-    /// Returns the change that gives this node the address. A member that had it has moved too.
+    /// Returns the change that gives this node the address. Any member that had the address has
+    /// moved too, and loses it.
     fn change(&self, members: &Members, address: &str) -> ChangeSet {
         let former = members.membership.members().iter().filter(|it| it.address == address);
         let mut changes: Vec<_> =
@@ -78,8 +82,8 @@ impl<R: Send + 'static> Addresses<R> {
         ChangeSet { changes, expected: Some(members.index), ..ChangeSet::default() }
     }
 
-    /// Binds the stored address while no peer gets through. The node may have had no address at its
-    /// start, or its name may have led to another interface.
+    /// Binds the stored address while no peer can connect. The node may have had no address at its
+    /// start, or its name may have resolved to another interface.
     async fn listen(&self) -> Option<()> {
         let servers = self.servers.as_ref()?;
         let mut last_error = None;

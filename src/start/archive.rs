@@ -1,7 +1,8 @@
-//! Founds a host from a backup of all groups.
+//! Disaster recovery: bootstraps a host from a backup of all groups, in a crash-safe way.
 //!
-//! The root's log is created first, and the replicas are added in a second write. A marker file names
-//! the backup meanwhile, so that an interrupted start is finished with the same one, or refused.
+//! The root's log is created first, and the replicas are added in a second write. Meanwhile a
+//! marker file names the backup, so that an interrupted start is either finished with the same
+//! backup, or refused.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -17,7 +18,7 @@ use super::disaster::time_for_term;
 use super::plan::Plan;
 use crate::error::{StartError, StartErrorKind as Kind};
 
-/// The start of the marker's name. The checksum of the backup follows.
+/// The prefix of the marker's name. The checksum of the backup follows.
 const MARKER: &str = "kontiki-restoring-";
 
 /// Uses the backup that `kontiki snapshot restore` has put into the directory.
@@ -113,7 +114,8 @@ impl Restoring {
         disk.sync_dir(&self.dir)
     }
 
-    /// Every founder appends the same entry to the root, which makes the groups those of the new cluster.
+    /// Restores the replicas. Every founder appends the same entry to the root, which assigns the
+    /// groups to the new cluster.
     fn add_groups(&self, mut log: Wal, root: &Recovered) -> Result<(), StartError> {
         let Self { archive, now, .. } = self;
         let adoption =

@@ -1,4 +1,4 @@
-//! Collects the settings of a node, and starts it.
+//! [`Builder`]: collects the settings of a node, and starts it.
 
 mod group;
 #[cfg(feature = "grpc-plaintext")]
@@ -33,6 +33,7 @@ use crate::handle::Handle;
 /// # Ok(())
 /// # }
 /// ```
+#[doc(alias("config", "options"))]
 #[derive(Clone, Debug)]
 pub struct Builder {
     settings: Settings,
@@ -66,9 +67,9 @@ impl Builder {
         self
     }
 
-    /// Starts the node: opens or creates its log, listens, and joins the group. `app` is the state
-    /// of a new group, and should be the same on all founders: the first leader replicates its own.
-    /// An existing group ignores `app`.
+    /// Starts the node: opens or creates its log, listens, and joins the group. `app` is the
+    /// initial state of a new group, and should be the same on all founders: the first leader
+    /// replicates its own. An existing group ignores `app`.
     ///
     /// # Errors
     /// See [`StartError`]. Nothing is changed on disk unless the settings are in order.
@@ -89,6 +90,7 @@ impl Builder {
     ///
     /// # Panics
     /// Outside of a tokio runtime.
+    #[doc(alias = "FSM")]
     pub async fn start_machine<S: StateMachine>(
         self,
         machine: S,

@@ -1,4 +1,4 @@
-//! Gives each error of the log its [kind](Kind).
+//! Maps the errors of the log to the [kinds](Kind) of start errors.
 
 use std::fmt::Display;
 
@@ -6,7 +6,7 @@ use kontiki_storage::{BackupError, CreateError, OpenError, RecoverError};
 
 use crate::error::{StartError, StartErrorKind as Kind, advice};
 
-/// The form in which a start reports its errors.
+/// The function that converts the errors of a start to the form in which they are reported.
 pub(super) type Report = fn(StartError) -> StartError;
 
 pub(super) fn storage_error(error: impl Display) -> StartError {

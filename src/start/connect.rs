@@ -1,4 +1,4 @@
-//! Starts the transport of a node, and passes its events on.
+//! Starts the gRPC transport of a node, and forwards its events to the engine.
 
 use std::collections::BTreeMap;
 
@@ -16,7 +16,7 @@ use super::servers::PeerListener;
 use crate::error::{StartError, StartErrorKind as Kind};
 use crate::peers::{Notice, Peers};
 
-/// The connections that a node is about to have.
+/// The configuration and the listeners of a transport that has not started yet.
 #[derive(Debug)]
 pub(super) struct Network {
     pub(super) settings: Config,
@@ -26,7 +26,7 @@ pub(super) struct Network {
     pub(super) port: Option<PeerPort>,
     /// The address in the settings, if the log has another one.
     pub(super) moved_to: Option<String>,
-    /// True if the node listens on that address and on the stored one.
+    /// True if the node listens both on `moved_to` and on the stored address.
     pub(super) has_both: bool,
     /// The lowest revision that a peer may have.
     pub(super) revision_min: Option<Revision>,
@@ -75,7 +75,8 @@ impl Network {
     }
 }
 
-/// Forwards the events that concern the node, and logs the others. `judge` may find a reason to stop.
+/// Forwards the events that concern the node, and logs the others. `reason_to_stop` may turn an
+/// event into a stop of the node.
 pub(super) async fn pass_on(
     mut events: mpsc::Receiver<PeerEvent>,
     notices: &mpsc::Sender<Notice>,

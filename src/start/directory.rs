@@ -1,7 +1,7 @@
-//! Performs the steps of a start that read or change the log and the data directory.
+//! The storage side of bootstrap: opens, creates or replaces the log in the data directory.
 //!
-//! The snapshots and tables of a user's log are in a folder that is named after the incarnation of that log.
-//! No other log uses that name, and the folder shows that the node has had a log.
+//! With a user's log, the snapshots and tables are in a folder that is named after the incarnation
+//! of that log. No other log uses that name, and the folder shows that the node has had a log.
 
 use std::path::PathBuf;
 
@@ -19,7 +19,7 @@ use super::plan::{Plan, Program};
 use crate::database::{FILE_NAME, OpenDatabase};
 use crate::error::{StartError, StartErrorKind as Kind, advice};
 
-/// The start of the name of the folder for a user's log.
+/// The prefix of the name of the folder for a user's log.
 pub const OWN_LOG_FOLDER: &str = "kontiki-log-";
 
 /// An open log and its content.
@@ -97,7 +97,7 @@ impl Directory {
         with_folder(plan, log, recovered)
     }
 
-    /// Creates the log of a founder, from the backup if there is one.
+    /// Bootstraps a group: creates the log of a founder, from the backup if there is one.
     pub(super) async fn found(&mut self, plan: &Plan) -> Result<OpenLog, StartError> {
         let founders = plan.founders()?.clone();
         let identity = new_identity(plan.intent.id, plan.intent.cluster_id.unwrap_or_default());

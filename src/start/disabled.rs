@@ -1,6 +1,6 @@
-//! Takes the place of the built-in transport without the feature `grpc-plaintext`.
+//! A stub for the built-in transport in builds without the feature `grpc-plaintext`.
 //!
-//! Every node then has a transport of the user's. It binds no address, and asks no other node for its group.
+//! Every node then has a transport of the user's. It binds no address, and performs no discovery.
 
 // These types have no values, so the settings that contain them are never set.
 pub(super) use std::convert::{

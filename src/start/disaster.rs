@@ -1,4 +1,5 @@
-//! Starts a new group after the loss of an old one: from a backup, or from one surviving directory.
+//! Disaster recovery: starts a new group after the loss of an old one, either from a backup, or
+//! from one surviving directory (a forced new cluster).
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -16,8 +17,9 @@ use super::causes::{recover_error, restore_error, storage_error};
 use super::plan::Plan;
 use crate::error::StartError;
 
-/// The pause before the clock is read for the first term. The term grows by one in 100 ms, so it
-/// then passes the first terms of a group that was restored or recovered a moment ago.
+/// The pause before the clock is read for the first term. The derived term grows by one every 100
+/// ms, so after the pause it exceeds the first terms of a group that was restored or recovered a
+/// moment ago.
 const CLOCK_PAUSE: Duration = Duration::from_millis(300);
 
 /// Creates the log of a founder from a backup.
@@ -39,7 +41,8 @@ pub(super) async fn restore_log(
     Ok((log, recovered))
 }
 
-/// Writes the snapshot of a founder with a log of its own into `dir`. Returns the beginning of that log.
+/// Restores a backup for a founder with a user's log: writes the snapshot into `dir`, and returns
+/// the identity and the state with which that log begins.
 pub(super) async fn restore_beside_own_log(
     plan: &Plan,
     backup: &Path,
@@ -59,8 +62,8 @@ pub(super) async fn restore_beside_own_log(
     Ok((identity, saved))
 }
 
-/// Performs the recovery that the settings ask for, unless it is done. `cluster_id` is that
-/// of the log in the directory.
+/// Performs the recovery that the settings ask for, unless it is done. `cluster_id` is the id in
+/// the directory's log.
 pub(super) async fn recover_log(
     plan: &Plan,
     cluster_id: u64,

@@ -1,6 +1,8 @@
-//! Decides at which of its addresses a node with certificates also accepts plaintext.
+//! TLS migration: decides at which of its addresses a node with certificates also accepts
+//! plaintext.
 //!
-//! Plaintext needs the current settings. The node's address in the log may be older than its certificates.
+//! Only the current settings can allow plaintext, because the node's address in the log may predate
+//! its certificates.
 
 /// The settings that decide whether a listener requires TLS.
 #[derive(Clone, Debug)]

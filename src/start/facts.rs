@@ -1,4 +1,5 @@
-//! Gathers the facts for the decisions of a start, from the log and from the other nodes.
+//! Gathers the inputs of the bootstrap decision: facts from the log, and the replies to a discovery
+//! RPC to the other nodes.
 
 use kontiki_core::handshake::mark;
 use kontiki_core::{Incarnation, Index};
@@ -14,14 +15,14 @@ use super::own_log;
 use super::settings::Settings;
 use crate::saved::was_admitted;
 
-/// The result of one question to the nodes in the settings.
+/// The result of one round of discovery RPCs to the nodes in the settings.
 #[derive(Default)]
 pub(super) struct Survey {
     pub(super) answers: Vec<Answer>,
-    /// The senders of the answers, in the same order.
+    /// The senders of the replies, in the same order.
     #[cfg(feature = "grpc-plaintext")]
     pub(super) found: Vec<Found>,
-    /// The reason why there is no answer.
+    /// The reason why there is no reply.
     pub(super) failure: String,
 }
 
@@ -36,7 +37,7 @@ impl Survey {
         }
     }
 
-    /// Returns the sender of an answer, and then the others of its cluster.
+    /// Returns the sender of a reply, and then the other senders of the same cluster.
     pub(super) fn members_like(&self, answer: usize) -> Vec<Found> {
         let mut members = self.found.clone();
         members.swap(0, answer);
@@ -79,8 +80,8 @@ pub(super) fn of_log(log: &OpenLog, recovered: &Recovered) -> Log {
     }
 }
 
-/// Returns `None` unless the log still ends in the term with which it was created. A restore stores that
-/// term. Without it, every entry counts as a leader's.
+/// Returns `None` unless the log still ends in the term with which it was created. A restore stores
+/// that term. Without it, every entry counts as written by a leader.
 fn provisional(log: &OpenLog, recovered: &Recovered) -> Option<Provisional> {
     let last = recovered.log.last();
     let knowledge = log.knowledge();

@@ -1,4 +1,4 @@
-//! Writes existing data as a backup, from which a group is then restored.
+//! Bulk loading: writes existing data as a backup, from which a group is then bootstrapped.
 
 use std::fmt;
 use std::io::Read;
@@ -14,11 +14,13 @@ use kontiki_storage::{Backup, BackupWriter, Disk};
 use crate::database::OpenDatabase;
 use crate::error::error_from;
 
-/// Builds the first state of a group from data that you already have, of any size and in any order.
-/// The result is a backup for [`Builder::found_from_backup`](crate::Builder::found_from_backup) or
+/// Builds the initial state of a group from data that you already have, of any size and in any
+/// order. The result is a backup for
+/// [`Builder::found_from_backup`](crate::Builder::found_from_backup) or
 /// [`Host::restore`](crate::Host::restore), whose active version is that of the app.
 ///
 /// The rows wait in a temporary file beside the backup. All methods block.
+#[doc(alias("bulk load", "ingest"))]
 pub struct Import<A> {
     machine: Runner<A>,
     writer: BackupWriter,
@@ -90,6 +92,7 @@ impl<A: App> Import<A> {
 ///
 /// # Errors
 /// The machine takes no snapshot, or the file cannot be written.
+#[doc(alias("migrate", "bulk load"))]
 pub fn import(path: impl AsRef<Path>, machine: &impl StateMachine) -> Result<Backup, ImportError> {
     save_at(path.as_ref(), machine, after(machine.applied()))
 }

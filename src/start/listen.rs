@@ -39,7 +39,8 @@ pub(super) async fn bind_as(
     else {
         return bind_either(settings, [stored, settings.given_address()]).await;
     };
-    // The members believe a new address only from a disk that they know, so they first call the old one.
+    // The members trust a new address only from a disk that they know, so they first connect to the
+    // old address.
     let encryption = settings.encryption();
     let Ok(mut listeners) = bind(old, &encryption, Duration::ZERO).await else {
         return bind_either(settings, [Some(new), stored]).await;
@@ -135,7 +136,8 @@ pub(super) async fn bind(
     Ok(listeners)
 }
 
-/// Waits for a name that is missing or leads elsewhere: a new pod often runs before its record exists.
+/// Binds an address. Retries for `limit` while its DNS name is missing or resolves to another
+/// machine, because a new pod often runs before its record exists.
 async fn listen(authority: &str, patience: Duration) -> io::Result<Box<dyn Listener>> {
     use ErrorKind::{AddrInUse, InvalidInput, PermissionDenied};
 

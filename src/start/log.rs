@@ -1,4 +1,5 @@
-//! The open log of a start: the built-in one, or the user's.
+//! An enum over the two kinds of open log during a start: the built-in write-ahead log, and the
+//! user's log.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;

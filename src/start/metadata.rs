@@ -1,4 +1,5 @@
-//! Gives a member that an operator has added the metadata in its own settings.
+//! Publishes the metadata in a node's settings by a membership change, after an operator has added
+//! the node without any.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! Gives each obstacle to a start its kind and its advice.
+//! Turns the cause of a failed bootstrap or join into a `StartError` with a kind and advice.
 
 use kontiki_core::{Index, NodeId, RestoreError};
 use kontiki_driver::life::{Answer, Need, Obstacle};
@@ -36,7 +36,7 @@ pub(super) fn explain(obstacle: Obstacle, settings: &Settings, survey: &Survey) 
             let failure =
                 if survey.answers.is_empty() { &survey.failure } else { "it no longer answers" };
             let hint = match settings.backup {
-                // A directory that has lost its log forbids the founding too.
+                // A directory that has lost its log forbids bootstrapping too.
                 Some(_) if settings.may_found => "use an empty directory to found a group from the backup, or ",
                 Some(_) => "remove never_found to found a group from the backup, or ",
                 None => "",

@@ -1,7 +1,9 @@
-//! Performs the steps that [`decide`] chooses, until the node has its log and its addresses.
+//! The bootstrap loop: performs the steps that [`decide`] chooses, until the node has its log and
+//! its listeners.
 //!
-//! Each step binds the known addresses first, so that a failure leaves the disk unchanged. The node does
-//! not listen while it asks, so that founders which start together do not wait for each other's answers.
+//! Each step binds the known addresses first, so that a failure leaves the disk unchanged. The node
+//! does not listen during discovery, so that founders which start together do not wait for each
+//! other's replies.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -48,11 +50,11 @@ struct Start<'a> {
     survey: Survey,
     #[cfg(feature = "grpc-plaintext")]
     requester: Requester<'a>,
-    /// The end of the wait for a place in the group.
+    /// The time at which the node stops waiting to be admitted to the group.
     deadline: Instant,
 }
 
-/// The log of a node, and its way into the group.
+/// The result of the loop: the log and the listeners with which the node enters its group.
 struct Begun {
     log: OpenLog,
     listeners: Vec<PeerListener>,
@@ -166,7 +168,7 @@ impl Start<'_> {
         self.retry(error).await
     }
 
-    /// Asks again after a pause. Fails with `error` if the time is up.
+    /// Repeats the discovery after a pause. Fails with `error` once the deadline has passed.
     async fn retry(&mut self, error: StartError) -> Result<Step, StartError> {
         if Instant::now() >= self.deadline {
             return Err(error);
@@ -221,8 +223,9 @@ impl Start<'_> {
         })
     }
 
-    /// Handles an empty disk that may not found a group, and has nobody to ask. On a transport of the
-    /// user's, a new member waits for the leader instead, whose greeting stops it if it has lost a disk.
+    /// Handles an empty disk that may not bootstrap a group, and has no seeds. On a transport of
+    /// the user's, a new member waits for the leader instead. The leader's handshake stops the node
+    /// if it has lost a disk.
     fn await_leader(&mut self) -> Result<Begun, StartError> {
         let Plan { intent, settings, .. } = self.plan;
         let refuse = |obstacle| explain(obstacle, settings, &self.survey);
@@ -317,7 +320,8 @@ fn finish(plan: &Plan, intent: Intent, begun: Begun) -> Result<Opened, StartErro
     })
 }
 
-/// Warns if a node resumes although an answer has it as removed. It may never hear from a member again.
+/// Warns if a node resumes although a reply lists it as removed. It may never hear from a member
+/// again.
 fn note_removal(survey: &Survey, Recovered { identity, .. }: &Recovered) {
     let mut groups = survey.answers.iter().filter(|group| group.cluster == identity.cluster_id);
     if let Some(group) = groups.find(|group| group.membership.was_removed(identity.node_id)) {

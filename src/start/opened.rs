@@ -1,4 +1,5 @@
-//! A node that has opened its log and bound its address, but does not take part in the group yet.
+//! The second phase of a start: [`Opened`] has its log and its listeners, and launches the engine,
+//! the transport and the background tasks.
 
 #[cfg(feature = "grpc-plaintext")]
 mod grpc;
@@ -37,7 +38,7 @@ use crate::handle::launch::Launch;
 use crate::host::{HostService, Hosting};
 use crate::scrub;
 
-/// Whether the peer port serves `kontiki status`, `member` and `snapshot`.
+/// The choice of whether the peer port serves `kontiki status`, `member` and `snapshot`.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Operators {
     Served,
@@ -62,7 +63,7 @@ pub struct Opened {
     pub(super) incarnation: Incarnation,
     #[cfg(feature = "grpc-plaintext")]
     pub(super) grpc: Grpc,
-    /// Takes the place of `grpc`.
+    /// If set, it is used instead of `grpc`.
     pub(super) own_transport: Option<StartOwnTransport>,
     /// The id in the settings.
     pub(super) first_id: NodeId,

@@ -1,4 +1,5 @@
-//! A log of the user's, with the identity that the decisions of a start need.
+//! Pluggable log storage: adapts a log of the user's, and stores the identity that detects a lost
+//! disk.
 //!
 //! **The identity of a node is lost exactly when its votes and entries are.** So the identity is stored in
 //! the user's log, as its *label*, and not in the data directory:
@@ -30,6 +31,7 @@ const FORMAT: u8 = 1;
 ///
 /// The log must implement [`remember`](LogStore::remember) and [`knowledge`](LogStore::knowledge), which
 /// the node also calls before [`create`](Self::create).
+#[doc(alias("storage", "custom log"))]
 pub trait RecoverableLog: LogStore {
     /// Returns the label and the durable state. Kontiki ignores [`Saved::applied`].
     ///
@@ -106,7 +108,8 @@ impl OwnLog {
             )
         })?;
         let Saved { hard_state, log, memberships, snapshot, repair_target, .. } = saved;
-        // Without this check, a log that has dropped the state of a restore would found an empty group.
+        // Without this check, a log that has dropped the state of a restore would bootstrap an
+        // empty group.
         let backup_term = self.knowledge().backup_term;
         if backup_term.0 > 0
             && (log.base().term.min(snapshot.term) < backup_term || hard_state.term <= backup_term)
@@ -126,7 +129,8 @@ impl OwnLog {
         }))
     }
 
-    /// Refuses a log with the default methods, which write nothing.
+    /// Refuses a log that keeps the default `remember` and `knowledge`, which store nothing,
+    /// because it has no rollback protection.
     fn check_knowledge(&mut self) -> Result<(), StartError> {
         let mut probe = Knowledge::default();
         probe.is_restored = true;

@@ -1,4 +1,4 @@
-//! Starts a transport of the user's.
+//! Pluggable transport: stores and calls the function that starts a transport of the user's.
 
 use std::sync::Arc;
 use std::{fmt, io};
@@ -32,7 +32,8 @@ impl StartOwnTransport {
     }
 }
 
-/// Refuses a transport on which a rolled back node would wait for the reports of `peer` for ever.
+/// Refuses a transport without RPCs, on which a rolled-back node would wait forever for the report
+/// of `peer`.
 pub(super) fn check_questions(transport: &dyn Peers, peer: NodeId) -> Result<(), StartError> {
     match transport.ask(peer, Question::Time.encode()).now_or_never() {
         Some(Err(AskError::Unsupported(_))) => Err(StartError::Settings(

@@ -1,4 +1,5 @@
-//! Validates the settings, once, before the disk is touched.
+//! Validates the settings once, before the disk is touched, and turns them into a [`Plan`] with the
+//! configurations of the core, the log and the transport.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

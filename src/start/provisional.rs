@@ -1,8 +1,10 @@
-//! Stops a running node whose log turns out to be begun in vain.
+//! Split-brain protection at bootstrap: stops a node that has founded (bootstrapped) a group which
+//! turns out to exist already.
 //!
-//! A node with an empty directory founds or restores a group if no member answers, because one node has
-//! to be the first. So its log is *provisional* until a leader writes to it. If the group exists without
-//! that log, the node stops, and its next start joins the group as with an empty directory.
+//! A node with an empty directory founds or restores a group if no member replies, because one node
+//! has to be the first. Its log is therefore *provisional* until a leader writes to it. If the
+//! group exists without that log, the log is *superseded*: the node stops, and its next start joins
+//! the group as with an empty directory.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -40,8 +42,8 @@ impl Newcomer {
         Some(Self { intent, log, last, transport })
     }
 
-    /// Asks the other members after each pause, while the log is provisional. Returns the reason to
-    /// stop, if the log turns out to be in vain.
+    /// Repeats the discovery after each pause, while the log is provisional. Returns the reason to
+    /// stop if the log is superseded.
     pub(super) async fn watch<R>(&self, link: &Link<R>, pause: Duration) -> Option<String> {
         loop {
             sleep(pause).await;
@@ -57,7 +59,7 @@ impl Newcomer {
         }
     }
 
-    /// Returns the reason to stop, if an event of the transport says that the log is in vain.
+    /// Returns the reason to stop if an event of the transport shows that the log is superseded.
     pub(super) fn judge<R>(&self, link: &Link<R>, event: &PeerEvent) -> Option<String> {
         let witness = match event {
             PeerEvent::FoundedBefore { peer, cluster } => {

@@ -1,4 +1,5 @@
-//! Asks a group for a place, and answers the call back of its leader.
+//! The joining node's side of the join RPC: asks a group to add or replace this node, and handles
+//! the call back with which the leader verifies its address.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -17,7 +18,7 @@ use crate::admission::asking::ask;
 use crate::error::{StartError, StartErrorKind as Kind, advice};
 use crate::host::CallerService;
 
-/// The requests of one start.
+/// The join requests of one start.
 pub(super) struct Requester<'a> {
     plan: &'a Plan,
     applicant: Option<Applicant>,
@@ -25,9 +26,9 @@ pub(super) struct Requester<'a> {
     has_waited: bool,
 }
 
-/// The outcome of one request. The node has its place only when a member's answer shows it.
+/// The outcome of one request. The node is admitted only once a member's discovery reply shows it.
 pub(super) struct Asked {
-    /// The error of the start in case the node gets no place in time.
+    /// The error of the start, in case the node is not admitted in time.
     pub(super) error: StartError,
     /// The time for which the group has told the node to wait.
     pub(super) patience: Duration,
@@ -87,8 +88,9 @@ impl<'a> Requester<'a> {
         Ok(Asked { error: self.error(node, need, &obstacle), patience })
     }
 
-    /// Asks for this node's address if the member `id` was announced with another, for example by a machine
-    /// that is gone. A refusal does not stop the start, because both addresses may lead here.
+    /// Asks the group to record this node's address if the member `id` was announced with another,
+    /// for example by a machine that is gone. A refusal does not stop the start, because both
+    /// addresses may lead here.
     pub(super) async fn claim_address(
         &mut self,
         members: &[Found],
@@ -150,7 +152,8 @@ impl<'a> Requester<'a> {
     }
 }
 
-/// A transport without a log behind it. It drops all messages.
+/// A temporary transport without a log, for the join request and its call back. It drops all Raft
+/// messages.
 struct Applicant {
     transport: GrpcTransport,
     servers: Servers,
@@ -196,7 +199,8 @@ impl Applicant {
         outcome
     }
 
-    /// Asks a member, and then the leader if the member names it. The error has the one that has refused.
+    /// Asks a member, and follows its redirect to the leader. The error names the node that has
+    /// refused.
     async fn ask(&self, found: &Found, request: &Request) -> Result<(), (NodeId, Refusal)> {
         let mut member = found.group.node;
         let mut revision = found.revision;

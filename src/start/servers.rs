@@ -1,4 +1,4 @@
-//! Serves the peers at the addresses of a node.
+//! The gRPC server tasks of a node, one for each listener, and their graceful shutdown.
 
 use std::io;
 use std::sync::{Arc, Mutex};

@@ -1,4 +1,4 @@
-//! The settings of a node, as the program has given them.
+//! The settings of a node as the program has given them, before validation.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -30,10 +30,11 @@ use crate::host::{HostLimits, OnRemoved, Placement};
 /// carries them earlier.
 const COMMIT_NOTICE_DELAY: Duration = Duration::from_millis(1);
 
-/// The largest command. A message has room for two, and HTTP/2 limits it to 2 GiB.
+/// The largest command. A message must fit two, and HTTP/2 limits it to 2 GiB.
 const ENTRY_BYTES_MAX: usize = 1000 << 20;
 
 /// The role for which a node [asks](crate::Builder::auto_join).
+#[doc(alias("non-voter", "suffrage"))]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum JoinAs {
@@ -181,7 +182,7 @@ impl Settings {
 }
 
 impl EngineSettings {
-    /// Returns the time for which a start waits for its group or for its own name.
+    /// Returns the time for which a start waits for its group, or for its own DNS name.
     pub(super) fn start_patience(&self) -> Duration {
         self.election_timeout.unwrap_or_default().max(Duration::from_secs(1)) * 10
     }

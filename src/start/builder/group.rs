@@ -1,4 +1,5 @@
-//! The settings that decide how a node founds its group, joins it, and returns to it.
+//! The settings for bootstrap and membership: how a node founds its group, joins it, and rejoins
+//! it.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -9,22 +10,23 @@ use kontiki_driver::life::Recovery;
 use super::Builder;
 use crate::start::settings::JoinAs;
 
-/// The group, and this node's place in it.
+/// The group, and this node's membership in it.
 impl Builder {
     /// Sets the number of the group, 0 by default. Groups tell each other apart without it, but only a
     /// number catches a node that is started with the directory of another. A node that joins a group
     /// or restarts takes its number, and refuses to start with another one. A group that was
     /// [restored](Self::found_from_backup) or [recovered](Self::recover) has a number derived from this one,
     /// which is accepted too.
+    #[doc(alias = "cluster_token")]
     #[must_use]
     pub fn cluster_id(mut self, cluster_id: u64) -> Self {
         self.settings.cluster_id = Some(cluster_id);
         self
     }
 
-    /// Creates a group with these voters. Each has an id and the address (`host:port`) at which the
-    /// other members reach it. Use the same list on all of them; it includes this node. Without a
-    /// list, the node creates a group of its own.
+    /// Founds (bootstraps) a group with these voters. Each has an id and the address (`host:port`)
+    /// at which the other members reach it. Use the same list on all of them; it includes this
+    /// node. Without a list, the node creates a group of its own.
     ///
     /// A node with an empty directory first asks the others. If they belong to a group already, it joins
     /// that group if it is expected there, and fails otherwise. So a longer list adds no member; use
@@ -32,6 +34,7 @@ impl Builder {
     ///
     /// Later starts read the members from the log, and take only the addresses from this list: the node
     /// looks for the others there, and its own entry is its [`address`](Self::address).
+    #[doc(alias("bootstrap", "initial_cluster", "peers"))]
     #[must_use]
     pub fn members<A: Into<String>>(mut self, members: impl IntoIterator<Item = (u64, A)>) -> Self {
         self.settings
@@ -56,6 +59,7 @@ impl Builder {
     ///
     /// Keep the addresses for later starts. The node needs them if it stopped before it received
     /// the list of members, or if all members that it knows were replaced.
+    #[doc(alias("seeds", "retry_join"))]
     #[must_use]
     pub fn join<A: Into<String>>(mut self, addresses: impl IntoIterator<Item = A>) -> Self {
         self.settings.join.extend(addresses.into_iter().map(Into::into));
@@ -78,6 +82,7 @@ impl Builder {
     /// state, also if it restarts meanwhile. [`Status::awaited_voters`](crate::status::Status) names
     /// them. Remove a voter that is gone for good. On a host, the only voter of a group waits for all
     /// other hosts, because the group may have spread to them since the copy.
+    #[doc(alias = "rollback protection")]
     #[must_use]
     pub fn rolled_back(mut self) -> Self {
         self.settings.is_restored = true;
@@ -109,6 +114,7 @@ impl Builder {
     /// A founder asks the others anyway. This setting also covers a majority that starts with empty
     /// directories while no other member answers, or only a founder that has this setting too and
     /// has never heard from a leader.
+    #[doc(alias("no_bootstrap", "initial_cluster_state"))]
     #[must_use]
     pub fn never_found(mut self) -> Self {
         self.settings.may_found = false;
@@ -128,6 +134,7 @@ impl Builder {
     /// [`WrongDisk`](crate::StopReason::WrongDisk), and its next start joins them.
     ///
     /// With [TLS](Self::tls), the certificate must name the node by its host, not by its id.
+    #[doc(alias("disk loss", "replace node"))]
     #[must_use]
     pub fn rejoin(mut self) -> Self {
         self.settings.rejoins = true;
@@ -144,6 +151,7 @@ impl Builder {
     ///
     /// **Anyone who can connect may join, and read the whole state**, unless the nodes have a
     /// [`secret`](Self::secret) or [certificates](Self::tls).
+    #[doc(alias("autoscaling", "discovery"))]
     #[must_use]
     pub fn auto_join(mut self, role: JoinAs) -> Self {
         self.settings.joins_as = Some(role);
@@ -167,9 +175,10 @@ impl Builder {
         self
     }
 
-    /// Lets a new voter take the place of one that has been silent for this long, as an autoscaling group
+    /// Lets a new voter replace one that has been silent for this long, as an autoscaling group
     /// needs. The number of voters never falls. Use it on all nodes, with
     /// [`auto_join`](Self::auto_join). Off by default; at least two election timeouts.
+    #[doc(alias("autopilot", "dead server cleanup"))]
     #[must_use]
     pub fn replace_silent_voters(mut self, after: Duration) -> Self {
         self.settings.replaces_after = Some(after);
@@ -193,6 +202,7 @@ impl Builder {
     /// host if that is a founder, and otherwise goes to the founder with the fewest replicas.
     ///
     /// The file is verified before anything is changed. An interrupted start can be repeated.
+    #[doc(alias("bootstrap", "disaster recovery"))]
     #[must_use]
     pub fn found_from_backup(mut self, backup: impl Into<PathBuf>) -> Self {
         self.settings.backup = Some(backup.into());
@@ -214,6 +224,7 @@ impl Builder {
     /// so the recovery happens once, even if the setting stays. Other nodes with this setting
     /// refuse to start with a directory of the lost group. With an empty directory, any node only
     /// joins the new group, so it needs [`auto_join`](Self::auto_join), or a change of the membership.
+    #[doc(alias("force_new_cluster", "unsafe recovery", "quorum loss"))]
     #[must_use]
     pub fn recover(mut self, survivor: u64, lost_cluster_id: u64) -> Self {
         self.settings.recovery = Some(Recovery { survivor, lost_cluster_id });

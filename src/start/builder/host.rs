@@ -1,4 +1,4 @@
-//! Starts a host.
+//! The settings of multi-Raft, and the start of a host.
 
 use std::io;
 use std::sync::Arc;
@@ -17,6 +17,7 @@ use crate::start::plan::Program;
 impl Builder {
     /// Lets the hosts place, repair and balance the groups that are [created](Host::create) without a
     /// list of hosts. This includes [`rejoin`](Self::rejoin), so a host may return with an empty disk.
+    #[doc(alias = "rebalance")]
     #[must_use]
     pub fn placement(mut self, placement: Placement) -> Self {
         self.settings.placement = Some(placement);
@@ -58,6 +59,7 @@ impl Builder {
     ///
     /// # Panics
     /// Outside of a tokio runtime.
+    #[doc(alias("multi-raft", "shard"))]
     pub async fn start_host<R: App>(
         self,
         root: R,

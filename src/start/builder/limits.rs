@@ -30,6 +30,7 @@ impl Builder {
     /// Sets the longest time that a command, a linearizable read or a membership change may take. A
     /// call waits for a leader until one election timeout before its end, so make this at least three
     /// election timeouts. By default seven election timeouts, and at least 7 s.
+    #[doc(alias("request_timeout", "deadline"))]
     #[must_use]
     pub fn call_timeout(mut self, timeout: Duration) -> Self {
         self.settings.engine.call_timeout = Some(timeout);
@@ -37,6 +38,7 @@ impl Builder {
     }
 
     /// Sets the size of the largest command, in bytes. 8 MiB by default, and at most 1000 MiB.
+    #[doc(alias = "max_request_bytes")]
     #[must_use]
     pub fn entry_bytes_max(mut self, bytes: usize) -> Self {
         self.settings.engine.entry_bytes_max = Some(bytes);
@@ -46,6 +48,7 @@ impl Builder {
     /// Sets the memory for the [keys](crate::Node::execute_with_key) of each group, in place of
     /// [`App::KEY_MEMORY_BYTES`](crate::App::KEY_MEMORY_BYTES). A node refuses its callers' new keys at its
     /// own limit, but keeps all keys that other nodes accept. So a rolling restart can change the limit.
+    #[doc(alias = "idempotency")]
     #[must_use]
     pub fn key_memory_bytes(mut self, bytes: u64) -> Self {
         self.settings.engine.key_memory_bytes = Some(bytes);
@@ -53,6 +56,7 @@ impl Builder {
     }
 
     /// Sets how many bytes of recent entries are kept in memory. 32 MiB by default.
+    #[doc(alias = "entry cache")]
     #[must_use]
     pub fn recent_bytes_max(mut self, bytes: usize) -> Self {
         self.settings.engine.recent_bytes_max = Some(bytes);
@@ -70,6 +74,7 @@ impl Builder {
     ///
     /// Unless this or [`snapshot_bytes`](Self::snapshot_bytes) is set, a snapshot also waits until the log is
     /// as large as the last one, or would take a second to replay for each 10 MB of that one.
+    #[doc(alias("snapshot_count", "snapshot_threshold", "log compaction"))]
     #[must_use]
     pub fn snapshot_entries(mut self, entries: u64) -> Self {
         self.settings.engine.snapshot_entries = Some(entries);
@@ -85,6 +90,7 @@ impl Builder {
 
     /// Sets how many bytes of the file with the [tables](crate::Tables) are kept in memory, for all groups
     /// together. 32 MiB by default.
+    #[doc(alias("buffer pool", "page cache"))]
     #[must_use]
     pub fn table_cache_bytes(mut self, bytes: usize) -> Self {
         self.settings.table_cache_bytes = Some(bytes);
@@ -99,6 +105,7 @@ impl Builder {
     /// the time between two backups. The snapshots that an `App` takes for a backup, an activation or a forced
     /// state remove only entries beyond [`log_retention_bytes`](Self::log_retention_bytes), and none after the
     /// last regular snapshot, or after the one with which the node has started.
+    #[doc(alias = "trailing_logs")]
     #[must_use]
     pub fn log_retention(mut self, time: Duration) -> Self {
         self.settings.engine.log_retention = Some(time);
@@ -115,6 +122,7 @@ impl Builder {
 
     /// Limits the bytes of snapshots that this node sends per second, to all others together. No
     /// limit by default.
+    #[doc(alias("throttle", "rate limit"))]
     #[must_use]
     pub fn snapshot_bytes_per_second(mut self, bytes: u64) -> Self {
         self.settings.snapshot_bytes_per_second = Some(bytes);
@@ -133,6 +141,7 @@ impl Builder {
     /// nodes. They are linearizable only while the clocks of all nodes gain or lose less than
     /// `clock_error_ppm` parts per million; `margin` shortens the lease in addition. A leader has a
     /// lease only if it and a majority of the voters have this setting. Off by default.
+    #[doc(alias("leader lease", "LeaseRead"))]
     #[must_use]
     pub fn lease_reads(mut self, clock_error_ppm: u32, margin: Duration) -> Self {
         self.settings.engine.lease = Some(Lease { clock_error_ppm, margin });
@@ -149,6 +158,7 @@ impl Builder {
 
     /// Lets a batch wait up to 2 ms for the callers that were just answered. Use this if they are clients
     /// in other processes, whose next calls take a round trip to arrive.
+    #[doc(alias("group commit", "linger"))]
     #[must_use]
     pub fn remote_callers(mut self) -> Self {
         self.settings.engine.callers = Callers::Remote;

@@ -14,6 +14,7 @@ impl Builder {
     ///
     /// If the group knows the node at another address that no longer leads to it, the node has moved.
     /// It tells the others, and corrects the membership once one of them has reached it.
+    #[doc(alias = "advertise")]
     #[must_use]
     pub fn address(mut self, address: impl Into<String>) -> Self {
         self.settings.address = Some(address.into());
@@ -30,6 +31,7 @@ impl Builder {
     }
 
     /// Adds an address to listen on. By default the node listens on its address among the members.
+    #[doc(alias = "bind")]
     #[must_use]
     pub fn listen(mut self, address: impl Into<String>) -> Self {
         self.settings.listen.push(address.into());
@@ -57,6 +59,7 @@ impl Builder {
     /// # Ok(())
     /// # }
     /// ```
+    #[doc(alias("pre-shared key", "PSK"))]
     #[must_use]
     #[cfg(feature = "tls")]
     pub fn secret(mut self, secret: &kontiki_grpc::Secret) -> Self {
@@ -88,6 +91,7 @@ impl Builder {
     /// To introduce certificates without an interruption, first restart every node with `tls` while
     /// all addresses begin with `http://`, which stays unencrypted. Then restart every node
     /// without that prefix. [`Status::plaintext`](crate::status::Status::plaintext) shows what is left.
+    #[doc(alias = "mTLS")]
     #[must_use]
     #[cfg(feature = "tls")]
     pub fn tls(mut self, tls: PeerTls) -> Self {
@@ -112,6 +116,7 @@ impl Builder {
     /// Without either, or at an `http://` address, anyone who can connect may execute commands and queries.
     ///
     /// Under load, a batch of commands then waits up to 2 ms for the callers that were just answered.
+    #[doc(alias = "clients")]
     #[must_use]
     pub fn serve_callers(mut self, limits: CallerLimits) -> Self {
         self.settings.caller_limits = Some(limits);

@@ -22,6 +22,7 @@ impl Builder {
     /// [`return_after_removal`](Self::return_after_removal), [`segment_bytes`](Self::segment_bytes) and
     /// [`start_host`](Self::start_host). Kontiki does not scrub, repair or measure your log, and does not
     /// start a node that has lost a snapshot which it needs.
+    #[doc(alias("storage", "LogStore", "WAL"))]
     #[must_use]
     pub fn log<L: RecoverableLog>(
         mut self,
@@ -44,6 +45,7 @@ impl Builder {
     /// The start refuses [`start_host`](Self::start_host), and the settings of the built-in transport:
     /// `join`, `rejoin`, `auto_join`, `address`, `listen`, `mount`, `secret`, `tls`, `admin_without_tls`,
     /// `serve_callers` and `snapshot_bytes_per_second`. The command line cannot reach the node.
+    #[doc(alias("network", "RPC"))]
     #[must_use]
     pub fn transport<T: Peers>(
         mut self,

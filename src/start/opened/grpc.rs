@@ -1,4 +1,5 @@
-//! Starts the built-in transport, and the services that only it has: operators, callers, joining and hosts.
+//! Starts the built-in gRPC transport, and the services that only it has: admin, external callers,
+//! join requests and multi-Raft hosts.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
@@ -42,7 +43,8 @@ const CONTROL_MESSAGES_MAX: usize = 256;
 const BULK_MESSAGES_MAX: usize = 64;
 /// The maximum number of waiting notices. The transport repeats notices that do not fit.
 const EVENTS_MAX: usize = 256;
-/// The capacity of the channels for other groups than the root. Pulses wait behind these batches.
+/// The capacity of the channels for groups other than the root. The heartbeats between hosts
+/// (pulses) queue behind these batches.
 const GROUP_BATCHES_MAX: usize = 16;
 
 /// The built-in transport and its services, before they start.
@@ -66,7 +68,7 @@ pub(in crate::start) struct HostSettings {
     pub(in crate::start) on_removed: OnRemoved,
 }
 
-/// Gives the running app, and its host, to operators and callers.
+/// Connects the running app, and its host, to the services for operators and callers.
 type OnStarted = Box<dyn FnOnce(&Arc<Service>, Option<&Arc<HostService>>)>;
 
 impl Grpc {
@@ -125,7 +127,7 @@ impl Grpc {
         })
     }
 
-    /// Adds the other members to the seeds, before the log starts again. The new log may not name them,
+    /// Adds the other members to the seeds, before the log is reset. The new log may not list them,
     /// but they must be able to vouch for each other.
     pub(super) fn seed_with_members(&mut self, recovered: &Recovered) {
         let network = &mut self.network;
@@ -294,9 +296,9 @@ impl Opened {
     }
 }
 
-/// Returns the other groups of a host. A replica whose log begins after a damaged snapshot forgets that
-/// log, and gets the state from the other members. One without the snapshot may keep its state in other
-/// files, so it forgets its log only at the request of the operator.
+/// Returns the other groups of a host. A replica whose log begins after a damaged snapshot discards
+/// that log, and gets the state from the other members. A replica whose snapshot is missing may
+/// keep its state in other files, so it discards its log only at the request of the operator.
 fn usable_groups(log: &mut Wal, files: &StateFiles) -> SavedGroups {
     let mut groups = log.saved_groups();
     for replica in &mut groups.replicas {

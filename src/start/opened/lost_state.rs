@@ -1,4 +1,5 @@
-//! Decides how a node starts whose state machine is behind the start of its log.
+//! Recovery from a lost snapshot or checkpoint: decides how a node starts whose log is compacted
+//! beyond the index that its state machine has applied.
 
 use std::sync::Arc;
 
@@ -51,7 +52,8 @@ impl Opened {
         self.with_snapshot_for(applied, None).map_err(report)
     }
 
-    /// Lets an app continue from its saved tables. If they are lost, it fetches them from another member.
+    /// Loads the checkpoint of an app's tables. If it is lost, the app fetches it from another
+    /// member.
     pub(super) fn load(mut self, machine: &Runner<dyn AnyApp>) -> Result<Self, StartError> {
         let report = self.report;
         let Identity { node_id, incarnation, .. } = self.recovered.identity;
@@ -87,7 +89,7 @@ impl Opened {
             .map_err(|error| storage_error(format!("cannot list {}: {error}", self.dir.display())))
     }
 
-    /// Looks in the files for the states of all replicas that have no snapshot.
+    /// Searches the quarantined files for the states of all replicas that have no snapshot.
     fn take_back_tables(
         &self,
         files: &SetAside,
@@ -117,16 +119,15 @@ impl Opened {
 
     /// Checks the snapshot if the state machine needs it.
     ///
-    /// If the snapshot is lost, the log starts again from nothing, and the other members send the
-    /// data again. A state machine that stores its state itself is different: then that state was
-    /// lost, not the log. The log may contain entries that no other member has, so it stays
-    /// unchanged.
+    /// If the snapshot is lost, the log is reset, and the other members send the data again. A
+    /// state machine that stores its own state is different: there the state was lost, not the log.
+    /// The log may contain entries that no other member has, so it stays unchanged.
     pub(super) fn with_snapshot_for(
         mut self,
         applied: Index,
         kept: Option<Index>,
     ) -> Result<Self, StartError> {
-        // The state may have returned since the log was given up.
+        // The state may have reappeared since the log was discarded.
         if applied > self.recovered.log.last_index()
             && let Some(log) = self.log.built_in_mut()
             && let Some(recovered) = take_back_log(log, applied).map_err(open_error)?
@@ -149,7 +150,7 @@ impl Opened {
         #[cfg(feature = "grpc-plaintext")]
         self.grpc.seed_with_members(&self.recovered);
         let Self { dir, mut options, log, recovered, .. } = self;
-        // Only the built-in log can give up its entries and keep its vote.
+        // Only the built-in log can discard its entries and keep its vote.
         let Log::BuiltIn(log) = log else {
             let reason = format!("that cannot be used ({error})");
             return Err(StartError::Snapshot { applied, base, reason });

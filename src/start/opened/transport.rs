@@ -1,4 +1,4 @@
-//! Starts the transport of a node.
+//! The common result of starting either kind of transport, and the start of a user's transport.
 
 use std::sync::Arc;
 
@@ -16,7 +16,7 @@ use crate::peers::{Endpoint, Inbox, Notice, Peers, Records};
 use crate::start::log::{committed_membership, newest_membership};
 use crate::start::own_transport::{StartOwnTransport, check_questions};
 
-/// A transport that runs, with its channels and its services. Their node is about to run.
+/// A running transport, with its channels and its services, for a node that is about to launch.
 pub(super) struct Connected<R> {
     pub(super) peers: Arc<dyn Peers>,
     pub(super) inbox: Inbox,
@@ -24,7 +24,7 @@ pub(super) struct Connected<R> {
     pub(super) meters: Meters,
     /// Frees the addresses.
     pub(super) close: Boxed<'static, ()>,
-    /// Takes the running node, and returns the duties to perform until it stops.
+    /// Takes the running node, and returns the background tasks to run until it stops.
     pub(super) attach: Attach<R>,
     /// Set for a host.
     pub(super) host: Option<Arc<HostService>>,
