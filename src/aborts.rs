@@ -1,16 +1,19 @@
-//! The files in a data directory that name a command which ends the process, and that have it skipped.
+//! Crash-loop diagnosis: the marker files that identify a poison command, which aborts the process,
+//! and that let an operator skip it.
 //!
 //! ```text
-//!   executing-{group}              the index of a watched command while it runs, and zero in between; `X` follows an abort
-//!   aborted-{group}                the index in which earlier runs have ended, and their number
-//!   skip-{group}-{index}           empty; written by `kontiki debug skip`
+//!   executing-{group}      the index of a watched command while it runs, and zero in between;
+//!                          `X` follows an abort
+//!   aborted-{group}        the index at which earlier processes have died, and how many have
+//!   skip-{group}-{index}   empty; written by `kontiki debug skip`
 //! ```
-//! Numbers are decimal. The first two files are never synced, because they must outlive only the process. The
-//! rules are in the driver's `app/replica/poison.rs`.
+//! Numbers are decimal. The first two files are never synced, because they only have to survive a
+//! crash of the process. The rules are in the driver's `app/replica/poison.rs`.
 //!
-//! A run may also end in an innocent command: by a signal from outside, or by a command of another group. So
-//! such a command is only a *suspect*. The next run executes the suspects one at a time, and records whether
-//! the process aborts meanwhile. Only that record makes the log advise a skip.
+//! A process may also die during an innocent command: from an external signal, or from a command of
+//! another group. Such a command is therefore only a *suspect*. After the restart, the node
+//! executes the suspects one at a time, and records whether the process aborts meanwhile. Only that
+//! record makes the node log the advice to skip the command.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -27,22 +30,22 @@ const EXECUTING: &str = "executing-";
 const ABORTED: &str = "aborted-";
 const SKIP: &str = "skip-";
 
-/// The notes about aborts in one data directory.
+/// The marker files of one data directory.
 pub struct Aborts {
     disk: Arc<dyn Disk>,
     dir: PathBuf,
-    /// The files that were there at the start, with their contents.
+    /// The files that existed at the start, with their contents.
     files: BTreeMap<String, String>,
 }
 
-/// The entry in which the last runs of a replica have ended.
+/// A suspect: the entry that a replica was executing when its last processes died.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Named {
     /// The index of the entry.
     pub index: Index,
-    /// The number of those runs.
+    /// The number of processes that have died at this entry.
     pub runs: u64,
-    /// True if the last run has aborted in this command, and no other command is as likely a cause.
+    /// True if the last process aborted in this command, and no other command is as likely a cause.
     pub has_aborted: bool,
 }
 
@@ -52,22 +55,22 @@ struct NoteFile {
     /// Closed between batches, because a host may watch thousands of replicas.
     open: Option<Arc<dyn DiskFile>>,
     running: Option<Index>,
-    /// The entry in which earlier runs have ended, and the file that names it.
+    /// The entry at which earlier processes have died, and the file that names it.
     suspect: Option<(Index, PathBuf)>,
     /// Set while the suspect runs.
     watch: Option<AbortWatch>,
 }
 
 impl Named {
-    /// Returns whether the command may be the cause. A kill, or a lack of memory, may hit any command
-    /// once.
+    /// Returns whether the command may be the cause. One crash proves nothing, because a kill or a
+    /// lack of memory may hit any command.
     pub fn is_repeated(self) -> bool {
         self.runs >= 2
     }
 }
 
 impl Aborts {
-    /// Lists the files.
+    /// Reads the marker files in `dir`.
     ///
     /// # Errors
     /// The directory cannot be read.
@@ -81,7 +84,8 @@ impl Aborts {
         Ok(Self { files: files.collect(), dir: dir.to_owned(), disk })
     }
 
-    /// Returns the entry in which the last runs of a group's replica have ended, if that was watched.
+    /// Returns the entry at which the last processes of a group's replica have died, if that entry
+    /// was watched.
     pub fn named(&self, group: GroupId) -> Option<Named> {
         let text = |start| self.files.get(&name(start, group)).map_or("", String::as_str);
         let earlier = numbers(text(ABORTED));
@@ -90,13 +94,13 @@ impl Aborts {
         let Some(index) = running(text(EXECUTING)) else { return earlier };
         let runs =
             earlier.filter(|earlier| earlier.index == index).map_or(0, |earlier| earlier.runs);
-        // A command that ran beside this one is a suspect in the next run, and then waits for its turn.
+        // A concurrent command is a suspect too. After the restart, the suspects run one at a time.
         let is_alone = self.files.values().filter_map(|text| running(text)).count() == 1;
         let has_aborted = text(EXECUTING).ends_with('X') && (is_alone || runs >= 2);
         Some(Named { index, runs: runs.saturating_add(1), has_aborted })
     }
 
-    /// Lets the next starts skip the command in an entry.
+    /// Makes all later starts skip the command in an entry.
     ///
     /// # Errors
     /// The directory cannot be written.
@@ -106,12 +110,12 @@ impl Aborts {
         self.disk.sync_dir(&self.dir).map(|()| path)
     }
 
-    /// Prepares a replica that has not seen its log yet, and reports the notes of its earlier runs.
+    /// Enables the watch on a replica that has not read its log yet, and logs its earlier crashes.
     pub(crate) fn watch(&self, ReplicaId { group, member }: ReplicaId, view: &View<dyn AnyApp>) {
         let skipped = self.skipped(group);
         let named = self.named(group);
         let [path, earlier] = [EXECUTING, ABORTED].map(|start| self.dir.join(name(start, group)));
-        // Ignore errors: a node that cannot write its notes can still serve.
+        // Ignore errors: a node that cannot write its markers can still serve.
         if self.files.contains_key(&name(EXECUTING, group)) {
             drop(self.disk.remove(&path));
         }
@@ -158,7 +162,7 @@ impl Aborts {
     }
 }
 
-/// Errors are ignored, because a node that cannot write its note can still serve.
+/// Errors are ignored, because a node that cannot write its marker can still serve.
 impl AbortNote for NoteFile {
     fn set(&mut self, index: Option<Index>) {
         let returned = mem::replace(&mut self.running, index);
@@ -173,7 +177,7 @@ impl AbortNote for NoteFile {
             self.watch = AbortWatch::begin(&self.path).ok();
         }
         if let Some(file) = &self.open {
-            // Each note has the same length, so that it overwrites all of the previous one.
+            // Each record has the same length, so that it overwrites all of the previous one.
             let note = format!("{:020}\n", index.unwrap_or_default().0);
             drop(write_full(&**file, note.as_bytes(), 0));
         }
@@ -206,13 +210,13 @@ fn read_text(disk: &dyn Disk, path: &Path) -> io::Result<String> {
     Ok(String::from_utf8_lossy(&text[..len]).into_owned())
 }
 
-/// Returns the command that was running, if this is the text of such a note.
+/// Returns the index of the running command, if `text` is the content of an `executing-*` file.
 fn running(text: &str) -> Option<Index> {
     let [index] = numbers(text)?;
     (index > 0).then_some(Index(index))
 }
 
-/// Parses the first line of a note.
+/// Parses the first line of a marker file.
 fn numbers<const COUNT: usize>(text: &str) -> Option<[u64; COUNT]> {
     let numbers = text.lines().next()?.split_whitespace().map(str::parse);
     numbers.collect::<Result<Vec<u64>, _>>().ok()?.try_into().ok()

@@ -1,7 +1,7 @@
-//! Executes the calls that the command line sends to the peer port.
+//! The admin service: handles the RPCs that the command line sends to the peer port.
 //!
-//! The store describes its nodes with the same function. This module is public only for that
-//! purpose, and is not part of the stable API.
+//! This module is public only so that the store can describe its nodes with the same function,
+//! [`describe`]. It is not part of the stable API.
 
 mod groups;
 mod placement;
@@ -50,7 +50,8 @@ impl<R: Send + 'static> Admin<R> {
         self.node.get_or_init(|| WeakHandle::of(node));
     }
 
-    /// Fails at once, because the command line gives up on a node before its call timeout.
+    /// Fails at once if no leader is known, because the command line gives up on a node before the
+    /// node's call timeout.
     fn check_leader(&self) -> Result<(), Failure> {
         let reason = || "no leader is known; start a majority of the voters".to_owned();
         self.node()?
@@ -111,7 +112,8 @@ impl<R: Send + 'static> Operated for Admin<R> {
             }
             Err(error) => return Err(change_failure(error)),
         };
-        // The change is made in any case. Waiting lets the operator's next call see it here.
+        // The change has succeeded even if this wait times out. Waiting lets the operator's next
+        // call see the change on this node.
         drop(timeout_at(deadline, members.0.wait_for(|members| members.index >= index)).await);
         Ok(index)
     }

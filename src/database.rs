@@ -1,15 +1,16 @@
-//! The file that holds the tables of a node or a host, and the work on it in the background.
+//! The storage engine for tables: the redb file of a node or a host, and its background tasks
+//! (checkpoints, compaction, garbage collection and scrubbing).
 //!
 //! | module | job |
 //! |---|---|
-//! | `file` | creates and opens the file, and sets it aside if it is damaged |
+//! | `file` | creates and opens the file, and quarantines it if it is damaged |
 //! | `read_only` | opens a file without changing it |
-//! | `set_aside` | takes the readable states back from such files |
-//! | `loss` | starts a replica whose state is gone |
+//! | `set_aside` | recovers the readable states from quarantined files |
+//! | `loss` | starts a replica whose state is lost |
 //! | `btree` | keeps ordered rows in redb, and buffers scattered writes |
-//! | `pages` | verifies each page that redb reads |
+//! | `pages` | verifies the checksum of each page that redb reads |
 //!
-//! The rules of saving are in the driver's `tables/database.rs`.
+//! The rules for checkpoints are in the driver's `tables/database.rs`.
 
 #[cfg_attr(not(feature = "tables"), path = "database/disabled.rs")]
 mod btree;
@@ -38,11 +39,11 @@ pub(crate) use read_only::read_database;
 pub(crate) use set_aside::{LogStart, SetAside};
 
 pub(crate) const FILE_NAME: &str = "tables.db";
-/// The longest time for which changes wait before they are saved.
+/// The longest time for which changes wait for a checkpoint.
 const SAVE_INTERVAL: Duration = Duration::from_secs(1);
-/// The pause between two deletions of unused rows, in which changes can be saved.
+/// The pause between two rounds of garbage collection, which lets a checkpoint run.
 const COLLECT_PAUSE: Duration = Duration::from_millis(50);
-/// The pause between two checks that the file is still there. Each change checks that too.
+/// The pause between two checks that the file still exists. Each write checks that too.
 const CHECK_PAUSE: Duration = Duration::from_secs(10);
 /// The size of a step of scrubbing and the pause after it, which limit it to 4 MiB per second.
 const SCRUB_BYTES: usize = 256 << 10;
@@ -118,7 +119,8 @@ impl OpenDatabase {
         &self.0.database
     }
 
-    /// Saves, merges, deletes and scrubs rows. Returns when the file has failed, with the reason to stop.
+    /// Runs the background tasks. Returns when the file has failed, with the reason to stop the
+    /// node.
     pub(crate) fn maintain(&self) -> impl Future<Output = StopReason> + Send + use<> {
         let worker = self.0.clone();
         async move {
@@ -140,7 +142,7 @@ impl OpenDatabase {
         }
     }
 
-    /// Saves the last changes, so that the next start replays nothing, and closes the file.
+    /// Takes a final checkpoint, so that the next start replays nothing, and closes the file.
     pub(crate) async fn close(self) {
         if self.0.database.has_unsaved() || self.0.file.exists() {
             drop(spawn_blocking(move || self.database().save(Saving::All)).await);
@@ -167,7 +169,7 @@ impl Worker {
     async fn save(&self) {
         loop {
             self.until(|| self.database.has_unsaved()).await;
-            // Either outcome ends the wait.
+            // Checkpoint when it becomes urgent or when the interval ends, whichever comes first.
             let _ = timeout(SAVE_INTERVAL, self.until(|| self.database.is_urgent())).await;
             let database = Arc::clone(&self.database);
             drop(spawn_steps(database.save_in_steps(Saving::Worthwhile)).await);
@@ -191,7 +193,8 @@ impl Worker {
         }
     }
 
-    /// Finds the loss of a file that no replica changes, while other members still have its rows.
+    /// Detects the deletion of a file to which no replica writes, while other members still have
+    /// its rows.
     async fn check(&self) {
         self.until(|| self.file.exists()).await;
         loop {
@@ -204,7 +207,7 @@ impl Worker {
     /// Reads all pages slowly and repeatedly, to find damage while other members still have the rows.
     async fn scrub(&self) {
         self.until(|| self.file.exists()).await;
-        // Only the rows lead to the pages that are in use.
+        // Read all rows first, because that is the only way to learn which pages are in use.
         self.in_steps(|file, position| read_from(&*file.view().ok()?, position).ok()?).await;
         loop {
             self.in_steps(TableFile::scrub).await;
@@ -212,7 +215,8 @@ impl Worker {
         }
     }
 
-    /// Repeats a step of scrubbing until it returns no further position. The file keeps its error.
+    /// Repeats a step of scrubbing until it returns no further position. The file records any
+    /// error.
     async fn in_steps<P: Default + Send + 'static>(&self, step: fn(&TableFile, P) -> Option<P>) {
         let mut next = Some(P::default());
         while let Some(position) = next {
@@ -223,7 +227,7 @@ impl Worker {
     }
 }
 
-/// Reads one step of rows, and returns the position after it, unless that is the end.
+/// Reads the rows of one scrubbing step. Returns the next position, or `None` at the end.
 fn read_from(
     view: &dyn StoreView,
     (mut space, mut first): Position,

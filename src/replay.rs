@@ -1,4 +1,5 @@
-//! Replays the history of an [`App`] from a data directory, to find out which command did what.
+//! Time-travel debugging and point-in-time recovery: replays the log of an [`App`] from a data
+//! directory, to find out which command did what.
 //!
 //! ```no_run
 //! use kontiki::replay::Replay;
@@ -48,10 +49,12 @@ const RETENTION: &str = "to keep the entries after a backup from now on, raise B
 /// A replay executes the commands with your `apply`, so use the release that runs the group. The replay
 /// compares its state with the digests that the nodes have recorded in the log. Rows of tables
 /// that come from a backup, or that commands change, are kept in memory.
+#[doc(alias("time travel", "point-in-time recovery", "PITR"))]
 pub struct Replay<A> {
     first_state: Box<dyn Fn() -> A + Send>,
     retained: Retained,
-    /// The saved states that this release can read, oldest first. `None` stands for the founding of the group.
+    /// The saved states that this release can read, oldest first. `None` stands for the bootstrap
+    /// of the group.
     starts: Vec<Option<Saved>>,
     range: RangeInclusive<Index>,
     machine: Runner<A>,
@@ -105,7 +108,7 @@ impl<A: App> Replay<A> {
     /// Begins with the oldest saved state of the node from which this release arrives at the newest one. After
     /// replicas have diverged, or with a later release, the [range](Self::range) may begin before that state.
     ///
-    /// `first_state` returns the state that you pass to
+    /// `initial_state` returns the state that you pass to
     /// [`Builder::start`](crate::Builder::start), for example `Shop::default`.
     ///
     /// # Errors
@@ -147,8 +150,8 @@ impl<A: App> Replay<A> {
         self.range.clone()
     }
 
-    /// Returns the last index that the node has recorded as committed. Later entries are usually committed
-    /// too, but a new leader may have replaced those of a node that was cut off.
+    /// Returns the last index that the node has recorded as committed. Later entries are usually
+    /// committed too, but a new leader may have replaced those of a node that was partitioned.
     pub fn committed(&self) -> Index {
         self.retained.committed.max(*self.range.start())
     }
@@ -250,8 +253,8 @@ impl<A: App> Replay<A> {
         Ok(())
     }
 
-    /// Adds earlier states to the range, and moves to the oldest one that leads to the present state. A past
-    /// that this release cannot repeat must not hide the entries after it.
+    /// Adds earlier states to the range, and moves to the oldest one that leads to the present
+    /// state. History that this release cannot replay must not hide the entries after it.
     fn extend_back(&mut self, earlier: Vec<Option<Saved>>) -> Result<(), ReplayError> {
         let mut first = self.index();
         for start in earlier.into_iter().rev() {
@@ -276,8 +279,9 @@ impl<A: App> Replay<A> {
         self.seek(first)
     }
 
-    /// A backup does not name its group. So compares it with the last check before it, and with the first
-    /// digests after it, and returns to its state.
+    /// Verifies that the backup belongs to this group, which a backup does not name. Compares it
+    /// with the last consistency check before it and the first digests after it, and then returns
+    /// to its state.
     fn confirm(&mut self) -> Result<(), ReplayError> {
         let earlier = readable(&self.retained, Index::ZERO, self.index());
         if self.machine.view().look(|replica| replica.contradicts(earlier)) {
@@ -294,7 +298,7 @@ impl<A: App> Replay<A> {
     }
 
     fn next_entry(&mut self) -> Result<Option<Entry>, ReplayError> {
-        // After an error, the entry that has failed comes again.
+        // After an error, the failed entry is returned again.
         let next = self.index().next();
         if self.next.front().is_none_or(|entry| entry.index != next) && self.range.contains(&next) {
             self.next = entries(&self.retained, next, *self.range.end())?.into();
@@ -318,7 +322,7 @@ impl<A: App> Replay<A> {
     }
 }
 
-/// Returns a machine with the state `start`, which knows the commands that the log rejects.
+/// Returns a machine with the state `start`, and tells it which later commands the log rejects.
 fn load<A: App>(
     first_state: A,
     start: Option<&Saved>,

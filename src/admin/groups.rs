@@ -1,4 +1,4 @@
-//! Describes the groups of a host for the command line.
+//! Admin service: converts the status of a host's groups for the command line.
 
 use kontiki_core::GroupId;
 use kontiki_grpc::internal::operator::{GroupState, HostState, PlacementState};

@@ -1,4 +1,4 @@
-//! Directs and describes placement for the command line.
+//! Admin service: the placement RPCs (drain, pin, pause and status).
 
 use std::time::Duration;
 
@@ -13,7 +13,7 @@ use super::groups::LISTED_MAX;
 use crate::host::{Freshness, HostError, HostPlacement, HostService, Move, PlacementStatus};
 use crate::status::GivenId;
 
-/// The time for which the status of a host waits for the leader of the root.
+/// The time for which a status request to a host waits for the leader of the root.
 const PATIENCE: Duration = Duration::from_secs(1);
 
 pub(super) async fn inspect(host: &HostService) -> Option<PlacementState> {

@@ -1,25 +1,27 @@
-//! Keeps the rows of all spaces in redb. A key begins with its space, as u64, big-endian.
+//! A B-tree (redb) with an LSM-style write buffer in front of it. It holds the rows of all key
+//! spaces; a key begins with its space, as a big-endian u64.
 //!
-//! A write to a B-tree rewrites a whole page. So scattered writes are buffered in sorted *runs*, and reach
-//! the *base* once they are dense enough to share its pages:
+//! A write to a B-tree rewrites a whole page. Scattered writes are therefore buffered in *sorted
+//! runs*, and reach the main table, the *base*, once they are dense enough to share its pages. In
+//! this module, *run* always means a sorted run.
 //!
 //! ```text
-//!   a save ──scattered rows──▶ run ──6 of them──▶ run ──6──▶ run ──6──▶ run
-//!     │                         └─────────────────┴──────────┴──────────┴──▶ sweep, in the order of the keys
-//!     └──dense or large rows──────────────────────────────────────────────▶ base
+//!   checkpoint ──scattered rows──▶ run ──6 of them──▶ run ──6──▶ run ──6──▶ run
+//!     │                             └─────────────────┴──────────┴──────────┴──▶ sweep, in key order
+//!     └──dense or large rows──────────────────────────────────────────────────▶ base
 //! ```
-//! A read takes the newest run that has its key, and otherwise the base. Whatever enters the base leaves
-//! all runs in the same transaction. So every transaction leaves the same rows readable, and a merge needs
-//! no recovery.
+//! A read uses the newest run that has its key, and otherwise the base. A key that is written to
+//! the base is removed from all runs in the same transaction. No transaction of a merge changes the
+//! visible rows, so a merge needs no crash recovery.
 //!
 //! | module | job |
 //! |---|---|
 //! | `runs` | names the runs, and stores their filters |
-//! | `filter` | tells that a run lacks a key |
+//! | `filter` | the Bloom filter that shows that a run lacks a key |
 //! | `view` | reads the runs and the base as one table |
-//! | `edit` | changes them in one transaction |
-//! | `save` | decides which rows are buffered |
-//! | `merge` | decides the next slice of merging |
+//! | `edit` | changes the runs and the base in one transaction |
+//! | `checkpoint` | decides which rows are buffered |
+//! | `merge` | chooses the next slice of compaction |
 
 mod edit;
 mod filter;
@@ -51,12 +53,12 @@ type Result<T, E = redb::Error> = std::result::Result<T, E>;
 
 const BASE: TableDefinition<'_, Raw, Raw> = TableDefinition::new("rows");
 const SPACE_BYTES: usize = 8;
-/// The default memory for pages, besides the cache of the operating system. The heap of each thread that has
-/// filled it may keep as much.
+/// The default size of the page cache, in addition to the cache of the operating system. The heap
+/// of each thread that has filled the cache may retain as much.
 const CACHE_BYTES: Threshold = Threshold { usual: 32 << 20, shrunk: 256 << 10 };
 
 pub(super) struct Btree {
-    /// The rows after the last change.
+    /// A read snapshot of the rows after the last change.
     view: Arc<View>,
     merges: Merges,
     database: Database,
@@ -90,7 +92,8 @@ impl Btree {
         Arc::clone(&self.view) as Arc<dyn StoreView>
     }
 
-    /// Writes the changes in one transaction. Merges first if the merges in the background are far behind.
+    /// Writes the changes in one transaction. If the background merges are far behind, it merges
+    /// first (a write stall).
     pub(super) fn write(
         &mut self,
         changes: &mut dyn Iterator<Item = Change<'_>>,
@@ -117,7 +120,7 @@ impl Btree {
         self.change(|edit, _| slice.apply(edit)).map(|()| true)
     }
 
-    /// Verifies some pages from `first` on. Returns the page at which to continue, unless that is the end.
+    /// Verifies some pages from `first` on. Returns the next page, or `None` at the end.
     pub(super) fn scrub(&self, first: u64) -> Result<Option<u64>, Fault> {
         self.pages.scrub(first)
     }
@@ -168,8 +171,8 @@ fn key_in(space: u64, key: &[u8]) -> Vec<u8> {
     [&space.to_be_bytes(), key].concat()
 }
 
-/// Calls redb, which panics at some contents that it does not expect. Such a panic must not pass for
-/// one of a command.
+/// Calls redb, and converts its errors and panics to faults. Redb panics on some unexpected
+/// contents, and that must not be mistaken for the panic of a command.
 fn checked<T>(call: impl FnOnce() -> Result<T>) -> Result<T, Fault> {
     match panic::catch_unwind(AssertUnwindSafe(call)) {
         Ok(Ok(result)) => Ok(result),

@@ -1,4 +1,4 @@
-//! Takes the place of `btree` without the feature `tables`. No file can be opened or created.
+//! A stub for `btree` in builds without the feature `tables`. No file can be opened or created.
 
 use std::sync::Arc;
 

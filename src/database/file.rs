@@ -1,9 +1,11 @@
-//! The life of the file: it is created with the first row, and its first fault is final. That
-//! fault stops the node or the host, because all of its replicas share the file.
+//! The lifecycle of the database file: lazy creation, fail-stop on the first fault, and quarantine.
 //!
-//! A damaged file is renamed at once. To the next start it is then missing, so one mechanism rebuilds
-//! a damaged, a missing and an outdated file. The states that are still readable return from the renamed
-//! file (`set_aside.rs`).
+//! The file is created with its first row. A fault stops the whole node or host, because all of its
+//! replicas share the file.
+//!
+//! A damaged file is renamed at once, so the next start finds it missing. One mechanism thus
+//! rebuilds a damaged, a missing and an outdated file. `set_aside.rs` recovers the states that are
+//! still readable from the renamed file.
 
 use std::ops::Range;
 use std::path::{Path, PathBuf};
@@ -36,13 +38,14 @@ struct Open {
     _lock: Box<dyn DiskLock>,
 }
 
-/// The first fault of a file, and its need for work in the background.
+/// The first fault of a file, and whether the file needs a merge.
 #[derive(Debug)]
 pub(super) struct Health {
     disk: Arc<dyn Disk>,
     path: PathBuf,
     fault: OnceLock<Fault>,
-    /// Set if a fault must neither be logged nor rename the file: the header before the first read.
+    /// For a read-only file, the header before the first read. A fault is then not logged, and does
+    /// not rename the file.
     read_only: Option<Header>,
     needs_merge: AtomicBool,
     news: Arc<Notify>,
@@ -94,7 +97,7 @@ impl TableFile {
         self.change(Btree::merge)
     }
 
-    /// Verifies some pages on the device. Returns the page at which to continue, unless that is the end.
+    /// Verifies some pages on the device. Returns the next page, or `None` at the end.
     pub(super) fn scrub(&self, first: u64) -> Option<u64> {
         let scrubbed = lock(&self.open).as_ref()?.btree.scrub(first);
         scrubbed.map_err(|fault| self.health.fail(fault)).ok()?
@@ -112,7 +115,7 @@ impl TableFile {
 
     fn resume(&self, file: Arc<dyn DiskFile>) -> Result<(), Fault> {
         let _lock = self.lock()?;
-        // A process that was killed may have left its last writes, or the name, without a sync.
+        // A killed process may not have synced its last writes, or the directory entry.
         file.sync_data()?;
         self.health.sync_dir()?;
         let btree = Btree::open(Arc::clone(&file), self.owner, self.cache_bytes, &self.health)?;
@@ -122,7 +125,8 @@ impl TableFile {
         Ok(())
     }
 
-    /// Gives the file its name only when it is valid, so that a crash leaves nothing like damage.
+    /// Creates the file under a temporary name and then renames it, so that a crash leaves nothing
+    /// that looks like damage.
     fn create(&self) -> Result<Open, Fault> {
         let Health { disk, path, .. } = &*self.health;
         let _lock = self.lock()?;
@@ -146,7 +150,8 @@ impl TableFile {
         }
     }
 
-    /// The log has its own lock, but a node that stops releases that before it has saved its tables.
+    /// Locks the file. The lock of the log does not suffice, because a stopping node releases it
+    /// before its final checkpoint.
     fn lock(&self) -> Result<Box<dyn DiskLock>, Fault> {
         self.health.disk.lock(&self.health.path.with_added_extension("lock"))?.ok_or(Fault::Locked)
     }
@@ -219,7 +224,7 @@ impl Health {
         self.news.notify_waiters();
     }
 
-    /// Records a fault unless there is one. Returns the message of the first one.
+    /// Records a fault unless one is recorded already. Returns the message of the first fault.
     pub(super) fn fail(&self, fault: Fault) -> String {
         let first = self.fault.get_or_init(|| {
             if let Some(first) = &self.read_only {
@@ -245,7 +250,8 @@ impl Health {
         format!("{} {fault}", self.path.display())
     }
 
-    /// Keeps earlier damaged files, which may have the only rows of a group.
+    /// Quarantines the file under an unused name. Earlier damaged files stay, because they may have
+    /// the only rows of a group.
     fn set_aside(&self) -> io::Result<()> {
         let mut number = 1;
         let name = loop {

@@ -1,4 +1,5 @@
-//! Starts a replica of an `App` whose log continues from a state that no file has any more.
+//! Recovery from a lost state: starts a replica of an `App` whose log is compacted, and whose
+//! snapshot or checkpoint is missing.
 
 use std::path::Path;
 
@@ -14,12 +15,13 @@ pub(crate) struct Loss<'a> {
     pub(crate) member: NodeId,
     /// The members, unless the log may lack changes of them.
     pub(crate) members: Option<&'a Membership>,
-    /// The index of the state that is gone.
+    /// The index of the lost state.
     pub(crate) index: Index,
 }
 
 impl Loss<'_> {
-    /// Lets the replica refuse calls until it has fetched the state. Fails if it is alone.
+    /// Makes the replica refuse calls until it has fetched the state from a peer. Fails if it is
+    /// the only member.
     pub(crate) fn rebuild(self, view: &View<dyn AnyApp>) -> Result<(), StartError> {
         let finding = match view.look(|replica| replica.has_tables()) {
             true => format!(

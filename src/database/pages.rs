@@ -1,20 +1,21 @@
-//! The pages of redb in a file, each with a checksum. Redb verifies its own only during a repair, and
-//! would otherwise serve whatever the disk returns.
+//! Page checksums for redb. Redb verifies its own checksums only during a repair, and would
+//! otherwise serve corrupt data from the disk.
 //!
 //! ```text
 //!   file:     header │ sums │ 1,023 pages │ sums │ 1,023 pages │ …                4 KiB each
 //!   header:   that of redb, 480 bytes │ "KTABLES\0" │ format u32 │ owner u64 │ generation u64 │ CRC u32
 //!   sums:     generation u32 │ for each page, its CRC-32C xor its number           little-endian
 //! ```
-//! Redb's design document promises that it never overwrites a page that its header leads to. The header
-//! fills one sector, and is written after the pages and their sums are durable. So after any crash, a wrong
-//! sum means damage. As sums lie apart from their pages, they also reveal a write that the disk has lost.
+//! Redb is copy-on-write: its design document promises that it never overwrites a page that is
+//! reachable from its header. The header fills one sector, and is written after the pages and their
+//! sums are durable. So after any crash, a wrong sum means damage. The sums are stored apart from
+//! their pages, so they also reveal a lost write.
 //!
-//! The *generation* counts the headers. Sums that are too far ahead of the header show a file that was
-//! copied while it changed.
+//! The *generation* counts the writes of the header. Sums whose generation is too far ahead of the
+//! header reveal a file that was copied while it changed.
 //!
-//! Format 2 may contain runs and received states, which format 1 lacks. The first header that this release
-//! writes converts the file.
+//! Format 2 may contain sorted runs and received snapshots, which format 1 lacks. The first header
+//! that this release writes converts the file.
 
 mod backend;
 mod scrub;
@@ -41,7 +42,8 @@ const PAGE: u64 = PAGE_BYTES as u64;
 const SECTOR_BYTES: usize = 512;
 /// The part of page 0 that is stored. Redb's header has 320 bytes, and the rest of its page is padding.
 const REDB_HEADER_BYTES: usize = 480;
-/// The size of the writes between two syncs. A sync of the log on the same disk may wait for them.
+/// The most bytes that are written between two syncs. A sync of the log on the same disk may have
+/// to wait for them.
 const SYNC_BYTES: Threshold = Threshold { usual: 8 << 20, shrunk: 128 << 10 };
 
 #[derive(Debug)]
@@ -91,7 +93,7 @@ impl Pages {
         Self { file, owner, writer: Mutex::new(writer), sums }
     }
 
-    /// Returns the number of pages, with that of the header.
+    /// Returns the number of pages, including the header page.
     fn count(&self) -> Result<u64, Fault> {
         Ok(pages_in(self.file.len()?))
     }
@@ -125,7 +127,8 @@ impl Pages {
     fn write_page(&self, number: u64, page: &[u8]) -> Result<(), Fault> {
         let sum = checksum(number, page);
         let mut writer = lock(&self.writer);
-        // Each commit writes the whole allocator of redb, of which little changes.
+        // Skip unchanged pages. Each commit writes the whole allocator of redb, of which little
+        // changes.
         if lock(&self.sums).get(number)? == (sum, Use::Written) && self.has(number, page)? {
             return Ok(());
         }

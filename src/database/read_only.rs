@@ -1,7 +1,7 @@
-//! Opens a file of tables without changing it, and without its lock.
+//! Read-only access to a database file, without its lock.
 //!
-//! If a node writes the file meanwhile, the checksums and generations of the pages turn that into an error.
-//! Such an error counts as damage only if the header of the file is still the same.
+//! If a node writes the file meanwhile, the checksums and generations of the pages turn that into
+//! an error. Such an error counts as damage only if the header of the file is unchanged.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -20,8 +20,8 @@ use crate::sync::lock;
 const SECTOR_BYTES: usize = 512;
 const REFUSAL: &str = "the tables are open only for reading";
 
-/// Returns the saved states in the file at `path`, or `None` if there is no such file. `owner` is the
-/// incarnation of its log.
+/// Returns the checkpoints in the file at `path`, or `None` if there is no such file. `owner` is
+/// the incarnation of its log.
 pub(crate) fn read_database(
     disk: &Arc<dyn Disk>,
     path: &Path,
@@ -70,8 +70,8 @@ impl Store for ReadOnly {
     }
 }
 
-/// A file whose changes stay in memory, because redb writes when it opens and closes a database. The pages
-/// are read and written in whole sectors.
+/// A copy-on-write overlay that keeps all writes in memory, because redb writes when it opens and
+/// closes a database. The pages are read and written in whole sectors.
 #[derive(Debug)]
 struct Overlay {
     file: Arc<dyn DiskFile>,

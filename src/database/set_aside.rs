@@ -1,8 +1,8 @@
-//! Takes states back from the files that were set aside as damaged.
+//! Recovers the states of replicas from quarantined database files (`*.damaged`).
 //!
-//! A read error may pass, and real damage may spare most groups. So before a replica counts as having lost
-//! its state, each start looks for that state in these files. It verifies every page that it copies, and never
-//! changes the files.
+//! A read error may be transient, and real damage may spare most groups. So before the state of a
+//! replica counts as lost, each start looks for it in these files. The start verifies every page
+//! that it copies, and never changes the files.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -15,7 +15,7 @@ use kontiki_storage::Disk;
 
 use super::{FILE_NAME, read_only};
 
-/// The files that were set aside in a data directory.
+/// The quarantined files in a data directory.
 pub(crate) struct SetAside {
     disk: Arc<dyn Disk>,
     /// The incarnation of the log.

@@ -1,4 +1,5 @@
-//! The logs and the saved states in a data directory or a backup, for a replay and for the command line.
+//! Offline, read-only access to the logs, snapshots and checkpoints in a data directory or a
+//! backup, for a replay and for the command line.
 
 use std::io::Read;
 use std::path::{Path, PathBuf};
@@ -23,7 +24,7 @@ pub struct Files {
 
 type StateReader = Box<dyn Read>;
 
-/// A state on the disk.
+/// A saved state: a snapshot, or a checkpoint of tables.
 #[derive(Clone)]
 pub(super) enum Saved {
     Snapshot(Arc<dyn SnapshotSource>),

@@ -1,4 +1,4 @@
-//! Chooses the saved states from which a replay can begin.
+//! Chooses the snapshots and checkpoints from which a replay can begin.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -36,7 +36,8 @@ impl Source {
         Self { backup: Some(backup.into()), ..self }
     }
 
-    /// Returns the last state to begin with, or `None` for the founding. Tables come last, because they are the newest.
+    /// Returns the latest state to begin with, or `None` for the group's bootstrap. Tables are the
+    /// last choice, because they are the newest state.
     pub(super) fn start(&self, files: &Files) -> Result<Option<Saved>, ReplayError> {
         let retained = files.group(self.group)?;
         if let Some(backup) = &self.backup {

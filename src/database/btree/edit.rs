@@ -1,4 +1,5 @@
-//! One transaction on the base and the runs. It keeps the pieces of each run in step with its rows.
+//! A write transaction on the base and the sorted runs. It keeps the pieces of each run, and thus
+//! its Bloom filters, consistent with its rows.
 
 use std::ops::{Bound, Range};
 use std::sync::Arc;
@@ -11,7 +12,8 @@ use super::filter::KeyHash;
 use super::runs::{PIECES, Piece, Run, RunId};
 use super::{BASE, Raw, Result, Row, key_in};
 
-/// The number of new keys in a row after which further ones are likely to follow without a gap.
+/// The number of consecutive new keys after which further keys are likely to fall into the same gap
+/// of the base.
 const NEW_KEYS_MIN: usize = 16;
 
 pub(super) struct Edit {
@@ -41,7 +43,7 @@ impl Edit {
         Ok(self.transaction.open_table(BASE)?)
     }
 
-    /// Writes rows whose keys ascend to the base. The caller must remove their keys from the runs.
+    /// Writes sorted rows to the base. The caller must remove their keys from the runs.
     pub(super) fn write_to_base(&self, mut rows: &[Row<'_>]) -> Result<()> {
         let mut base = self.base()?;
         let mut new_keys = 0;
@@ -57,7 +59,7 @@ impl Edit {
         Ok(())
     }
 
-    /// Adds rows whose keys ascend to the end of a space that no run has.
+    /// Appends sorted rows to a space of which no run has rows.
     pub(super) fn append_to_space(&self, space: u64, rows: &[Row<'_>]) -> Result<()> {
         let mut base = self.base()?;
         let mut end = base.lower_bound_mut(Bound::Included(&key_in(space + 1, &[])[..]))?;
@@ -67,7 +69,7 @@ impl Edit {
         Ok(end.close()?)
     }
 
-    /// Adds rows whose keys ascend to the end of a run, which may be new.
+    /// Appends sorted rows to a run, which may be new.
     pub(super) fn append_to_run(&mut self, id: RunId, rows: &[Row<'_>]) -> Result<()> {
         let Some(piece) = Piece::of(rows) else { return Ok(()) };
         let mut table = open_run(&self.transaction, id)?;
@@ -126,8 +128,8 @@ impl Edit {
     }
 }
 
-/// Inserts the first rows for as long as the base has no key between `key` and them, which needs no
-/// searches. Returns their number.
+/// Bulk-inserts the leading `rows` that fit between `key` and the next key of the base, which needs
+/// no tree searches. Returns their number.
 fn fill_gap(base: &mut Table<'_, Raw, Raw>, key: &[u8], rows: &[Row<'_>]) -> Result<usize> {
     let mut gap = base.lower_bound_mut(Bound::Excluded(key))?;
     let end = gap.peek_next()?.map(|(end, _)| end.value().to_vec());

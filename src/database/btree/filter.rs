@@ -1,5 +1,7 @@
-//! A Bloom filter in which each key sets five bits of one word. It has two bytes for each key, and takes
-//! about one in two hundred other keys for its own. Files contain it, so its hash never changes.
+//! A blocked Bloom filter, in which each key sets five bits of one word.
+//!
+//! It takes two bytes per key, and its false positive rate is about 1 in 200. It is stored in
+//! files, so its hash function must never change.
 
 use xxhash_rust::xxh3::xxh3_64;
 

@@ -1,8 +1,8 @@
-//! Decides the next slice of merging. A slice moves the rows of a range of keys out of some runs, either
-//! into their parent or into the base.
+//! Incremental compaction: chooses the next *slice* to merge. A slice moves the rows in a key range
+//! out of some sorted runs, either into their parent run or into the base.
 //!
-//! The *sweep* into the base goes round and round through the keys. It advances while the runs are large, so
-//! the keys just ahead of it have gathered twice the average number of rows.
+//! The merge into the base, the *sweep*, cycles through the key space. It advances while the runs
+//! are large, so the keys just ahead of it have accumulated twice the average number of rows.
 
 use std::ops::Range;
 
@@ -16,12 +16,12 @@ use super::view::{END, Merged, Stored, View, after};
 
 /// The sweep advances while the runs have more than one row for this many in the base.
 const SWEEP_RATIO: u64 = 5;
-/// The ratio and the number of runs at which saves wait for merges.
+/// The ratio and the number of runs at which checkpoints stall until merges catch up.
 const OVERDUE_RATIO: u64 = 3;
 const RUNS_MAX: Threshold = Threshold { usual: 32, shrunk: 8 };
-/// The age, in saves, at which a run is swept even if it is small.
+/// The age, in checkpoints, at which a run is swept even if it is small.
 const AGE_MAX: u64 = FANOUT * SAVES_MAX;
-/// The bounds of a slice, which is otherwise a part of the base.
+/// The limits on the size of a slice. Within them, it is a fixed fraction of the base.
 const SLICE_BYTES_MAX: Threshold = Threshold { usual: 4 << 20, shrunk: 32 << 10 };
 const SLICE_ROWS: (u64, u64) = (64, 16 << 10);
 const SLICES_PER_BASE: u64 = 32;
@@ -36,7 +36,8 @@ pub(super) struct Merges {
 
 /// The newest rows that some runs have in a range of keys.
 pub(super) struct Slice {
-    /// The run that gets the rows of its children. `None` for the base, which gets those of all runs.
+    /// The run that receives the rows of its children. `None` for the base, which receives the rows
+    /// of all runs.
     parent: Option<RunId>,
     keys: Range<Vec<u8>>,
     rows: Vec<Stored>,
@@ -94,8 +95,8 @@ impl Slice {
     }
 }
 
-/// Returns the smallest run whose saves have all happened, and whose children still have rows. Its children
-/// therefore get no further rows.
+/// Returns the smallest run whose checkpoints have all happened, and whose children still have
+/// rows. Those children get no further rows, so they can be merged.
 fn complete_parent(view: &View) -> Option<RunId> {
     let parents = view.runs().filter_map(|run| run.id.parent());
     let complete = parents.filter(|parent| parent.end() <= runs::next_save(view.runs()));

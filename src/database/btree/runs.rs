@@ -1,12 +1,14 @@
-//! The names and the filters of the runs.
+//! The metadata of the sorted runs: their names, which define the tiers of compaction, and their
+//! Bloom filters.
 //!
-//! The saves that write a run are numbered. A run covers 1, 6, 36 or 216 consecutive saves, and begins at
-//! a multiple of that number. So its name tells its age, and into which run it will be merged.
+//! The checkpoints that write a run are numbered. A run covers 1, 6, 36 or 216 consecutive
+//! checkpoints, and begins at a multiple of that number. Its name therefore gives its age, and the
+//! run into which it will be merged.
 //!
 //! A run is written in *pieces*, each with a filter. The table `pieces` has a row for each:
 //!
 //! ```text
-//!   key:   first save u64 │ number of saves u64 │ first key                  big-endian
+//!   key:   first checkpoint u64 │ number of checkpoints u64 │ first key      big-endian
 //!   row:   length of the last key u32 │ last key │ words of the filter u64, little-endian
 //! ```
 
@@ -24,10 +26,10 @@ use super::{Raw, Result, Row};
 pub(super) const PIECES: TableDefinition<'_, Raw, Raw> = TableDefinition::new("pieces");
 /// The number of runs that are merged into one.
 pub(super) const FANOUT: u64 = 6;
-/// The number of saves in the largest run.
+/// The number of checkpoints in the largest run.
 pub(super) const SAVES_MAX: u64 = FANOUT.pow(3);
 
-/// The saves whose rows a run has. The newest run is the least.
+/// The range of checkpoints whose rows a run has. The newest run sorts first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct RunId {
     pub(super) first: u64,
@@ -41,7 +43,7 @@ pub(super) struct Run {
     pub(super) pieces: Vec<Arc<Piece>>,
 }
 
-/// Consecutive rows of a run. Some of them may have left it.
+/// Consecutive rows of a run, with their filter. Some of the rows may have been removed since.
 pub(super) struct Piece {
     pub(super) first: Vec<u8>,
     pub(super) last: Vec<u8>,
@@ -49,7 +51,7 @@ pub(super) struct Piece {
 }
 
 impl RunId {
-    /// Returns the number of the first later save.
+    /// Returns the number of the first checkpoint after this run.
     pub(super) fn end(self) -> u64 {
         self.first + self.saves
     }
@@ -95,7 +97,7 @@ impl Run {
 }
 
 impl Piece {
-    /// Returns the piece of rows whose keys ascend, unless there are none.
+    /// Returns the piece for these sorted rows, or `None` if there are none.
     pub(super) fn of(rows: &[Row<'_>]) -> Option<Self> {
         let filter = Filter::of(rows.iter().map(|(key, _)| *key));
         Some(Self { first: rows.first()?.0.to_vec(), last: rows.last()?.0.to_vec(), filter })
@@ -122,7 +124,7 @@ impl Piece {
     }
 }
 
-/// Returns the number of the next save. `runs` begins with the newest.
+/// Returns the number of the next checkpoint. `runs` begins with the newest.
 pub(super) fn next_save<'a>(mut runs: impl Iterator<Item = &'a Run>) -> u64 {
     runs.next().map_or(0, |newest| newest.id.end())
 }

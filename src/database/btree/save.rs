@@ -1,8 +1,12 @@
-//! Decides which rows of a save go to the base at once, and which into a new run.
+//! The write path of a checkpoint: decides which rows go directly to the base, and which are
+//! buffered in a new sorted run.
 //!
-//! A run pays only for rows that would each rewrite a page of their own. So it gets no large rows, and no
-//! rows that lie close together in the base: those of a small table, ascending keys, or the ends of a queue.
-//! Nor does it get rows that replace large ones, which would keep their space until the sweep arrives.
+//! Buffering helps only for rows that would each rewrite a page of their own. These rows go
+//! directly to the base:
+//! - large rows;
+//! - rows that lie close together in the base, as with a small table, ascending keys, or the ends
+//!   of a queue;
+//! - rows that replace large rows, whose space would otherwise stay in use until the sweep arrives.
 
 use std::ops::Bound;
 
@@ -14,7 +18,8 @@ use super::runs::{self, RunId};
 use super::view::View;
 use super::{Result, Row, is_large, key_in};
 
-/// The number of neighbouring rows that one sample decides. A smaller save is not worth a run.
+/// The number of neighbouring rows that one sample decides. A smaller checkpoint is not worth a
+/// run.
 const STRETCH_ROWS: usize = 64;
 /// A stretch is dense if the base has at most `SAMPLE_BYTES` between this many of its keys.
 const SAMPLE_ROWS: usize = 5;
@@ -28,7 +33,7 @@ pub(super) fn save(
     let mut changes: Vec<_> =
         changes.map(|(space, key, row)| (key_in(space, key), row.unwrap_or_default())).collect();
     changes.sort_by(|one, other| one.0.cmp(&other.0));
-    // Each write has looked up its old row.
+    // Each write has looked up its old row, so the view knows whether any old row was large.
     let may_replace_large = view.take_large_row();
     let mut direct = Vec::new();
     let mut small = Vec::new();

@@ -1,4 +1,5 @@
-//! The runs and the base at one moment, read as one table.
+//! The read path: a snapshot of the sorted runs and the base, read as one table through a k-way
+//! merge.
 
 use std::cmp::Ordering;
 use std::collections::BinaryHeap;
@@ -21,7 +22,7 @@ use crate::sync::lock;
 
 /// The number of consecutive tombstones at which a scan asks for their removal.
 const TOMBSTONES_MAX: usize = 16;
-/// Follows every key, because no space has the highest number.
+/// A key above all others, because no space has the highest number.
 pub(super) const END: &[u8] = &[0xff; SPACE_BYTES];
 
 type Table = ReadOnlyTable<Raw, Raw>;
@@ -36,18 +37,20 @@ pub(super) struct View {
     health: Arc<Health>,
 }
 
-/// The findings of reads that concern the next change. All views of a file share them.
+/// Hints from reads to the next write. All views of a file share them.
 #[derive(Default)]
 pub(super) struct Findings {
-    /// The last keys at which a scan has passed many tombstones.
+    /// The last key range in which a scan has skipped many tombstones.
     tombstones: Mutex<Option<Range<Vec<u8>>>>,
     has_large_row: AtomicBool,
 }
 
-/// The rows of several tables, with the newest row of each key. Includes tombstones.
+/// A merging iterator over several tables, which yields the newest row of each key. Includes
+/// tombstones.
 pub(super) struct Merged(BinaryHeap<Source>);
 
-/// The next row of one table. The greatest source has the next key, in its newest table.
+/// A cursor on one table. In the heap, the greatest cursor has the next key, in the newest table
+/// that has it.
 struct Source {
     next: Stored,
     rest: OwnedRange<Raw, Raw>,
@@ -83,7 +86,7 @@ impl View {
         self.runs.iter().map(|(_, table)| Ok(table.len()?)).sum()
     }
 
-    /// Lets the task in the background look for a merge that is due.
+    /// Wakes the background task, which checks whether a merge is due.
     pub(super) fn request_merge(&self) {
         if !self.runs.is_empty() {
             self.health.request_merge();
@@ -109,7 +112,8 @@ impl View {
         Merged::new(runs.map(|(_, table)| table), &keys, Direction::Ascending)
     }
 
-    /// Returns the beginning of a range that has rows of about this size, and whether it has all of them.
+    /// Returns a prefix of the range with about `bytes` of rows, and whether that prefix has all
+    /// rows of the range.
     pub(super) fn first_keys(
         &self,
         keys: Range<&[u8]>,
@@ -195,7 +199,8 @@ impl Merged {
         Ok(Self(sources.into()))
     }
 
-    /// Returns the next row that is no tombstone. Reports the keys of many tombstones before it.
+    /// Returns the next row that is not a tombstone. Calls `report` with the key range if it has
+    /// skipped many tombstones.
     fn next_live(&mut self, report: impl FnOnce(Range<Vec<u8>>)) -> Result<Option<(Blob, Blob)>> {
         let mut passed = 0;
         let mut ends = [None, None];

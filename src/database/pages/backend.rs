@@ -1,7 +1,8 @@
-//! Presents the pages to redb as the bytes that its `StorageBackend` describes.
+//! Implements redb's `StorageBackend` on top of the checksummed pages.
 //!
-//! Any bytes can be read, and new space reads as zeros. A write of part of a page is refused, because a
-//! crash could then part the rest of the page from its sum. Redb 5.0 makes none, except to its header.
+//! Any byte range can be read, and new space reads as zeros. A partial page write is refused,
+//! because after a crash the rest of the page might not match its sum. Redb 5.0 makes no such
+//! write, except to its header.
 
 use std::io;
 use std::sync::Arc;
@@ -52,7 +53,7 @@ impl Backend {
         pages.try_for_each(|(number, page)| self.pages.write_page(number, page))
     }
 
-    /// Records a fault before redb sees it, because redb ignores some and renames others.
+    /// Records a fault before redb sees it, because redb ignores some errors and converts others.
     fn report<T>(&self, result: Result<T, Fault>) -> Result<T, BackendError> {
         result.map_err(|fault| BackendError::Other(self.health.fail(fault).into()))
     }

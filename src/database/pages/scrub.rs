@@ -1,7 +1,8 @@
-//! Compares the pages on the device with their sums, past the caches of redb and of the operating system.
+//! Scrubbing: compares the pages on the device with their checksums, bypassing the caches of redb
+//! and of the operating system.
 //!
-//! Only redb knows which pages are free. So this covers the pages that were used since the file was opened,
-//! and all rows must have been read once before.
+//! Only redb knows which pages are free. Scrubbing therefore covers the pages that were used since
+//! the file was opened, and all rows must have been read once before.
 
 use kontiki_driver::threshold::Threshold;
 use kontiki_storage::internal::OnDevice;
@@ -12,11 +13,11 @@ use crate::sync::lock;
 
 /// The number of pages in one step: 256 KiB.
 const STEP_PAGES: usize = 64;
-/// The most unused pages that one step passes. It still verifies their sums.
+/// The most unused pages that one step skips. The step still verifies their stored sums.
 const SKIPPED_PAGES_MAX: Threshold<u64> = Threshold { usual: 16 << 10, shrunk: 128 };
 
 impl Pages {
-    /// Verifies some pages from `first` on. Returns the page at which to continue, unless that is the end.
+    /// Verifies some pages from `first` on. Returns the next page, or `None` at the end.
     pub(in crate::database) fn scrub(&self, first: u64) -> Result<Option<u64>, Fault> {
         let writer = lock(&self.writer);
         if first == 0 {

@@ -1,4 +1,4 @@
-//! The checksums of the pages, and their places in the file.
+//! The cache of page checksums, and the offsets of pages and checksums in the file.
 
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
@@ -15,7 +15,7 @@ const EXTENT: u64 = PAGE / 4 - 1;
 
 pub(super) type Sum = [u8; 4];
 
-/// The sums that were needed so far. They take a thousandth of the size of their pages.
+/// The checksums that were loaded so far. They take a thousandth of the size of their pages.
 #[derive(Debug)]
 pub(super) struct Sums {
     file: Arc<dyn DiskFile>,
@@ -26,7 +26,7 @@ pub(super) struct Sums {
     changed: BTreeSet<u64>,
 }
 
-/// The first element of each list stands for the page of the sums itself.
+/// The checksums of one extent. The first element of each list stands for the page of sums itself.
 #[derive(Debug)]
 struct Extent {
     sums: Vec<Sum>,
@@ -59,7 +59,7 @@ impl Sums {
         Ok(())
     }
 
-    /// Compares the sum of a page that was read.
+    /// Verifies the checksum of a page that was read.
     pub(super) fn verify(&mut self, number: u64, found: Sum) -> Result<(), Fault> {
         let (extent, at) = self.entry(number)?;
         if extent.sums[at] != found {
@@ -69,7 +69,7 @@ impl Sums {
         Ok(())
     }
 
-    /// Follows a file that had `before` pages, and now has `count`.
+    /// Adjusts the checksums after the file was resized from `before` pages to `count`.
     pub(super) fn resize(&mut self, before: u64, count: u64) -> Result<(), Fault> {
         let extents = extents_of(count);
         self.extents.split_off(&extents);
@@ -111,7 +111,7 @@ impl Sums {
         Some((offset_of_sums(extent), sums.as_flattened().to_vec()))
     }
 
-    /// Returns the sum of a page, if this run has used it.
+    /// Returns the checksum of a page, if the page was used since the file was opened.
     pub(super) fn of_used(&self, number: u64) -> Option<Sum> {
         let extent = self.extents.get(&extent_of(number))?;
         let at = position_of(number);
