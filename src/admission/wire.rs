@@ -43,7 +43,7 @@ pub(super) fn read_request(node: NodeId, request: AdmissionRequest) -> Result<Re
 pub(super) fn response(outcome: Result<(), Refusal>) -> AdmissionResponse {
     let Err(refusal) = outcome else { return AdmissionResponse::default() };
     let obstacle = Some(refusal.to_string());
-    let remaining_ms = refusal.patience().as_millis().try_into().unwrap_or(u32::MAX);
+    let remaining_ms = refusal.retry_after().as_millis().try_into().unwrap_or(u32::MAX);
     let (reason, member, address) = match refusal {
         Refusal::NoLeader => (Reason::NoLeader, None, None),
         Refusal::NotLeader { leader, address } => (Reason::NotLeader, Some(leader), Some(address)),

@@ -3,7 +3,7 @@
 
 use kontiki_core::handshake::mark;
 use kontiki_core::{Incarnation, Index};
-use kontiki_driver::life::{Answer, Disk, Knows, Log, Provisional, Senders, is_known};
+use kontiki_driver::life::{Reply, Disk, Knows, Log, Provisional, Senders, is_known};
 #[cfg(feature = "grpc-plaintext")]
 use kontiki_grpc::internal::{Found, find_groups};
 #[cfg(feature = "grpc-plaintext")]
@@ -18,7 +18,7 @@ use crate::saved::was_admitted;
 /// The result of one round of discovery RPCs to the nodes in the settings.
 #[derive(Default)]
 pub(super) struct Survey {
-    pub(super) answers: Vec<Answer>,
+    pub(super) replies: Vec<Reply>,
     /// The senders of the replies, in the same order.
     #[cfg(feature = "grpc-plaintext")]
     pub(super) found: Vec<Found>,
@@ -31,17 +31,17 @@ impl Survey {
     pub(super) async fn take(transport: &Config) -> Self {
         match find_groups(&transport.seeds, transport).await {
             Ok(found) => {
-                Self { answers: found.iter().map(answer).collect(), found, ..Self::default() }
+                Self { replies: found.iter().map(reply).collect(), found, ..Self::default() }
             }
             Err(error) => Self { failure: error.to_string(), ..Self::default() },
         }
     }
 
     /// Returns the sender of a reply, and then the other senders of the same cluster.
-    pub(super) fn members_like(&self, answer: usize) -> Vec<Found> {
+    pub(super) fn members_like(&self, reply: usize) -> Vec<Found> {
         let mut members = self.found.clone();
-        members.swap(0, answer);
-        members.retain(|member| member.group.cluster == self.found[answer].group.cluster);
+        members.swap(0, reply);
+        members.retain(|member| member.group.cluster == self.found[reply].group.cluster);
         members
     }
 }
@@ -100,10 +100,10 @@ fn provisional(log: &OpenLog, recovered: &Recovered) -> Option<Provisional> {
 }
 
 #[cfg(feature = "grpc-plaintext")]
-fn answer(found: &Found) -> Answer {
+fn reply(found: &Found) -> Reply {
     let Discovered { cluster, node, membership, joined, .. } = found.group.clone();
     let marks = found.marks.iter().copied().collect();
-    Answer {
+    Reply {
         node,
         cluster: cluster.0,
         membership,

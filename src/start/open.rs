@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use kontiki_core::{Incarnation, Index, NodeId};
-use kontiki_driver::life::{Disk, Heard, Intent, Obstacle, Standing, Step, decide, decide_with};
+use kontiki_driver::life::{Disk, Heard, Intent, Cause, Standing, Step, decide, decide_with};
 #[cfg(feature = "grpc-plaintext")]
 use kontiki_driver::life::{Need, OldLog};
 use kontiki_storage::Recovered;
@@ -102,21 +102,21 @@ impl Start<'_> {
                 Step::Ask => {
                     self.deadline = Instant::now() + settings.engine.start_patience();
                     self.ask().await?;
-                    self.decide(Heard::First(&self.survey.answers))
+                    self.decide(Heard::First(&self.survey.replies))
                 }
                 #[cfg(feature = "grpc-plaintext")]
-                Step::Request { answer, id, need } => self.request(answer, id, need).await?,
-                Step::Wait(obstacle) => {
-                    self.retry(explain(obstacle, settings, &self.survey)).await?
+                Step::Request { reply, id, need } => self.request(reply, id, need).await?,
+                Step::Wait(cause) => {
+                    self.retry(explain(cause, settings, &self.survey)).await?
                 }
-                Step::Refuse(Obstacle::NothingToJoin) => return self.await_leader(),
-                Step::Refuse(obstacle) => return Err(explain(obstacle, settings, &self.survey)),
+                Step::Refuse(Cause::NothingToJoin) => return self.await_leader(),
+                Step::Refuse(cause) => return Err(explain(cause, settings, &self.survey)),
                 Step::Found(standing) | Step::Restore(standing) => {
                     return self.found(standing).await;
                 }
                 Step::Resume(standing) => return self.resume(standing).await,
                 #[cfg(feature = "grpc-plaintext")]
-                Step::Join { answer, id, old } => return self.join(answer, id, old).await,
+                Step::Join { reply, id, old } => return self.join(reply, id, old).await,
                 #[cfg(not(feature = "grpc-plaintext"))]
                 Step::Request { .. } | Step::Join { .. } => unreachable!("no group has answered"),
             };
@@ -155,15 +155,15 @@ impl Start<'_> {
     }
 
     #[cfg(feature = "grpc-plaintext")]
-    async fn request(&mut self, answer: usize, id: NodeId, need: Need) -> Result<Step, StartError> {
+    async fn request(&mut self, reply: usize, id: NodeId, need: Need) -> Result<Step, StartError> {
         // A replacement can keep the stored address.
         if need != Need::Replacement {
             check_reachable(&self.plan.settings).map_err(StartError::Settings)?;
         }
-        let Asked { error, patience } =
-            self.requester.send(&self.survey.members_like(answer), id, need).await?;
-        if !patience.is_zero() {
-            self.deadline = Instant::now() + patience + self.plan.settings.engine.start_patience();
+        let Asked { error, retry_after } =
+            self.requester.send(&self.survey.members_like(reply), id, need).await?;
+        if !retry_after.is_zero() {
+            self.deadline = Instant::now() + retry_after + self.plan.settings.engine.start_patience();
         }
         self.retry(error).await
     }
@@ -175,7 +175,7 @@ impl Start<'_> {
         }
         sleep(JOIN_PAUSE).await;
         self.ask().await?;
-        Ok(self.decide(Heard::Again(&self.survey.answers)))
+        Ok(self.decide(Heard::Again(&self.survey.replies)))
     }
 
     async fn found(&mut self, standing: Standing) -> Result<Begun, StartError> {
@@ -205,13 +205,13 @@ impl Start<'_> {
     #[cfg(feature = "grpc-plaintext")]
     async fn join(
         &mut self,
-        answer: usize,
+        reply: usize,
         id: NodeId,
         old: Option<OldLog>,
     ) -> Result<Begun, StartError> {
-        self.requester.claim_address(&self.survey.members_like(answer), id).await?;
+        self.requester.claim_address(&self.survey.members_like(reply), id).await?;
         self.requester.end().await;
-        let group = &self.survey.answers[answer];
+        let group = &self.survey.replies[reply];
         self.plan.transport(id)?;
         let listeners = bind_as(&self.plan.settings, id, &group.membership).await?;
         let log = self.directory.join(self.plan, group.cluster, id, old.zip(self.log.take()))?;
@@ -228,13 +228,13 @@ impl Start<'_> {
     /// if it has lost a disk.
     fn await_leader(&mut self) -> Result<Begun, StartError> {
         let Plan { intent, settings, .. } = self.plan;
-        let refuse = |obstacle| explain(obstacle, settings, &self.survey);
+        let refuse = |cause| explain(cause, settings, &self.survey);
         if settings.own_transport.is_none() || settings.may_found {
             let lost_log = self.directory.lost_log.take();
-            return Err(lost_log.unwrap_or_else(|| refuse(Obstacle::NothingToJoin)));
+            return Err(lost_log.unwrap_or_else(|| refuse(Cause::NothingToJoin)));
         }
         if intent.applied > Index::ZERO {
-            return Err(refuse(Obstacle::StateAhead));
+            return Err(refuse(Cause::StateAhead));
         }
         let cluster = intent.cluster_id.unwrap_or_default();
         Ok(Begun {
@@ -323,7 +323,7 @@ fn finish(plan: &Plan, intent: Intent, begun: Begun) -> Result<Opened, StartErro
 /// Warns if a node resumes although a reply lists it as removed. It may never hear from a member
 /// again.
 fn note_removal(survey: &Survey, Recovered { identity, .. }: &Recovered) {
-    let mut groups = survey.answers.iter().filter(|group| group.cluster == identity.cluster_id);
+    let mut groups = survey.replies.iter().filter(|group| group.cluster == identity.cluster_id);
     if let Some(group) = groups.find(|group| group.membership.was_removed(identity.node_id)) {
         tracing::warn!(witness = %group.node.display(), "a group has removed this node, but cannot be \
             told from a foreign one; if it is this node's group, start with an empty directory");

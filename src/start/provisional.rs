@@ -51,7 +51,7 @@ impl Newcomer {
                 return None;
             }
             let survey = Survey::take(&self.transport).await;
-            if let Some(group) = superseding(&self.intent, &self.log, &survey.answers)
+            if let Some(group) = superseding(&self.intent, &self.log, &survey.replies)
                 && !(self.is_leaving(link) && group.membership.was_removed(self.log.id))
             {
                 return Some(advice(group.node));

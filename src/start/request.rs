@@ -31,7 +31,7 @@ pub(super) struct Asked {
     /// The error of the start, in case the node is not admitted in time.
     pub(super) error: StartError,
     /// The time for which the group has told the node to wait.
-    pub(super) patience: Duration,
+    pub(super) retry_after: Duration,
 }
 
 impl<'a> Requester<'a> {
@@ -48,7 +48,7 @@ impl<'a> Requester<'a> {
     ) -> Result<Asked, StartError> {
         let plan = self.plan;
         let group = &members[0].group;
-        let next = unused_id(&group.membership, id).filter(|_| need != Need::Place).unwrap_or(id);
+        let next = unused_id(&group.membership, id).filter(|_| need != Need::Membership).unwrap_or(id);
         // Fail before the members change if the certificate names an earlier generation.
         plan.transport(next)?;
         let (node, claim) = match (need, plan.settings.joins_as) {
@@ -76,16 +76,16 @@ impl<'a> Requester<'a> {
             let request = Request { address: stored.to_owned(), ..request };
             outcome = applicant.ask_any(members, &request).await.or(outcome);
         }
-        let (obstacle, patience) = match outcome {
+        let (obstacle, retry_after) = match outcome {
             Ok(()) => ("wait until the members have its entry".to_owned(), Duration::ZERO),
             Err((member, refusal)) => {
-                (format!("node {member:#} says: {refusal}"), refusal.patience())
+                (format!("node {member:#} says: {refusal}"), refusal.retry_after())
             }
         };
-        if !patience.is_zero() && !std::mem::replace(&mut self.has_waited, true) {
+        if !retry_after.is_zero() && !std::mem::replace(&mut self.has_waited, true) {
             tracing::warn!(obstacle, "waiting for a place in the group");
         }
-        Ok(Asked { error: self.error(node, need, &obstacle), patience })
+        Ok(Asked { error: self.error(node, need, &obstacle), retry_after })
     }
 
     /// Asks the group to record this node's address if the member `id` was announced with another,
@@ -101,7 +101,7 @@ impl<'a> Requester<'a> {
             self.given_address().is_some_and(|given| Some(given) != address_in(membership, id));
         let may_ask = self.plan.intent.auto_joins || self.plan.intent.rejoins;
         if differs && may_ask && membership.is_learner(id) && !joined.contains(&id) {
-            self.send(members, id, Need::Place).await?;
+            self.send(members, id, Need::Membership).await?;
         }
         Ok(())
     }
@@ -144,7 +144,7 @@ impl<'a> Requester<'a> {
                 "the group has not added node {id:#}; {obstacle}; its last generation was removed, {}",
                 advice::REMOVED
             )),
-            Need::Place => Kind::NotMember.error(format!(
+            Need::Membership => Kind::NotMember.error(format!(
                 "the group has not added node {id:#}; {obstacle}; {}",
                 advice::NOT_ADDED
             )),

@@ -11,9 +11,9 @@
 
 use kontiki_core::{Index, LogPosition, NodeId};
 
-use super::facts::{Answer, Disk, Heard, Intent, Knows, Log, Provisional, Recovery, Senders};
+use super::facts::{Reply, Disk, Heard, Intent, Knows, Log, Provisional, Recovery, Senders};
 use super::ids::is_known;
-use super::step::{Need, Obstacle, OldLog, Standing, Step};
+use super::step::{Need, Cause, OldLog, Standing, Step};
 
 /// Returns the next step of a node's start, if anyone may have sent the replies.
 pub fn decide(intent: &Intent, disk: &Disk, heard: Heard<'_>) -> Step {
@@ -30,52 +30,52 @@ pub fn decide_with(intent: &Intent, disk: &Disk, heard: Heard<'_>, senders: Send
 }
 
 /// Returns a group that supersedes a log, if all groups that reply agree on that.
-pub fn superseding<'a>(intent: &Intent, log: &Log, answers: &'a [Answer]) -> Option<&'a Answer> {
-    superseding_with(intent, log, answers, Senders::Anyone)
+pub fn superseding<'a>(intent: &Intent, log: &Log, replies: &'a [Reply]) -> Option<&'a Reply> {
+    superseding_with(intent, log, replies, Senders::Anyone)
 }
 
 fn superseding_with<'a>(
     intent: &Intent,
     log: &Log,
-    answers: &'a [Answer],
+    replies: &'a [Reply],
     senders: Senders,
-) -> Option<&'a Answer> {
-    let groups = || answers.iter().filter(|group| exists(intent, log.id, group));
+) -> Option<&'a Reply> {
+    let groups = || replies.iter().filter(|group| exists(intent, log.id, group));
     groups().next().filter(|_| groups().all(|group| supersedes(intent, group, log, senders)))
 }
 
 fn begin(intent: &Intent, heard: Heard<'_>) -> Step {
     let id = intent.id;
     if intent.is_rolled_back {
-        return Step::Refuse(Obstacle::NothingRolledBack);
+        return Step::Refuse(Cause::NothingRolledBack);
     }
-    let answers = match heard {
+    let replies = match heard {
         Heard::NotAsked => return Step::Ask,
-        Heard::First(answers) => answers,
-        Heard::Again(answers) => return join(intent, id, None, answers),
+        Heard::First(replies) => replies,
+        Heard::Again(replies) => return join(intent, id, None, replies),
     };
-    let groups = || answers.iter().filter(|group| exists(intent, id, group));
+    let groups = || replies.iter().filter(|group| exists(intent, id, group));
     let is_first = groups().next().is_none();
     // The survivor of a recovery may have lost its disk since, and then joins like the others.
     if intent.is_survivor() && is_first {
-        return Step::Refuse(Obstacle::NothingToRecover);
+        return Step::Refuse(Cause::NothingToRecover);
     }
     // The other nodes of a recovery would otherwise found the lost group again.
     let may_found = !intent.only_joins() && intent.recovery.is_none();
     let expects_founder =
-        |group: &Answer| is_founder_of(intent, group, id) && !group.joined.contains(&id);
+        |group: &Reply| is_founder_of(intent, group, id) && !group.joined.contains(&id);
     if may_found && (is_first || groups().any(expects_founder)) {
         let standing = if is_first { Standing::Founding } else { Standing::Expected };
         return if intent.has_backup { Step::Restore(standing) } else { Step::Found(standing) };
     }
     if !intent.has_seeds {
-        return Step::Refuse(Obstacle::NothingToJoin);
+        return Step::Refuse(Cause::NothingToJoin);
     }
     // The group must not replace a member for a node that cannot start.
     if intent.applied > Index::ZERO {
-        return Step::Refuse(Obstacle::StateAhead);
+        return Step::Refuse(Cause::StateAhead);
     }
-    join(intent, id, None, answers)
+    join(intent, id, None, replies)
 }
 
 fn open(intent: &Intent, cluster: u64, found: NodeId) -> Step {
@@ -83,7 +83,7 @@ fn open(intent: &Intent, cluster: u64, found: NodeId) -> Step {
     match intent.recovery {
         Some(_) if intent.is_survivor() => Step::Recover(id),
         Some(Recovery { survivor, .. }) if intent.is_lost_cluster(cluster) => {
-            Step::Refuse(Obstacle::LostGroup { survivor })
+            Step::Refuse(Cause::LostGroup { survivor })
         }
         _ if id == found && intent.accepts_cluster(cluster) => Step::Open { cluster, id },
         _ => Step::Open { cluster: intent.cluster_id.unwrap_or_default(), id },
@@ -94,32 +94,32 @@ fn resume(intent: &Intent, log: &Log, heard: Heard<'_>, senders: Senders) -> Ste
     let lacks_address = intent.listens_as_member && log.knows != Knows::Itself;
     let needs_group = intent.has_seeds && (lacks_address || log.knows == Knows::Nobody);
     let may_be_superseded = intent.has_seeds && (log.provisional.is_some() || intent.returns);
-    let answers = match heard {
+    let replies = match heard {
         Heard::NotAsked if needs_group || may_be_superseded => return Step::Ask,
         Heard::NotAsked => &[],
-        Heard::Again([]) => return Step::Wait(Obstacle::Unreachable),
-        Heard::First(answers) | Heard::Again(answers) => answers,
+        Heard::Again([]) => return Step::Wait(Cause::Unreachable),
+        Heard::First(replies) | Heard::Again(replies) => replies,
     };
-    if let Some(group) = superseding_with(intent, log, answers, senders) {
+    if let Some(group) = superseding_with(intent, log, replies, senders) {
         let shared = match log.provisional {
             Some(Provisional::Restored(last)) if group.cluster == log.cluster => last,
             _ => LogPosition::ZERO,
         };
         if intent.applied > shared.index {
-            return Step::Refuse(Obstacle::StateAhead);
+            return Step::Refuse(Cause::StateAhead);
         }
         let old = log.provisional.map_or(OldLog::SetAside, |_| OldLog::Delete { shared });
-        return join(intent, log.id, Some(old), answers);
+        return join(intent, log.id, Some(old), replies);
     }
     if needs_group {
-        return join(intent, log.id, Some(OldLog::Keep), answers);
+        return join(intent, log.id, Some(OldLog::Keep), replies);
     }
     if lacks_address {
-        return Step::Refuse(Obstacle::NoAddress(log.id));
+        return Step::Refuse(Cause::NoAddress(log.id));
     }
     match log.provisional {
         // The group that has superseded this log a moment ago no longer answers.
-        _ if matches!(heard, Heard::Again(_)) => Step::Wait(Obstacle::Unreachable),
+        _ if matches!(heard, Heard::Again(_)) => Step::Wait(Cause::Unreachable),
         Some(Provisional::Unused) => Step::Resume(Standing::Founding),
         Some(Provisional::Restored(_)) if intent.has_backup => Step::Resume(Standing::Founding),
         _ => Step::Resume(Standing::Expected),
@@ -128,33 +128,33 @@ fn resume(intent: &Intent, log: &Log, heard: Heard<'_>, senders: Senders) -> Ste
 
 /// Chooses the group to join. A node of a foreign cluster may reply too, so the most promising
 /// reply decides.
-fn join(intent: &Intent, id: NodeId, old: Option<OldLog>, answers: &[Answer]) -> Step {
+fn join(intent: &Intent, id: NodeId, old: Option<OldLog>, replies: &[Reply]) -> Step {
     // A group that has never had a leader may have been bootstrapped by mistake, so it supersedes
     // no log.
     let is_superseded = old.is_some_and(|old| old != OldLog::Keep);
     let groups =
-        answers.iter().enumerate().filter(|(_, group)| !is_superseded || !group.joined.is_empty());
+        replies.iter().enumerate().filter(|(_, group)| !is_superseded || !group.joined.is_empty());
     let rank = |step: &Step| match step {
-        Step::Join { answer, .. } if !answers[*answer].joined.is_empty() => 0,
+        Step::Join { reply, .. } if !replies[*reply].joined.is_empty() => 0,
         Step::Request { need: Need::Replacement | Need::Return, .. } => 1,
         Step::Join { .. } => 2,
         Step::Request { .. } | Step::Wait(_) => 3,
         _ => 4,
     };
     let steps = groups.map(|group| step_for_group(intent, group, id, old));
-    steps.min_by_key(rank).unwrap_or(Step::Wait(Obstacle::Unreachable))
+    steps.min_by_key(rank).unwrap_or(Step::Wait(Cause::Unreachable))
 }
 
 fn step_for_group(
     intent: &Intent,
-    (answer, group): (usize, &Answer),
+    (reply, group): (usize, &Reply),
     id: NodeId,
     old: Option<OldLog>,
 ) -> Step {
     let is_new_disk = old != Some(OldLog::Keep);
     let id = if is_new_disk { intent.id_in(&group.membership, id) } else { id };
-    let not_expected = |need| Obstacle::NoPlace { answer, id, need };
-    let request = |need| Step::Request { answer, id, need };
+    let not_expected = |need| Cause::NotExpected { reply, id, need };
+    let request = |need| Step::Request { reply, id, need };
     let step = if group.membership.was_removed(id) {
         if !(intent.auto_joins && is_new_disk) {
             return Step::Refuse(not_expected(Need::Return));
@@ -162,32 +162,32 @@ fn step_for_group(
         request(Need::Return)
     } else if group.membership.member(id).is_none() {
         if !intent.auto_joins {
-            return Step::Wait(not_expected(Need::Place));
+            return Step::Wait(not_expected(Need::Membership));
         }
-        request(Need::Place)
+        request(Need::Membership)
     } else if is_new_disk && is_unwanted_founding(intent, group) {
-        Step::Wait(Obstacle::NoHistory { witness: group.node })
+        Step::Wait(Cause::NoHistory { peer: group.node })
     } else if !(is_new_disk && group.joined.contains(&id)) {
-        Step::Join { answer, id, old }
+        Step::Join { reply, id, old }
     } else if intent.rejoins {
         request(Need::Replacement)
     } else {
         Step::Refuse(not_expected(Need::Replacement))
     };
     if !intent.accepts_cluster(group.cluster) || intent.is_lost_cluster(group.cluster) {
-        return Step::Refuse(Obstacle::WrongCluster(group.cluster));
+        return Step::Refuse(Cause::WrongCluster(group.cluster));
     }
     step
 }
 
 /// Returns whether both nodes were started for an existing group, of which neither knows anything.
-fn is_unwanted_founding(intent: &Intent, group: &Answer) -> bool {
+fn is_unwanted_founding(intent: &Intent, group: &Reply) -> bool {
     group.joined.is_empty() && group.expects_history && intent.only_joins()
 }
 
 /// Returns whether a group has had a leader, and the settings do not give it up. Its ids need not be
 /// those in the settings, because the store derives its ids from addresses, which change.
-fn exists(intent: &Intent, id: NodeId, group: &Answer) -> bool {
+fn exists(intent: &Intent, id: NodeId, group: &Reply) -> bool {
     // Another cluster id or a backup says that a new group succeeds one with the same members.
     let is_succeeded = !intent.accepts_cluster(group.cluster)
         || intent.has_backup && !intent.would_found(group.cluster);
@@ -197,7 +197,7 @@ fn exists(intent: &Intent, id: NodeId, group: &Answer) -> bool {
 }
 
 /// Returns whether a group has the voters and the cluster id with which this node would found it.
-fn is_founder_of(intent: &Intent, group: &Answer, id: NodeId) -> bool {
+fn is_founder_of(intent: &Intent, group: &Reply, id: NodeId) -> bool {
     let members = &group.membership;
     intent.would_found(group.cluster)
         && intent.id_in(members, id) == id
@@ -206,7 +206,7 @@ fn is_founder_of(intent: &Intent, group: &Answer, id: NodeId) -> bool {
 }
 
 /// Returns whether a group will never count this log, and the node may give the log up.
-fn supersedes(intent: &Intent, group: &Answer, log: &Log, senders: Senders) -> bool {
+fn supersedes(intent: &Intent, group: &Reply, log: &Log, senders: Senders) -> bool {
     let id = log.id;
     let is_same_cluster = group.cluster == log.cluster;
     let is_removed = is_same_cluster && group.membership.was_removed(id);

@@ -106,7 +106,7 @@ pub enum Provisional {
 
 /// The description of a group by one of its nodes, which may be stale.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub struct Answer {
+pub struct Reply {
     /// The node that has replied.
     pub node: NodeId,
     /// Its cluster id.
@@ -127,9 +127,9 @@ pub enum Heard<'a> {
     /// This start has not asked yet.
     NotAsked,
     /// The replies to the first RPC of this start.
-    First(&'a [Answer]),
+    First(&'a [Reply]),
     /// The replies to a later RPC. The node is waiting to join, so it founds no group.
-    Again(&'a [Answer]),
+    Again(&'a [Reply]),
 }
 
 /// The nodes from which replies can come.

@@ -91,7 +91,7 @@ pub enum Refusal {
 
 impl Refusal {
     /// Returns the time for which the node is told to wait.
-    pub fn patience(&self) -> Duration {
+    pub fn retry_after(&self) -> Duration {
         match self {
             Self::Undecided { remaining, .. } => *remaining,
             _ => Duration::ZERO,

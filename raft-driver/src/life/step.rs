@@ -1,5 +1,5 @@
-//! The outputs of the bootstrap decision: the steps of a start. A field `answer` is a position
-//! among the replies that the node has received.
+//! The outputs of the bootstrap decision: the steps of a start. A field `reply` is an index
+//! into the replies that the node has received.
 
 use kontiki_core::{LogPosition, NodeId};
 
@@ -26,7 +26,7 @@ pub enum Step {
     /// Run as a member that a group expects.
     Join {
         /// The group.
-        answer: usize,
+        reply: usize,
         /// The member.
         id: NodeId,
         /// The fate of the open log, if there is one. Unless it is kept, create an empty log.
@@ -35,16 +35,16 @@ pub enum Step {
     /// Send a request to a group, and ask again.
     Request {
         /// The group.
-        answer: usize,
+        reply: usize,
         /// The newest generation of this node that the group knows, or else its own id.
         id: NodeId,
         /// The reason for the request.
         need: Need,
     },
     /// Retry after a pause, and fail if the cause persists.
-    Wait(Obstacle),
+    Wait(Cause),
     /// Fail.
-    Refuse(Obstacle),
+    Refuse(Cause),
 }
 
 /// The evidence that a node has of its group.
@@ -74,7 +74,7 @@ pub enum OldLog {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Need {
     /// The group does not know the id.
-    Place,
+    Membership,
     /// The group knows the id with another disk.
     Replacement,
     /// The group has removed the id.
@@ -83,7 +83,7 @@ pub enum Need {
 
 /// The reason why a node cannot start.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub enum Obstacle {
+pub enum Cause {
     /// The directory is said to be a copy, but is empty.
     NothingRolledBack,
     /// The directory of the survivor is empty, and no recovered group answers.
@@ -101,17 +101,17 @@ pub enum Obstacle {
     NoAddress(NodeId),
     /// No node answers.
     Unreachable,
-    /// The node that answers has never heard from a leader, and neither node may found a group.
+    /// The node that replies has never heard from a leader, and neither node may found a group.
     NoHistory {
-        /// The node that answers.
-        witness: NodeId,
+        /// The node that replies.
+        peer: NodeId,
     },
     /// The settings rule out this cluster id.
     WrongCluster(u64),
     /// The group does not expect this node, whose settings do not let it ask to join.
-    NoPlace {
+    NotExpected {
         /// The group.
-        answer: usize,
+        reply: usize,
         /// The id that the node would have.
         id: NodeId,
         /// The reason.

@@ -55,7 +55,7 @@ fn marks(count: u32) -> BTreeMap<NodeId, u32> {
     (1..=count).map(|number| (id(number.into()), number)).collect()
 }
 
-fn answers(group: &str) -> Vec<Answer> {
+fn replies(group: &str) -> Vec<Reply> {
     let voters = |count| Membership::new((1..=count).map(id)).expect("voters");
     let changed = |group: Membership, change| group.changed(&[change], |_| true).expect("valid");
     let removed = || changed(voters(3), Change::Remove(id(3))).after_joint().expect("joint");
@@ -74,7 +74,7 @@ fn answers(group: &str) -> Vec<Answer> {
         _ => panic!("{group} is no group"),
     };
     let joined = marks.keys().copied().collect();
-    vec![Answer {
+    vec![Reply {
         node: id(1),
         cluster,
         membership,
@@ -94,14 +94,14 @@ fn new_log(provisional: Provisional) -> Log {
 
 /// Follows the steps of a start, and names the last one.
 fn outcome(content: &str, group: &str, setting: &str) -> &'static str {
-    let answers = answers(group);
+    let replies = replies(group);
     let log = if content == "used" { used_log() } else { new_log(Provisional::Unused) };
     let mut disk =
         if content == "empty" { Disk::Empty } else { Disk::Closed { cluster: 0, id: id(3) } };
     let mut heard = Heard::NotAsked;
     loop {
         match decide(&intent(setting), &disk, heard) {
-            Step::Ask => heard = Heard::First(&answers),
+            Step::Ask => heard = Heard::First(&replies),
             Step::Open { cluster: 0, .. } => disk = Disk::Open(log.clone()),
             Step::Open { .. } => return "owner",
             Step::Recover(_) => return "recover",
@@ -116,20 +116,20 @@ fn outcome(content: &str, group: &str, setting: &str) -> &'static str {
     }
 }
 
-fn name(obstacle: Obstacle) -> &'static str {
+fn name(obstacle: Cause) -> &'static str {
     match obstacle {
-        Obstacle::NothingRolledBack | Obstacle::NothingToRecover | Obstacle::NothingToJoin => {
+        Cause::NothingRolledBack | Cause::NothingToRecover | Cause::NothingToJoin => {
             "no-log"
         }
-        Obstacle::LostGroup { .. } => "old",
-        Obstacle::StateAhead => "ahead",
-        Obstacle::NoAddress(_) => "address",
-        Obstacle::Unreachable => "silence",
-        Obstacle::NoHistory { .. } => "history",
-        Obstacle::WrongCluster(_) => "cluster",
-        Obstacle::NoPlace { need: Need::Place, .. } => "unknown",
-        Obstacle::NoPlace { need: Need::Replacement, .. } => "lost",
-        Obstacle::NoPlace { need: Need::Return, .. } => "removed",
+        Cause::LostGroup { .. } => "old",
+        Cause::StateAhead => "ahead",
+        Cause::NoAddress(_) => "address",
+        Cause::Unreachable => "silence",
+        Cause::NoHistory { .. } => "history",
+        Cause::WrongCluster(_) => "cluster",
+        Cause::NotExpected { need: Need::Membership, .. } => "unknown",
+        Cause::NotExpected { need: Need::Replacement, .. } => "lost",
+        Cause::NotExpected { need: Need::Return, .. } => "removed",
     }
 }
 
@@ -168,14 +168,14 @@ fn a_backup_succeeds_only_a_group_that_was_not_restored() {
     assert_eq!(outcome("used", "restored", "backup"), "resume");
     let last = LogPosition { term: Term(1), index: Index(5) };
     let from_shell = new_log(Provisional::Restored(last));
-    assert_eq!(superseding(&intent("members"), &from_shell, &answers("restored")), None);
+    assert_eq!(superseding(&intent("members"), &from_shell, &replies("restored")), None);
 }
 
 #[test]
 fn a_node_that_has_met_its_group_founds_none_when_that_falls_silent() {
     for disk in [Disk::Empty, Disk::Open(new_log(Provisional::Unused))] {
         let step = decide(&intent("rejoin"), &disk, Heard::Again(&[]));
-        assert_eq!(step, Step::Wait(Obstacle::Unreachable));
+        assert_eq!(step, Step::Wait(Cause::Unreachable));
     }
 }
 
@@ -186,9 +186,9 @@ fn a_used_log_is_set_aside_only_after_its_own_group_has_removed_it() {
         assert_eq!(outcome("used", group, "return"), "resume", "{group}");
     }
     let step =
-        |log| decide(&intent("return"), &Disk::Open(log), Heard::First(&answers("returned")));
+        |log| decide(&intent("return"), &Disk::Open(log), Heard::First(&replies("returned")));
     let old = Some(OldLog::SetAside);
-    assert_eq!(step(used_log()), Step::Join { answer: 0, id: id(3 + ID_STEP), old });
+    assert_eq!(step(used_log()), Step::Join { reply: 0, id: id(3 + ID_STEP), old });
     let of_other_group = Log { marks: [(id(1), 7)].into(), ..used_log() };
     assert_eq!(step(of_other_group), Step::Resume(Standing::Expected));
 }
@@ -196,7 +196,7 @@ fn a_used_log_is_set_aside_only_after_its_own_group_has_removed_it() {
 #[test]
 fn a_successor_keeps_its_empty_log_if_a_stale_answer_lacks_it() {
     let log = Log { id: id(3 + ID_STEP), knows: Knows::Nobody, ..new_log(Provisional::Empty) };
-    let stale = answers("recorded");
+    let stale = replies("recorded");
     assert_eq!(superseding(&intent("rejoin"), &log, &stale), None);
     let step = decide(&intent("rejoin"), &Disk::Open(log), Heard::First(&stale));
     assert!(matches!(step, Step::Wait(_)), "{step:?}");

@@ -10,7 +10,7 @@ use kontiki_core::{
     RoleKind,
 };
 use kontiki_driver::life::{
-    Answer, Claim, Heard, Intent, Liveness, Need, OldLog, Policy, Request, Step, admit, decide,
+    Reply, Claim, Heard, Intent, Liveness, Need, OldLog, Policy, Request, Step, admit, decide,
     successor,
 };
 
@@ -128,13 +128,13 @@ impl Group {
 
     /// Starts a node, which hears the answers of `others`. Returns the request that it wants to send.
     pub(super) fn start(&mut self, at: usize, others: &[usize]) -> Option<Claim> {
-        let answers: Vec<_> =
-            others.iter().filter_map(|other| self.machines[*other].answer()).collect();
-        let newest = answers.iter().map(|(index, _)| *index).max();
-        let answers = answers.into_iter().filter(|(index, _)| Some(*index) == newest);
+        let replies: Vec<_> =
+            others.iter().filter_map(|other| self.machines[*other].reply()).collect();
+        let newest = replies.iter().map(|(index, _)| *index).max();
+        let replies = replies.into_iter().filter(|(index, _)| Some(*index) == newest);
         let expects_history = self.never_founds() && self.left.rules != Rules::AnyFounderInvites;
-        let answers: Vec<_> =
-            answers.map(|(_, answer)| Answer { expects_history, ..answer }).collect();
+        let replies: Vec<_> =
+            replies.map(|(_, reply)| Reply { expects_history, ..reply }).collect();
         let listed = (0..3).filter(|_| at < 3).map(given_id).collect();
         let intent = Intent {
             has_seeds: true,
@@ -147,7 +147,7 @@ impl Group {
         };
         let disk = self.machines[at].disk();
         let step = match decide(&intent, &disk, Heard::NotAsked) {
-            Step::Ask => decide(&intent, &disk, Heard::First(&answers)),
+            Step::Ask => decide(&intent, &disk, Heard::First(&replies)),
             step => step,
         };
         let process = self.machines[at].process.take();

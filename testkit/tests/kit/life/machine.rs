@@ -7,7 +7,7 @@ use std::sync::Arc;
 use kontiki_core::{
     Entry, HardState, Incarnation, Index, Membership, NodeId, Payload, Raft, Saved, Write,
 };
-use kontiki_driver::life::{Answer, Disk, Knows, Log, Provisional, is_known};
+use kontiki_driver::life::{Reply, Disk, Knows, Log, Provisional, is_known};
 
 #[derive(Clone, Default, Hash)]
 pub(super) struct Machine {
@@ -44,13 +44,13 @@ impl Hash for Process {
 
 impl Machine {
     /// Returns the answer that the node gives, or would give after a start, with the index of its members.
-    pub(super) fn answer(&self) -> Option<(Index, Answer)> {
+    pub(super) fn reply(&self) -> Option<(Index, Reply)> {
         let volume = self.volume.as_ref()?;
         let running = self.process.as_ref().map(|process| process.raft.commit_index());
         let commit = running.unwrap_or(volume.hard_state.commit);
         let (index, members) = volume.memberships().rfind(|(index, _)| *index <= commit)?;
         let marks = marks(members);
-        let answer = Answer {
+        let reply = Reply {
             node: volume.id,
             cluster: 0,
             membership: Membership::clone(members).without_incarnations(),
@@ -58,7 +58,7 @@ impl Machine {
             marks,
             expects_history: false,
         };
-        is_known(members, volume.id).then_some((index, answer))
+        is_known(members, volume.id).then_some((index, reply))
     }
 
     pub(super) fn disk(&self) -> Disk {
