@@ -6,7 +6,7 @@ pub use crate::backup::archive::{Archive, ArchiveWriter};
 pub use crate::backup::restore::restore_snapshot;
 pub use crate::backup::restore_groups::copy_snapshot;
 pub use crate::disk::{OnDevice, list_or_empty, read_full, read_stored, write_full};
-pub use crate::files::outage::witnessed;
+pub use crate::files::outage::with_control_reads;
 pub use crate::retained::{Retained, RetainedError, RetainedGroups};
 pub use crate::snapshots::open_snapshots;
 pub use crate::wal::set_aside::set_aside_log;

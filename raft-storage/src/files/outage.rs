@@ -20,14 +20,14 @@ use crate::options::Options;
 
 /// Returns a disk that tells bad sectors from an outage, by control reads of the meta files of the
 /// log in `dir`.
-pub fn witnessed(disk: Arc<dyn Disk>, dir: &Path) -> Arc<dyn Disk> {
+pub fn with_control_reads(disk: Arc<dyn Disk>, dir: &Path) -> Arc<dyn Disk> {
     Arc::new(OutageAwareDisk::new(disk, dir))
 }
 
 impl Options {
     /// Returns these options with a disk that tells bad sectors from an outage.
     pub(crate) fn outage_aware(&self, dir: &Path) -> Self {
-        Self { disk: witnessed(Arc::clone(&self.disk), dir), ..self.clone() }
+        Self { disk: with_control_reads(Arc::clone(&self.disk), dir), ..self.clone() }
     }
 }
 

@@ -13,7 +13,7 @@ use kontiki_core::{Index, LogPosition, Membership, NodeId, SnapshotSource};
 use crate::disk::{Access, Disk, RealDisk, list_dir, list_dir_or_empty};
 use crate::error::{Damage, OpenError, SnapshotError};
 use crate::files::meta::{Copies, Copy, Meta, NAMES};
-use crate::files::outage::witnessed;
+use crate::files::outage::with_control_reads;
 use crate::format::sector::SECTOR_BYTES;
 use crate::format::state::State;
 use crate::repair::shared::replay::SharedReplay;
@@ -39,7 +39,7 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(2);
 /// Returns an error if there is no log, it has a newer format, its identity is lost, or the disk
 /// fails.
 pub fn inspect(dir: &Path) -> Result<Report, OpenError> {
-    inspect_on(&*witnessed(Arc::new(RealDisk), dir), dir)
+    inspect_on(&*with_control_reads(Arc::new(RealDisk), dir), dir)
 }
 
 /// Inspects the log in a directory of the given disk.
@@ -57,7 +57,7 @@ pub fn inspect_on(disk: &dyn Disk, dir: &Path) -> Result<Report, OpenError> {
 /// See [`inspect`].
 #[doc(alias = "fsck")]
 pub fn verify(dir: &Path) -> Result<Report, OpenError> {
-    verify_on(&*witnessed(Arc::new(RealDisk), dir), dir)
+    verify_on(&*with_control_reads(Arc::new(RealDisk), dir), dir)
 }
 
 /// Verifies the log in a directory of the given disk.

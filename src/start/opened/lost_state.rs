@@ -6,7 +6,7 @@ use std::sync::Arc;
 use kontiki_core::{GroupId, Index, ReplicaId};
 use kontiki_driver::protocol::{AnyApp, Database, Replica, Use};
 use kontiki_driver::{Runner, StateMachine};
-use kontiki_storage::internal::{take_back_log, witnessed};
+use kontiki_storage::internal::{take_back_log, with_control_reads};
 use kontiki_storage::{Identity, SnapshotError, StateKept, Wal};
 
 use super::Opened;
@@ -57,7 +57,7 @@ impl Opened {
     pub(super) fn load(mut self, machine: &Runner<dyn AnyApp>) -> Result<Self, StartError> {
         let report = self.report;
         let Identity { node_id, incarnation, .. } = self.recovered.identity;
-        let disk = witnessed(Arc::clone(&self.options.disk), &self.dir);
+        let disk = with_control_reads(Arc::clone(&self.options.disk), &self.dir);
         let path = self.dir.join(FILE_NAME);
         let open = OpenDatabase::open(Arc::clone(&disk), path, incarnation, self.table_cache_bytes)
             .map_err(report)?;

@@ -7,7 +7,7 @@ use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use kontiki::kontiki_storage::internal::{read_full, witnessed};
+use kontiki::kontiki_storage::internal::{read_full, with_control_reads};
 use kontiki::kontiki_storage::{Access, DiskFile, RealDisk};
 use rustix::io::Errno;
 
@@ -43,7 +43,7 @@ impl StoreError {
     /// checksum in btrfs or ZFS. `verify` reads all files, and so finds that one. The log in `log_dir`
     /// shows whether the disk can read anything else.
     pub(crate) fn examine(self, log_dir: &Path, verify: impl FnOnce() -> Result<(), Self>) -> Self {
-        let disk = witnessed(Arc::new(RealDisk), log_dir);
+        let disk = with_control_reads(Arc::new(RealDisk), log_dir);
         let is_unreadable = |path: &&Path| {
             let read = disk.open(path, Access::Read).map(|file| read_to_end(&*file));
             matches!(read, Ok(Err(error)) if is_eio(&error))
