@@ -22,13 +22,13 @@ mod disabled;
 mod disaster;
 #[cfg(feature = "grpc-plaintext")]
 mod encryption;
+mod explain;
 mod facts;
 pub(crate) mod import;
 #[cfg(feature = "grpc-plaintext")]
 mod listen;
 mod log;
 mod metadata;
-mod obstacles;
 mod open;
 mod opened;
 mod own_log;

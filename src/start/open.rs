@@ -22,7 +22,7 @@ use super::disabled::{PeerListener, bind_as, bind_given};
 use super::facts::{self, Survey};
 #[cfg(feature = "grpc-plaintext")]
 use super::listen::{address_in, addresses, bind_as, bind_given, bind_newer, stored_address};
-use super::obstacles::explain;
+use super::explain::explain;
 use super::opened::Opened;
 use super::plan::{Plan, Program};
 #[cfg(feature = "grpc-plaintext")]

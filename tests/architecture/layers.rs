@@ -79,7 +79,7 @@ const START: Layers = Layers {
         "addresses",
         "metadata",
         "connect",
-        "obstacles",
+        "explain",
         "facts",
         "directory",
         "log",
