@@ -44,7 +44,7 @@ pub struct Named {
     /// The index of the entry.
     pub index: Index,
     /// The number of processes that have died at this entry.
-    pub runs: u64,
+    pub crashes: u64,
     /// True if the last process aborted in this command, and no other command is as likely a cause.
     pub has_aborted: bool,
 }
@@ -65,7 +65,7 @@ impl Named {
     /// Returns whether the command may be the cause. One crash proves nothing, because a kill or a
     /// lack of memory may hit any command.
     pub fn is_repeated(self) -> bool {
-        self.runs >= 2
+        self.crashes >= 2
     }
 }
 
@@ -90,14 +90,14 @@ impl Aborts {
         let text = |start| self.files.get(&name(start, group)).map_or("", String::as_str);
         let earlier = numbers(text(ABORTED));
         let earlier =
-            earlier.map(|[index, runs]| Named { index: Index(index), runs, has_aborted: false });
+            earlier.map(|[index, crashes]| Named { index: Index(index), crashes, has_aborted: false });
         let Some(index) = running(text(EXECUTING)) else { return earlier };
-        let runs =
-            earlier.filter(|earlier| earlier.index == index).map_or(0, |earlier| earlier.runs);
+        let crashes =
+            earlier.filter(|earlier| earlier.index == index).map_or(0, |earlier| earlier.crashes);
         // A concurrent command is a suspect too. After the restart, the suspects run one at a time.
         let is_alone = self.files.values().filter_map(|text| running(text)).count() == 1;
-        let has_aborted = text(EXECUTING).ends_with('X') && (is_alone || runs >= 2);
-        Some(Named { index, runs: runs.saturating_add(1), has_aborted })
+        let has_aborted = text(EXECUTING).ends_with('X') && (is_alone || crashes >= 2);
+        Some(Named { index, crashes: crashes.saturating_add(1), has_aborted })
     }
 
     /// Makes all later starts skip the command in an entry.
@@ -119,8 +119,8 @@ impl Aborts {
         if self.files.contains_key(&name(EXECUTING, group)) {
             drop(self.disk.remove(&path));
         }
-        if let Some(named @ Named { index, runs, .. }) = named {
-            let text = format!("{index} {runs}\n");
+        if let Some(named @ Named { index, crashes, .. }) = named {
+            let text = format!("{index} {crashes}\n");
             drop(
                 self.disk.create(&earlier).and_then(|file| write_full(&*file, text.as_bytes(), 0)),
             );
@@ -143,14 +143,14 @@ impl Aborts {
         });
     }
 
-    fn report(&self, group: GroupId, Named { index, runs, has_aborted }: Named) {
+    fn report(&self, group: GroupId, Named { index, crashes, has_aborted }: Named) {
         if !has_aborted {
-            return tracing::warn!(%group, %index, runs, "an earlier run ended while it executed a command");
+            return tracing::warn!(%group, %index, runs = crashes, "an earlier run ended while it executed a command");
         }
         let flag =
             if group == GroupId::ROOT { String::new() } else { format!(" --group {}", group.0) };
         let remedy = format!("kontiki debug skip {} {index}{flag}", self.dir.display());
-        tracing::error!(%group, %index, runs, remedy, "a command ends the process at each start");
+        tracing::error!(%group, %index, runs = crashes, remedy, "a command ends the process at each start");
     }
 
     fn skipped(&self, group: GroupId) -> Vec<Index> {

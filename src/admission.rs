@@ -51,7 +51,7 @@ pub(crate) fn serve<R: Send + 'static>(
     async move {
         let keeping = async {
             let address = address.filter(|_| policy.rejoins)?;
-            asking::keep_place(&service.link, &service.transport, address).await
+            asking::keep_membership(&service.link, &service.transport, address).await
         };
         tokio::join!(service.measure_silences(), service.watch_refused_disks(), keeping);
     }

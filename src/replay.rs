@@ -51,7 +51,7 @@ const RETENTION: &str = "to keep the entries after a backup from now on, raise B
 /// that come from a backup, or that commands change, are kept in memory.
 #[doc(alias("time travel", "point-in-time recovery", "PITR"))]
 pub struct Replay<A> {
-    first_state: Box<dyn Fn() -> A + Send>,
+    initial_state: Box<dyn Fn() -> A + Send>,
     retained: Retained,
     /// The saved states that this release can read, oldest first. `None` stands for the bootstrap
     /// of the group.
@@ -115,7 +115,7 @@ impl<A: App> Replay<A> {
     /// The files cannot be read, or do not belong to this `App`.
     pub fn open(
         source: impl Into<Source>,
-        first_state: impl Fn() -> A + Send + 'static,
+        initial_state: impl Fn() -> A + Send + 'static,
     ) -> Result<Self, ReplayError> {
         let source = source.into();
         let files = Files::open(&source.path)?;
@@ -124,16 +124,16 @@ impl<A: App> Replay<A> {
             return Err(ReplayError::unreadable(RetainedError::Damaged(damage.clone())));
         }
         let start = source.start(&files)?;
-        let machine = load(first_state(), start.as_ref(), &retained)?;
+        let machine = load(initial_state(), start.as_ref(), &retained)?;
         let is_continued = source.backup.is_some()
             || start.as_ref().is_none_or(|start| start.is_continued_by(&retained));
         let last = if is_continued { retained.log.last_index() } else { machine.applied() };
-        let first_state = Box::new(first_state);
+        let initial_state = Box::new(initial_state);
         let range = machine.applied()..=last;
         let earlier = source.starts_before(machine.applied(), &retained)?;
         let starts = vec![start];
         let mut replay =
-            Self { first_state, retained, starts, range, machine, next: VecDeque::new() };
+            Self { initial_state, retained, starts, range, machine, next: VecDeque::new() };
         replay.pass_founding()?;
         replay.range = replay.index()..=last;
         if is_continued && !earlier.is_empty() {
@@ -197,7 +197,7 @@ impl<A: App> Replay<A> {
         }
         let nearest = self.starts.iter().flatten().rfind(|start| start.index() <= index);
         if index < self.index() || nearest.is_some_and(|start| start.index() >= self.index()) {
-            self.machine = load((self.first_state)(), nearest, &self.retained)?;
+            self.machine = load((self.initial_state)(), nearest, &self.retained)?;
         }
         self.advance(index)
     }
@@ -261,7 +261,7 @@ impl<A: App> Replay<A> {
             let (next, last) = self.range().into_inner();
             self.range = Index::ZERO..=last;
             let loaded =
-                load((self.first_state)(), start.as_ref(), &self.retained).and_then(|machine| {
+                load((self.initial_state)(), start.as_ref(), &self.retained).and_then(|machine| {
                     self.machine = machine;
                     self.pass_founding()
                 });
@@ -324,11 +324,11 @@ impl<A: App> Replay<A> {
 
 /// Returns a machine with the state `start`, and tells it which later commands the log rejects.
 fn load<A: App>(
-    first_state: A,
+    initial_state: A,
     start: Option<&Saved>,
     retained: &Retained,
 ) -> Result<Runner<A>, ReplayError> {
-    let mut machine = Runner::new(first_state).map_err(ReplayError::state)?;
+    let mut machine = Runner::new(initial_state).map_err(ReplayError::state)?;
     match start {
         None => {}
         Some(saved @ Saved::Snapshot(source)) => {

@@ -14,10 +14,10 @@ use crate::host::{Freshness, HostError, HostPlacement, HostService, Move, Placem
 use crate::status::GivenId;
 
 /// The time for which a status request to a host waits for the leader of the root.
-const PATIENCE: Duration = Duration::from_secs(1);
+const STATUS_TIMEOUT: Duration = Duration::from_secs(1);
 
 pub(super) async fn inspect(host: &HostService) -> Option<PlacementState> {
-    timeout(PATIENCE, host.placement(Freshness::Last))
+    timeout(STATUS_TIMEOUT, host.placement(Freshness::Last))
         .await
         .ok()?
         .ok()

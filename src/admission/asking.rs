@@ -23,7 +23,7 @@ pub(crate) fn ask(
 /// Asks the group to cancel the replacement of this running member, whenever the group has given up
 /// its disk as lost. Otherwise the member would retire forever, waiting for a successor that no
 /// longer exists.
-pub(super) async fn keep_place<R: Send + 'static>(
+pub(super) async fn keep_membership<R: Send + 'static>(
     link: &Link<R>,
     transport: &Weak<GrpcTransport>,
     address: String,

@@ -77,14 +77,14 @@ impl Network {
 
 /// Forwards the events that concern the node, and logs the others. `reason_to_stop` may turn an
 /// event into a stop of the node.
-pub(super) async fn pass_on(
+pub(super) async fn forward_events(
     mut events: mpsc::Receiver<PeerEvent>,
     notices: &mpsc::Sender<Notice>,
-    judge: impl Fn(&PeerEvent) -> Option<String>,
+    reason_to_stop: impl Fn(&PeerEvent) -> Option<String>,
 ) {
     while let Some(event) = events.recv().await {
         let notice = match event {
-            _ if let Some(reason) = judge(&event) => Notice::WrongDisk(reason),
+            _ if let Some(reason) = reason_to_stop(&event) => Notice::WrongDisk(reason),
             PeerEvent::Identified { peer, incarnation } => Notice::Identified { peer, incarnation },
             PeerEvent::Gone { peer } => Notice::PeerGone(peer),
             PeerEvent::SnapshotReceived { from, term, snapshot } => {

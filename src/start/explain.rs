@@ -3,11 +3,11 @@
 use kontiki_core::{Index, NodeId, RestoreError};
 use kontiki_driver::life::{Reply, Need, Cause};
 
-use super::facts::Survey;
+use super::facts::Discovery;
 use super::settings::Settings;
 use crate::error::{StartError, StartErrorKind as Kind, advice};
 
-pub(super) fn explain(cause: Cause, settings: &Settings, survey: &Survey) -> StartError {
+pub(super) fn explain(cause: Cause, settings: &Settings, discovery: &Discovery) -> StartError {
     let dir = settings.data_dir.display();
     let no_log = |reason: String| Kind::NoLog.error(format!("{reason}; {}", advice::NO_LOG));
     match cause {
@@ -34,7 +34,7 @@ pub(super) fn explain(cause: Cause, settings: &Settings, survey: &Survey) -> Sta
         )),
         Cause::Unreachable => {
             let failure =
-                if survey.replies.is_empty() { &survey.failure } else { "it no longer answers" };
+                if discovery.replies.is_empty() { &discovery.failure } else { "it no longer answers" };
             let hint = match settings.backup {
                 // A directory that has lost its log forbids bootstrapping too.
                 Some(_) if settings.may_found => "use an empty directory to found a group from the backup, or ",
@@ -56,7 +56,7 @@ pub(super) fn explain(cause: Cause, settings: &Settings, survey: &Survey) -> Sta
             advice::WRONG_CLUSTER
         )),
         Cause::NotExpected { reply, id, need } => {
-            not_expected(settings, &survey.replies[reply], id, need)
+            not_expected(settings, &discovery.replies[reply], id, need)
         }
     }
 }

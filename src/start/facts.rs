@@ -17,7 +17,7 @@ use crate::saved::was_admitted;
 
 /// The result of one round of discovery RPCs to the nodes in the settings.
 #[derive(Default)]
-pub(super) struct Survey {
+pub(super) struct Discovery {
     pub(super) replies: Vec<Reply>,
     /// The senders of the replies, in the same order.
     #[cfg(feature = "grpc-plaintext")]
@@ -27,8 +27,8 @@ pub(super) struct Survey {
 }
 
 #[cfg(feature = "grpc-plaintext")]
-impl Survey {
-    pub(super) async fn take(transport: &Config) -> Self {
+impl Discovery {
+    pub(super) async fn run(transport: &Config) -> Self {
         match find_groups(&transport.seeds, transport).await {
             Ok(found) => {
                 Self { replies: found.iter().map(reply).collect(), found, ..Self::default() }

@@ -21,7 +21,7 @@ const NAME_PAUSE: Duration = Duration::from_millis(250);
 
 /// Binds the addresses of `Builder::listen`.
 pub(super) async fn bind_given(settings: &Settings) -> Result<Vec<PeerListener>, StartError> {
-    bind(&settings.listen.join(","), &settings.encryption(), settings.engine.start_patience()).await
+    bind(&settings.listen.join(","), &settings.encryption(), settings.engine.start_timeout()).await
 }
 
 /// Binds the addresses of a node without a log, which `group` expects.
@@ -71,7 +71,7 @@ async fn bind_either(
     choices: [Option<&str>; 2],
 ) -> Result<Vec<PeerListener>, StartError> {
     let encryption = settings.encryption();
-    let bind = |address| bind(address, &encryption, settings.engine.start_patience());
+    let bind = |address| bind(address, &encryption, settings.engine.start_timeout());
     let mut choices = choices.into_iter().flatten();
     let Some(first) = choices.next() else { return Ok(Vec::new()) };
     match (bind(first).await, choices.find(|it| *it != first)) {
@@ -105,7 +105,7 @@ pub(super) fn address_in(group: &Membership, id: NodeId) -> Option<&str> {
 pub(super) async fn bind(
     addresses: &str,
     encryption: &Encryption,
-    patience: Duration,
+    limit: Duration,
 ) -> Result<Vec<PeerListener>, StartError> {
     let mut listeners = Vec::new();
     for address in addresses.split_terminator(',').map(str::trim) {
@@ -117,7 +117,7 @@ pub(super) async fn bind(
             let reason = format!("cannot listen on {address}: https needs certificates; call tls");
             return Err(StartError::Settings(reason));
         }
-        let listener = listen(authority, patience).await.map_err(|error| {
+        let listener = listen(authority, limit).await.map_err(|error| {
             let (kind, hint) = match error.kind() {
                 ErrorKind::AddrInUse => (Kind::AddressInUse, advice::ADDRESS_IN_USE),
                 _ => (Kind::Transport, "choose an address of this machine"),
@@ -138,10 +138,10 @@ pub(super) async fn bind(
 
 /// Binds an address. Retries for `limit` while its DNS name is missing or resolves to another
 /// machine, because a new pod often runs before its record exists.
-async fn listen(authority: &str, patience: Duration) -> io::Result<Box<dyn Listener>> {
+async fn listen(authority: &str, limit: Duration) -> io::Result<Box<dyn Listener>> {
     use ErrorKind::{AddrInUse, InvalidInput, PermissionDenied};
 
-    let deadline = Instant::now() + patience;
+    let deadline = Instant::now() + limit;
     let is_name = authority.parse::<SocketAddr>().is_err();
     loop {
         let bound = listen_on_platform(authority).await;

@@ -19,14 +19,14 @@ use super::causes::storage_error;
 use super::directory::{self, Directory, OpenLog};
 #[cfg(not(feature = "grpc-plaintext"))]
 use super::disabled::{PeerListener, bind_as, bind_given};
-use super::facts::{self, Survey};
+use super::facts::{self, Discovery};
 #[cfg(feature = "grpc-plaintext")]
 use super::listen::{address_in, addresses, bind_as, bind_given, bind_newer, stored_address};
 use super::explain::explain;
 use super::opened::Opened;
 use super::plan::{Plan, Program};
 #[cfg(feature = "grpc-plaintext")]
-use super::request::{Asked, Requester};
+use super::request::{RequestOutcome, Requester};
 #[cfg(feature = "grpc-plaintext")]
 use super::servers::PeerListener;
 use super::settings::Settings;
@@ -47,7 +47,7 @@ struct Start<'a> {
     log: Option<OpenLog>,
     /// The listeners of `Builder::listen`, while they are bound.
     listeners: Option<Vec<PeerListener>>,
-    survey: Survey,
+    discovery: Discovery,
     #[cfg(feature = "grpc-plaintext")]
     requester: Requester<'a>,
     /// The time at which the node stops waiting to be admitted to the group.
@@ -55,7 +55,7 @@ struct Start<'a> {
 }
 
 /// The result of the loop: the log and the listeners with which the node enters its group.
-struct Begun {
+struct Entered {
     log: OpenLog,
     listeners: Vec<PeerListener>,
     standing: Standing,
@@ -80,19 +80,19 @@ pub(super) async fn open(settings: Settings, program: Program) -> Result<Opened,
         disk: facts::of_identity(found),
         log: None,
         listeners: None,
-        survey: Survey::default(),
+        discovery: Discovery::default(),
         #[cfg(feature = "grpc-plaintext")]
         requester: Requester::new(&plan),
         deadline: Instant::now(),
     };
-    let begun = start.run().await;
+    let entered = start.run().await;
     #[cfg(feature = "grpc-plaintext")]
     start.requester.end().await;
-    finish(&plan, running, begun?)
+    finish(&plan, running, entered?)
 }
 
 impl Start<'_> {
-    async fn run(&mut self) -> Result<Begun, StartError> {
+    async fn run(&mut self) -> Result<Entered, StartError> {
         let Plan { intent, settings, .. } = self.plan;
         let mut step = decide(intent, &self.disk, Heard::NotAsked);
         loop {
@@ -100,17 +100,17 @@ impl Start<'_> {
                 Step::Open { cluster, id } => self.open(cluster, id).await?,
                 Step::Recover(id) => self.recover(id).await?,
                 Step::Ask => {
-                    self.deadline = Instant::now() + settings.engine.start_patience();
+                    self.deadline = Instant::now() + settings.engine.start_timeout();
                     self.ask().await?;
-                    self.decide(Heard::First(&self.survey.replies))
+                    self.decide(Heard::First(&self.discovery.replies))
                 }
                 #[cfg(feature = "grpc-plaintext")]
                 Step::Request { reply, id, need } => self.request(reply, id, need).await?,
                 Step::Wait(cause) => {
-                    self.retry(explain(cause, settings, &self.survey)).await?
+                    self.retry(explain(cause, settings, &self.discovery)).await?
                 }
                 Step::Refuse(Cause::NothingToJoin) => return self.await_leader(),
-                Step::Refuse(cause) => return Err(explain(cause, settings, &self.survey)),
+                Step::Refuse(cause) => return Err(explain(cause, settings, &self.discovery)),
                 Step::Found(standing) | Step::Restore(standing) => {
                     return self.found(standing).await;
                 }
@@ -149,7 +149,7 @@ impl Start<'_> {
         self.listeners = None;
         #[cfg(feature = "grpc-plaintext")]
         {
-            self.survey = Survey::take(&self.plan.transport(self.plan.intent.id)?).await;
+            self.discovery = Discovery::run(&self.plan.transport(self.plan.intent.id)?).await;
         }
         Ok(())
     }
@@ -160,10 +160,10 @@ impl Start<'_> {
         if need != Need::Replacement {
             check_reachable(&self.plan.settings).map_err(StartError::Settings)?;
         }
-        let Asked { error, retry_after } =
-            self.requester.send(&self.survey.members_like(reply), id, need).await?;
+        let RequestOutcome { error, retry_after } =
+            self.requester.send(&self.discovery.members_like(reply), id, need).await?;
         if !retry_after.is_zero() {
-            self.deadline = Instant::now() + retry_after + self.plan.settings.engine.start_patience();
+            self.deadline = Instant::now() + retry_after + self.plan.settings.engine.start_timeout();
         }
         self.retry(error).await
     }
@@ -175,10 +175,10 @@ impl Start<'_> {
         }
         sleep(JOIN_PAUSE).await;
         self.ask().await?;
-        Ok(self.decide(Heard::Again(&self.survey.replies)))
+        Ok(self.decide(Heard::Again(&self.discovery.replies)))
     }
 
-    async fn found(&mut self, standing: Standing) -> Result<Begun, StartError> {
+    async fn found(&mut self, standing: Standing) -> Result<Entered, StartError> {
         let plan = self.plan;
         if standing == Standing::Expected {
             tracing::info!(
@@ -186,7 +186,7 @@ impl Start<'_> {
             );
         }
         let listeners = bind_as(&plan.settings, plan.intent.id, plan.founders()?).await?;
-        Ok(Begun {
+        Ok(Entered {
             log: self.directory.found(plan).await?,
             listeners,
             standing,
@@ -194,12 +194,12 @@ impl Start<'_> {
         })
     }
 
-    async fn resume(&mut self, standing: Standing) -> Result<Begun, StartError> {
+    async fn resume(&mut self, standing: Standing) -> Result<Entered, StartError> {
         let (log, recovered) = self.log.take().expect("only an open log is resumed");
         note_founders(self.plan, &recovered);
-        note_removal(&self.survey, &recovered);
+        note_removal(&self.discovery, &recovered);
         let listeners = self.listeners_for(&recovered).await?;
-        Ok(Begun { log: (log, recovered), listeners, standing, others: BTreeMap::new() })
+        Ok(Entered { log: (log, recovered), listeners, standing, others: BTreeMap::new() })
     }
 
     #[cfg(feature = "grpc-plaintext")]
@@ -208,14 +208,14 @@ impl Start<'_> {
         reply: usize,
         id: NodeId,
         old: Option<OldLog>,
-    ) -> Result<Begun, StartError> {
-        self.requester.claim_address(&self.survey.members_like(reply), id).await?;
+    ) -> Result<Entered, StartError> {
+        self.requester.claim_address(&self.discovery.members_like(reply), id).await?;
         self.requester.end().await;
-        let group = &self.survey.replies[reply];
+        let group = &self.discovery.replies[reply];
         self.plan.transport(id)?;
         let listeners = bind_as(&self.plan.settings, id, &group.membership).await?;
         let log = self.directory.join(self.plan, group.cluster, id, old.zip(self.log.take()))?;
-        Ok(Begun {
+        Ok(Entered {
             log,
             listeners,
             standing: Standing::Expected,
@@ -226,9 +226,9 @@ impl Start<'_> {
     /// Handles an empty disk that may not bootstrap a group, and has no seeds. On a transport of
     /// the user's, a new member waits for the leader instead. The leader's handshake stops the node
     /// if it has lost a disk.
-    fn await_leader(&mut self) -> Result<Begun, StartError> {
+    fn await_leader(&mut self) -> Result<Entered, StartError> {
         let Plan { intent, settings, .. } = self.plan;
-        let refuse = |cause| explain(cause, settings, &self.survey);
+        let refuse = |cause| explain(cause, settings, &self.discovery);
         if settings.own_transport.is_none() || settings.may_found {
             let lost_log = self.directory.lost_log.take();
             return Err(lost_log.unwrap_or_else(|| refuse(Cause::NothingToJoin)));
@@ -237,7 +237,7 @@ impl Start<'_> {
             return Err(refuse(Cause::StateAhead));
         }
         let cluster = intent.cluster_id.unwrap_or_default();
-        Ok(Begun {
+        Ok(Entered {
             log: self.directory.join(self.plan, cluster, intent.id, None)?,
             listeners: Vec::new(),
             standing: Standing::Expected,
@@ -267,9 +267,9 @@ impl Start<'_> {
     }
 }
 
-fn finish(plan: &Plan, intent: Intent, begun: Begun) -> Result<Opened, StartError> {
+fn finish(plan: &Plan, intent: Intent, entered: Entered) -> Result<Opened, StartError> {
     let settings = &plan.settings;
-    let (mut log, recovered) = begun.log;
+    let (mut log, recovered) = entered.log;
     archive::remove_restore_files(plan)?;
     // Refuse before the state machine is opened, so that nothing on this disk changes.
     if let Some(contradiction) = log.knowledge().contradiction {
@@ -299,9 +299,9 @@ fn finish(plan: &Plan, intent: Intent, begun: Begun) -> Result<Opened, StartErro
             intent,
             &log,
             &recovered,
-            begun.listeners,
-            begun.standing,
-            begun.others,
+            entered.listeners,
+            entered.standing,
+            entered.others,
         )?,
         metadata: settings
             .own_metadata()
@@ -322,8 +322,8 @@ fn finish(plan: &Plan, intent: Intent, begun: Begun) -> Result<Opened, StartErro
 
 /// Warns if a node resumes although a reply lists it as removed. It may never hear from a member
 /// again.
-fn note_removal(survey: &Survey, Recovered { identity, .. }: &Recovered) {
-    let mut groups = survey.replies.iter().filter(|group| group.cluster == identity.cluster_id);
+fn note_removal(discovery: &Discovery, Recovered { identity, .. }: &Recovered) {
+    let mut groups = discovery.replies.iter().filter(|group| group.cluster == identity.cluster_id);
     if let Some(group) = groups.find(|group| group.membership.was_removed(identity.node_id)) {
         tracing::warn!(witness = %group.node.display(), "a group has removed this node, but cannot be \
             told from a foreign one; if it is this node's group, start with an empty directory");

@@ -34,7 +34,7 @@ impl StartOwnTransport {
 
 /// Refuses a transport without RPCs, on which a rolled-back node would wait forever for the report
 /// of `peer`.
-pub(super) fn check_questions(transport: &dyn Peers, peer: NodeId) -> Result<(), StartError> {
+pub(super) fn check_rpc_support(transport: &dyn Peers, peer: NodeId) -> Result<(), StartError> {
     match transport.ask(peer, Question::Time.encode()).now_or_never() {
         Some(Err(AskError::Unsupported(_))) => Err(StartError::Settings(
             "rolled_back needs a transport that carries questions; implement Peers::ask".into(),

@@ -14,13 +14,13 @@ use kontiki_driver::life::{Intent, Knows, Log, Provisional, superseding};
 use kontiki_grpc::{Config, PeerEvent, Refused};
 use tokio::time::sleep;
 
-use super::facts::Survey;
+use super::facts::Discovery;
 use crate::engine::link::Link;
 use crate::sync::lock;
 
 /// A running node whose log was provisional at its start.
 #[derive(Debug)]
-pub(super) struct Newcomer {
+pub(super) struct ProvisionalNode {
     intent: Intent,
     log: Log,
     /// The end of the log at the start.
@@ -28,7 +28,7 @@ pub(super) struct Newcomer {
     transport: Config,
 }
 
-impl Newcomer {
+impl ProvisionalNode {
     /// Returns `None` unless the log is provisional, and the node has others to ask.
     pub(super) fn new(intent: Intent, mut log: Log, transport: Config) -> Option<Self> {
         let last = match log.provisional.filter(|_| intent.has_seeds)? {
@@ -50,8 +50,8 @@ impl Newcomer {
             if !self.is_provisional(link) {
                 return None;
             }
-            let survey = Survey::take(&self.transport).await;
-            if let Some(group) = superseding(&self.intent, &self.log, &survey.replies)
+            let discovery = Discovery::run(&self.transport).await;
+            if let Some(group) = superseding(&self.intent, &self.log, &discovery.replies)
                 && !(self.is_leaving(link) && group.membership.was_removed(self.log.id))
             {
                 return Some(advice(group.node));
@@ -60,8 +60,8 @@ impl Newcomer {
     }
 
     /// Returns the reason to stop if an event of the transport shows that the log is superseded.
-    pub(super) fn judge<R>(&self, link: &Link<R>, event: &PeerEvent) -> Option<String> {
-        let witness = match event {
+    pub(super) fn reason_to_stop<R>(&self, link: &Link<R>, event: &PeerEvent) -> Option<String> {
+        let informant = match event {
             PeerEvent::FoundedBefore { peer, cluster } => {
                 self.intent.is_own_cluster(cluster.0, &self.log).then_some(peer)
             }
@@ -74,7 +74,7 @@ impl Newcomer {
             } => self.intent.rejoins.then_some(peer),
             _ => None,
         };
-        witness.filter(|_| self.is_provisional(link)).map(|peer| advice(*peer))
+        informant.filter(|_| self.is_provisional(link)).map(|peer| advice(*peer))
     }
 
     /// Returns whether the node has got its id from the group, and has asked for its removal since.
@@ -87,10 +87,10 @@ impl Newcomer {
     }
 }
 
-fn advice(witness: NodeId) -> String {
+fn advice(informant: NodeId) -> String {
     format!(
         "this node has begun with an empty directory, but its group exists already, says node \
-         {witness:#}; start this node again, so that it joins the group; if it stops again, add the \
-         present members to its settings, or stop node {witness:#} if that group was given up"
+         {informant:#}; start this node again, so that it joins the group; if it stops again, add the \
+         present members to its settings, or stop node {informant:#} if that group was given up"
     )
 }

@@ -27,7 +27,7 @@ pub(super) struct Requester<'a> {
 }
 
 /// The outcome of one request. The node is admitted only once a member's discovery reply shows it.
-pub(super) struct Asked {
+pub(super) struct RequestOutcome {
     /// The error of the start, in case the node is not admitted in time.
     pub(super) error: StartError,
     /// The time for which the group has told the node to wait.
@@ -45,7 +45,7 @@ impl<'a> Requester<'a> {
         members: &[Found],
         id: NodeId,
         need: Need,
-    ) -> Result<Asked, StartError> {
+    ) -> Result<RequestOutcome, StartError> {
         let plan = self.plan;
         let group = &members[0].group;
         let next = unused_id(&group.membership, id).filter(|_| need != Need::Membership).unwrap_or(id);
@@ -76,16 +76,16 @@ impl<'a> Requester<'a> {
             let request = Request { address: stored.to_owned(), ..request };
             outcome = applicant.ask_any(members, &request).await.or(outcome);
         }
-        let (obstacle, retry_after) = match outcome {
+        let (cause, retry_after) = match outcome {
             Ok(()) => ("wait until the members have its entry".to_owned(), Duration::ZERO),
             Err((member, refusal)) => {
                 (format!("node {member:#} says: {refusal}"), refusal.retry_after())
             }
         };
         if !retry_after.is_zero() && !std::mem::replace(&mut self.has_waited, true) {
-            tracing::warn!(obstacle, "waiting for a place in the group");
+            tracing::warn!(obstacle = cause, "waiting for a place in the group");
         }
-        Ok(Asked { error: self.error(node, need, &obstacle), retry_after })
+        Ok(RequestOutcome { error: self.error(node, need, &cause), retry_after })
     }
 
     /// Asks the group to record this node's address if the member `id` was announced with another,
@@ -132,20 +132,20 @@ impl<'a> Requester<'a> {
         settings.given_address().filter(|_| check_reachable(settings).is_ok())
     }
 
-    fn error(&self, id: NodeId, need: Need, obstacle: &str) -> StartError {
+    fn error(&self, id: NodeId, need: Need, cause: &str) -> StartError {
         match need {
             Need::Replacement => Kind::DiskLost.error(format!(
                 "member {id:#} has joined with another disk, {} is empty, and no leader has replaced \
-                 the member; {obstacle}; {}",
+                 the member; {cause}; {}",
                 self.plan.settings.data_dir.display(),
                 advice::NOT_REPLACED
             )),
             Need::Return => Kind::Removed.error(format!(
-                "the group has not added node {id:#}; {obstacle}; its last generation was removed, {}",
+                "the group has not added node {id:#}; {cause}; its last generation was removed, {}",
                 advice::REMOVED
             )),
             Need::Membership => Kind::NotMember.error(format!(
-                "the group has not added node {id:#}; {obstacle}; {}",
+                "the group has not added node {id:#}; {cause}; {}",
                 advice::NOT_ADDED
             )),
         }

@@ -183,7 +183,7 @@ impl Settings {
 
 impl EngineSettings {
     /// Returns the time for which a start waits for its group, or for its own DNS name.
-    pub(super) fn start_patience(&self) -> Duration {
+    pub(super) fn start_timeout(&self) -> Duration {
         self.election_timeout.unwrap_or_default().max(Duration::from_secs(1)) * 10
     }
 

@@ -30,12 +30,12 @@ use crate::peers::{Inbox, Notice};
 use crate::saved::lacks_snapshot;
 use crate::start::addresses::Addresses;
 use crate::start::causes::storage_error;
-use crate::start::connect::{Network, pass_on};
+use crate::start::connect::{Network, forward_events};
 use crate::start::facts;
 use crate::start::listen::stored_address;
 use crate::start::log::Log;
 use crate::start::plan::Plan;
-use crate::start::provisional::Newcomer;
+use crate::start::provisional::ProvisionalNode;
 use crate::start::servers::{PeerListener, Servers};
 
 /// The maximum numbers of received messages that wait for the driver, on each lane.
@@ -54,7 +54,7 @@ pub(in crate::start) struct Grpc {
     access: Access,
     policy: Policy,
     /// Set if the log is provisional.
-    newcomer: Option<Newcomer>,
+    provisional_node: Option<ProvisionalNode>,
     callers: Option<Arc<CallerService>>,
     /// Set for an `App`.
     app: Option<AppSlot>,
@@ -118,10 +118,10 @@ impl Grpc {
                 replaces_after: settings.replaces_after,
                 moves_after: settings
                     .replaces_after
-                    .unwrap_or_else(|| settings.engine.start_patience()),
+                    .unwrap_or_else(|| settings.engine.start_timeout()),
                 ..Policy::default()
             },
-            newcomer: Newcomer::new(intent, facts, transport),
+            provisional_node: ProvisionalNode::new(intent, facts, transport),
             callers: settings.caller_limits.map(CallerService::new),
             app: None,
         })
@@ -273,7 +273,7 @@ impl Opened {
         let id = self.config.raft.id;
         let pause = self.config.raft.election_timeout;
         let policy = self.grpc.policy;
-        let newcomer = self.grpc.newcomer.take();
+        let provisional_node = self.grpc.provisional_node.take();
         let attach = move |node: &Handle<R>| -> Boxed<'static, ()> {
             admin.on_started(node);
             let admitting = admission::serve(&transport, node.link(), policy, address);
@@ -284,9 +284,9 @@ impl Opened {
             let link = node.link();
             Box::pin(async move {
                 let passing =
-                    pass_on(events, &notices, |event| newcomer.as_ref()?.judge(&link, event));
+                    forward_events(events, &notices, |event| provisional_node.as_ref()?.reason_to_stop(&link, event));
                 let watching = async {
-                    let reason = newcomer.as_ref()?.watch(&link, pause).await?;
+                    let reason = provisional_node.as_ref()?.watch(&link, pause).await?;
                     notices.send(Notice::WrongDisk(reason)).await.ok()
                 };
                 tokio::join!(passing, watching, admitting, addresses.run());

@@ -14,7 +14,7 @@ use crate::handle::Handle;
 use crate::handle::launch::StartGroups;
 use crate::peers::{Endpoint, Inbox, Notice, Peers, Records};
 use crate::start::log::{committed_membership, newest_membership};
-use crate::start::own_transport::{StartOwnTransport, check_questions};
+use crate::start::own_transport::{StartOwnTransport, check_rpc_support};
 
 /// A running transport, with its channels and its services, for a node that is about to launch.
 pub(super) struct Connected<R> {
@@ -57,7 +57,7 @@ impl Opened {
             transport.on_membership_changed(newest);
             let other = newest.voters().find(|voter| *voter != endpoint.id());
             if let Some(peer) = other.filter(|_| self.log.knowledge().is_restored) {
-                check_questions(&transport, peer)?;
+                check_rpc_support(&transport, peer)?;
             }
         }
         let notices = endpoint.notices().downgrade();
