@@ -40,7 +40,7 @@ pub(crate) use set_aside::{LogStart, SetAside};
 
 pub(crate) const FILE_NAME: &str = "tables.db";
 /// The longest time for which changes wait for a checkpoint.
-const SAVE_INTERVAL: Duration = Duration::from_secs(1);
+const CHECKPOINT_INTERVAL: Duration = Duration::from_secs(1);
 /// The pause between two rounds of garbage collection, which lets a checkpoint run.
 const COLLECT_PAUSE: Duration = Duration::from_millis(50);
 /// The pause between two checks that the file still exists. Each write checks that too.
@@ -58,7 +58,7 @@ pub(crate) struct OpenDatabase(Worker);
 struct Worker {
     database: Arc<Database>,
     file: Arc<TableFile>,
-    news: Arc<Notify>,
+    wakeup: Arc<Notify>,
 }
 
 /// The space and the key at which scrubbing continues.
@@ -89,19 +89,19 @@ impl OpenDatabase {
         cache_bytes: Option<usize>,
     ) -> Result<Self, StartError> {
         loop {
-            let news = Arc::new(Notify::new());
+            let wakeup = Arc::new(Notify::new());
             let file = Arc::new(TableFile::open(
                 Arc::clone(&disk),
                 path.clone(),
                 owner,
                 cache_bytes,
-                Arc::clone(&news),
+                Arc::clone(&wakeup),
             ));
-            let woken = Arc::clone(&news);
+            let woken = Arc::clone(&wakeup);
             let message =
                 match Database::open(file.clone(), Box::new(move || woken.notify_waiters())) {
                     Ok(database) => {
-                        return Ok(Self(Worker { database: Arc::new(database), file, news }));
+                        return Ok(Self(Worker { database: Arc::new(database), file, wakeup }));
                     }
                     Err(message) => message,
                 };
@@ -126,7 +126,7 @@ impl OpenDatabase {
         async move {
             let work = async {
                 let changing =
-                    async { tokio::join!(worker.save(), worker.merge(), worker.collect()) };
+                    async { tokio::join!(worker.checkpoint(), worker.merge(), worker.collect()) };
                 tokio::join!(changing, worker.scrub(), worker.check())
             };
             tokio::select! {
@@ -158,19 +158,19 @@ impl OpenDatabase {
 impl Worker {
     async fn until(&self, holds: impl Fn() -> bool) {
         loop {
-            let news = self.news.notified();
+            let wakeup = self.wakeup.notified();
             if holds() {
                 return;
             }
-            news.await;
+            wakeup.await;
         }
     }
 
-    async fn save(&self) {
+    async fn checkpoint(&self) {
         loop {
             self.until(|| self.database.has_unsaved()).await;
             // Checkpoint when it becomes urgent or when the interval ends, whichever comes first.
-            let _ = timeout(SAVE_INTERVAL, self.until(|| self.database.is_urgent())).await;
+            let _ = timeout(CHECKPOINT_INTERVAL, self.until(|| self.database.is_urgent())).await;
             let database = Arc::clone(&self.database);
             drop(spawn_steps(database.save_in_steps(Saving::Worthwhile)).await);
         }

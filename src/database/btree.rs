@@ -23,11 +23,11 @@
 //! | `checkpoint` | decides which rows are buffered |
 //! | `merge` | chooses the next slice of compaction |
 
+mod checkpoint;
 mod edit;
 mod filter;
 mod merge;
 mod runs;
-mod save;
 mod view;
 
 use std::panic::{self, AssertUnwindSafe};
@@ -99,7 +99,7 @@ impl Btree {
         changes: &mut dyn Iterator<Item = Change<'_>>,
     ) -> Result<(), Fault> {
         while checked(|| merge::is_overdue(&self.view))? && self.merge()? {}
-        self.change(|edit, view| save::save(edit, view, changes))
+        self.change(|edit, view| checkpoint::write(edit, view, changes))
     }
 
     pub(super) fn append(&mut self, space: u64, rows: &[Row<'_>]) -> Result<(), Fault> {

@@ -48,7 +48,7 @@ pub(super) struct Health {
     /// not rename the file.
     read_only: Option<Header>,
     needs_merge: AtomicBool,
-    news: Arc<Notify>,
+    wakeup: Arc<Notify>,
 }
 
 impl TableFile {
@@ -58,10 +58,10 @@ impl TableFile {
         path: PathBuf,
         owner: u64,
         cache_bytes: Option<usize>,
-        news: Arc<Notify>,
+        wakeup: Arc<Notify>,
     ) -> Self {
         let found = disk.open(&path, Access::ReadWrite);
-        let health = Health::new(disk, path, news);
+        let health = Health::new(disk, path, wakeup);
         let this = Self {
             health,
             owner,
@@ -167,7 +167,7 @@ impl TableFile {
             let result = change(btree)?;
             self.check_name()?;
             let _earlier = lock(&self.view).replace(btree.view());
-            self.health.news.notify_waiters();
+            self.health.wakeup.notify_waiters();
             Ok(result)
         };
         attempt().map_err(|fault| self.health.fail(fault))
@@ -204,8 +204,8 @@ impl Store for TableFile {
 }
 
 impl Health {
-    pub(super) fn new(disk: Arc<dyn Disk>, path: PathBuf, news: Arc<Notify>) -> Arc<Self> {
-        Arc::new(Self::intact(disk, path, news))
+    pub(super) fn new(disk: Arc<dyn Disk>, path: PathBuf, wakeup: Arc<Notify>) -> Arc<Self> {
+        Arc::new(Self::intact(disk, path, wakeup))
     }
 
     pub(super) fn of_read_only(disk: Arc<dyn Disk>, path: PathBuf) -> Arc<Self> {
@@ -213,15 +213,15 @@ impl Health {
         Arc::new(Self { read_only, ..Self::intact(disk, path, Arc::default()) })
     }
 
-    fn intact(disk: Arc<dyn Disk>, path: PathBuf, news: Arc<Notify>) -> Self {
+    fn intact(disk: Arc<dyn Disk>, path: PathBuf, wakeup: Arc<Notify>) -> Self {
         let fault = OnceLock::new();
-        Self { disk, path, fault, read_only: None, needs_merge: false.into(), news }
+        Self { disk, path, fault, read_only: None, needs_merge: false.into(), wakeup }
     }
 
     #[cfg_attr(not(feature = "tables"), allow(dead_code))]
     pub(super) fn request_merge(&self) {
         self.needs_merge.store(true, Relaxed);
-        self.news.notify_waiters();
+        self.wakeup.notify_waiters();
     }
 
     /// Records a fault unless one is recorded already. Returns the message of the first fault.
@@ -238,7 +238,7 @@ impl Health {
                 Some(Ok(())) | None => fault,
             }
         });
-        self.news.notify_waiters();
+        self.wakeup.notify_waiters();
         self.describe(first)
     }
 

@@ -9,7 +9,7 @@ use redb::{
 };
 
 use super::filter::KeyHash;
-use super::runs::{PIECES, Piece, Run, RunId};
+use super::runs::{PIECES, Piece, SortedRun, RunId};
 use super::{BASE, Raw, Result, Row, key_in};
 
 /// The number of consecutive new keys after which further keys are likely to fall into the same gap
@@ -19,18 +19,18 @@ const NEW_KEYS_MIN: usize = 16;
 pub(super) struct Edit {
     transaction: WriteTransaction,
     /// The newest first.
-    runs: Vec<Run>,
+    runs: Vec<SortedRun>,
 }
 
 impl Edit {
-    pub(super) fn begin(database: &Database, runs: Vec<Run>) -> Result<Self> {
+    pub(super) fn begin(database: &Database, runs: Vec<SortedRun>) -> Result<Self> {
         let mut transaction = database.begin_write()?;
         transaction.set_quick_repair(true); // Otherwise a start after a crash reads the whole file.
         Ok(Self { transaction, runs })
     }
 
     /// Makes the changes durable, and returns the runs that still have rows.
-    pub(super) fn commit(mut self) -> Result<Vec<Run>> {
+    pub(super) fn commit(mut self) -> Result<Vec<SortedRun>> {
         for empty in self.runs.extract_if(.., |run| run.pieces.is_empty()) {
             self.transaction
                 .delete_table(TableDefinition::<Raw, Raw>::new(&empty.id.table_name()))?;
@@ -80,7 +80,7 @@ impl Edit {
         end.close()?;
         self.transaction.open_table(PIECES)?.insert(&id.key_of(&piece)[..], &piece.encode()[..])?;
         let at = self.runs.binary_search_by_key(&id, |run| run.id).unwrap_or_else(|at| {
-            self.runs.insert(at, Run { id, pieces: Vec::new() });
+            self.runs.insert(at, SortedRun { id, pieces: Vec::new() });
             at
         });
         self.runs[at].pieces.push(Arc::new(piece));
@@ -111,7 +111,7 @@ impl Edit {
     pub(super) fn remove_from_runs(
         &mut self,
         keys: &Range<Vec<u8>>,
-        is_chosen: impl Fn(&Run) -> bool,
+        is_chosen: impl Fn(&SortedRun) -> bool,
     ) -> Result<()> {
         let keys = &keys.start[..]..&keys.end[..];
         for run in self.runs.iter_mut().filter(|run| is_chosen(run) && run.overlaps(&keys)) {
@@ -150,7 +150,7 @@ fn open_run(transaction: &WriteTransaction, id: RunId) -> Result<Table<'_, Raw, 
 /// Removes all pieces of an empty run, and otherwise the affected ones that have no rows left.
 fn remove_empty_pieces(
     transaction: &WriteTransaction,
-    run: &mut Run,
+    run: &mut SortedRun,
     table: &Table<'_, Raw, Raw>,
     is_affected: impl Fn(&Piece) -> bool,
 ) -> Result<()> {

@@ -11,7 +11,7 @@ use redb::ReadableTableMetadata;
 
 use super::Result;
 use super::edit::Edit;
-use super::runs::{self, FANOUT, Run, RunId, SAVES_MAX};
+use super::runs::{self, FANOUT, SortedRun, RunId, CHECKPOINTS_MAX};
 use super::view::{END, Merged, Stored, View, after};
 
 /// The sweep advances while the runs have more than one row for this many in the base.
@@ -20,7 +20,7 @@ const SWEEP_RATIO: u64 = 5;
 const OVERDUE_RATIO: u64 = 3;
 const RUNS_MAX: Threshold = Threshold { usual: 32, shrunk: 8 };
 /// The age, in checkpoints, at which a run is swept even if it is small.
-const AGE_MAX: u64 = FANOUT * SAVES_MAX;
+const AGE_MAX: u64 = FANOUT * CHECKPOINTS_MAX;
 /// The limits on the size of a slice. Within them, it is a fixed fraction of the base.
 const SLICE_BYTES_MAX: Threshold = Threshold { usual: 4 << 20, shrunk: 32 << 10 };
 const SLICE_ROWS: (u64, u64) = (64, 16 << 10);
@@ -61,7 +61,7 @@ impl Merges {
         {
             return Ok(Some(slice));
         }
-        let age = |oldest: &Run| runs::next_save(view.runs()) - oldest.id.first;
+        let age = |oldest: &SortedRun| runs::next_checkpoint(view.runs()) - oldest.id.first;
         if !exceeds(view, SWEEP_RATIO)? && view.runs().map(age).all(|age| age <= AGE_MAX) {
             return Ok(None);
         }
@@ -99,11 +99,11 @@ impl Slice {
 /// rows. Those children get no further rows, so they can be merged.
 fn complete_parent(view: &View) -> Option<RunId> {
     let parents = view.runs().filter_map(|run| run.id.parent());
-    let complete = parents.filter(|parent| parent.end() <= runs::next_save(view.runs()));
-    complete.min_by_key(|parent| (parent.saves, parent.first))
+    let complete = parents.filter(|parent| parent.end() <= runs::next_checkpoint(view.runs()));
+    complete.min_by_key(|parent| (parent.checkpoints, parent.first))
 }
 
-fn is_source(run: &Run, parent: Option<RunId>) -> bool {
+fn is_source(run: &SortedRun, parent: Option<RunId>) -> bool {
     parent.is_none() || run.id.parent() == parent
 }
 

@@ -27,17 +27,17 @@ pub(super) const PIECES: TableDefinition<'_, Raw, Raw> = TableDefinition::new("p
 /// The number of runs that are merged into one.
 pub(super) const FANOUT: u64 = 6;
 /// The number of checkpoints in the largest run.
-pub(super) const SAVES_MAX: u64 = FANOUT.pow(3);
+pub(super) const CHECKPOINTS_MAX: u64 = FANOUT.pow(3);
 
 /// The range of checkpoints whose rows a run has. The newest run sorts first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct RunId {
     pub(super) first: u64,
-    pub(super) saves: u64,
+    pub(super) checkpoints: u64,
 }
 
 #[derive(Clone)]
-pub(super) struct Run {
+pub(super) struct SortedRun {
     pub(super) id: RunId,
     /// By ascending keys. Never empty between two transactions.
     pub(super) pieces: Vec<Arc<Piece>>,
@@ -53,28 +53,28 @@ pub(super) struct Piece {
 impl RunId {
     /// Returns the number of the first checkpoint after this run.
     pub(super) fn end(self) -> u64 {
-        self.first + self.saves
+        self.first + self.checkpoints
     }
 
     /// Returns the run into which this one is merged.
     pub(super) fn parent(self) -> Option<Self> {
-        let saves = self.saves * FANOUT;
-        (saves <= SAVES_MAX).then(|| Self { first: self.first - self.first % saves, saves })
+        let checkpoints = self.checkpoints * FANOUT;
+        (checkpoints <= CHECKPOINTS_MAX).then(|| Self { first: self.first - self.first % checkpoints, checkpoints })
     }
 
     pub(super) fn table_name(self) -> String {
-        format!("run-{}-{}", self.first, self.saves)
+        format!("run-{}-{}", self.first, self.checkpoints)
     }
 
     pub(super) fn key_of(self, piece: &Piece) -> Vec<u8> {
-        [&self.first.to_be_bytes()[..], &self.saves.to_be_bytes(), &piece.first].concat()
+        [&self.first.to_be_bytes()[..], &self.checkpoints.to_be_bytes(), &piece.first].concat()
     }
 }
 
 /// During a merge, each key is either in the parent or in its children, so their order does not matter.
 impl Ord for RunId {
     fn cmp(&self, other: &Self) -> Ordering {
-        (Reverse(self.end()), self.saves).cmp(&(Reverse(other.end()), other.saves))
+        (Reverse(self.end()), self.checkpoints).cmp(&(Reverse(other.end()), other.checkpoints))
     }
 }
 
@@ -84,7 +84,7 @@ impl PartialOrd for RunId {
     }
 }
 
-impl Run {
+impl SortedRun {
     pub(super) fn may_have(&self, key: &[u8], hash: KeyHash) -> bool {
         let at = self.pieces.partition_point(|piece| &piece.last[..] < key);
         self.pieces.get(at).is_some_and(|piece| piece.filter.may_have(hash))
@@ -114,7 +114,7 @@ impl Piece {
     }
 
     fn decode(mut key: &[u8], mut row: &[u8]) -> Option<(RunId, Self)> {
-        let id = RunId { first: key.try_get_u64().ok()?, saves: key.try_get_u64().ok()? };
+        let id = RunId { first: key.try_get_u64().ok()?, checkpoints: key.try_get_u64().ok()? };
         let last_bytes = row.try_get_u32().ok()? as usize;
         let (last, filter) = row.split_at_checked(last_bytes)?;
         Some((
@@ -125,12 +125,12 @@ impl Piece {
 }
 
 /// Returns the number of the next checkpoint. `runs` begins with the newest.
-pub(super) fn next_save<'a>(mut runs: impl Iterator<Item = &'a Run>) -> u64 {
+pub(super) fn next_checkpoint<'a>(mut runs: impl Iterator<Item = &'a SortedRun>) -> u64 {
     runs.next().map_or(0, |newest| newest.id.end())
 }
 
 /// Returns all runs, the newest first.
-pub(super) fn load(transaction: &ReadTransaction) -> Result<Vec<Run>> {
+pub(super) fn load(transaction: &ReadTransaction) -> Result<Vec<SortedRun>> {
     let table = match transaction.open_table(PIECES) {
         Err(TableError::TableDoesNotExist(_)) => return Ok(Vec::new()),
         opened => opened?,
@@ -142,5 +142,5 @@ pub(super) fn load(transaction: &ReadTransaction) -> Result<Vec<Run>> {
         let (id, piece) = Piece::decode(key.value(), row.value()).ok_or_else(malformed)?;
         runs.entry(id).or_default().push(Arc::new(piece));
     }
-    Ok(runs.into_iter().map(|(id, pieces)| Run { id, pieces }).collect())
+    Ok(runs.into_iter().map(|(id, pieces)| SortedRun { id, pieces }).collect())
 }

@@ -7,7 +7,7 @@ use kontiki_storage::{Access, Disk};
 use kontiki_testkit::Dice;
 use kontiki_testkit::disk::SimDisk;
 
-use super::runs::{FANOUT, SAVES_MAX};
+use super::runs::{FANOUT, CHECKPOINTS_MAX};
 use super::*;
 
 type Model = BTreeMap<(u64, u32), Vec<u8>>;
@@ -126,7 +126,7 @@ fn saves_merges_and_power_cuts_leave_the_rows_of_a_map() {
             }
             assert_has(&btree, &model, dice);
             let ids: Vec<_> = btree.view.runs().map(|run| run.id).collect();
-            sizes.extend(ids.iter().map(|id| id.saves));
+            sizes.extend(ids.iter().map(|id| id.checkpoints));
             partial_merges +=
                 ids.iter().filter_map(|id| id.parent()).filter(|id| ids.contains(id)).count();
         }
@@ -170,7 +170,7 @@ fn hot_rows_reach_the_base_when_their_runs_are_old() {
     // With a smaller base, the size of the runs would cause a sweep.
     let more = (1..KEYS).step_by(2).map(|key| ((2, key), Some(vec![1; 100])));
     write(&mut btree, &mut model, more.collect()).expect("written");
-    for save in 0..FANOUT * SAVES_MAX + 1 {
+    for save in 0..FANOUT * CHECKPOINTS_MAX + 1 {
         let row = Some(save.to_be_bytes().repeat(2));
         let hot = (1..KEYS).step_by(90).map(|key| ((1, key), row.clone()));
         write(&mut btree, &mut model, hot.collect()).expect("written");

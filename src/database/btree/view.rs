@@ -15,7 +15,7 @@ use redb::{
 };
 
 use super::filter::KeyHash;
-use super::runs::Run;
+use super::runs::SortedRun;
 use super::{BASE, Raw, Result, SPACE_BYTES, checked, is_large, key_in};
 use crate::database::file::Health;
 use crate::sync::lock;
@@ -31,15 +31,15 @@ pub(super) type Stored = (OwnedAccessGuard<Raw>, OwnedAccessGuard<Raw>);
 
 pub(super) struct View {
     /// The newest first.
-    runs: Vec<(Run, Table)>,
+    runs: Vec<(SortedRun, Table)>,
     pub(super) base: Table,
-    findings: Arc<Findings>,
+    hints: Arc<Hints>,
     health: Arc<Health>,
 }
 
 /// Hints from reads to the next write. All views of a file share them.
 #[derive(Default)]
-pub(super) struct Findings {
+pub(super) struct Hints {
     /// The last key range in which a scan has skipped many tombstones.
     tombstones: Mutex<Option<Range<Vec<u8>>>>,
     has_large_row: AtomicBool,
@@ -47,11 +47,11 @@ pub(super) struct Findings {
 
 /// A merging iterator over several tables, which yields the newest row of each key. Includes
 /// tombstones.
-pub(super) struct Merged(BinaryHeap<Source>);
+pub(super) struct Merged(BinaryHeap<Cursor>);
 
 /// A cursor on one table. In the heap, the greatest cursor has the next key, in the newest table
 /// that has it.
-struct Source {
+struct Cursor {
     next: Stored,
     rest: OwnedRange<Raw, Raw>,
     age: usize,
@@ -61,24 +61,24 @@ struct Source {
 impl View {
     pub(super) fn open(
         transaction: &ReadTransaction,
-        runs: Vec<Run>,
-        findings: Arc<Findings>,
+        runs: Vec<SortedRun>,
+        hints: Arc<Hints>,
         health: Arc<Health>,
     ) -> Result<Self> {
-        let open = |run: Run| {
+        let open = |run: SortedRun| {
             let table = transaction.open_table(TableDefinition::new(&run.id.table_name()))?;
             Ok((run, table))
         };
         let runs = runs.into_iter().map(open).collect::<Result<_>>()?;
-        Ok(Self { runs, base: transaction.open_table(BASE)?, findings, health })
+        Ok(Self { runs, base: transaction.open_table(BASE)?, hints, health })
     }
 
-    pub(super) fn successor(&self, transaction: &ReadTransaction, runs: Vec<Run>) -> Result<Self> {
-        Self::open(transaction, runs, Arc::clone(&self.findings), Arc::clone(&self.health))
+    pub(super) fn successor(&self, transaction: &ReadTransaction, runs: Vec<SortedRun>) -> Result<Self> {
+        Self::open(transaction, runs, Arc::clone(&self.hints), Arc::clone(&self.health))
     }
 
     /// Returns the runs, the newest first.
-    pub(super) fn runs(&self) -> impl ExactSizeIterator<Item = &Run> {
+    pub(super) fn runs(&self) -> impl ExactSizeIterator<Item = &SortedRun> {
         self.runs.iter().map(|(run, _)| run)
     }
 
@@ -94,19 +94,19 @@ impl View {
     }
 
     pub(super) fn take_tombstones(&self) -> Option<Range<Vec<u8>>> {
-        lock(&self.findings.tombstones).take()
+        lock(&self.hints.tombstones).take()
     }
 
     /// Returns whether a large row was looked up since the last call.
     pub(super) fn take_large_row(&self) -> bool {
-        self.findings.has_large_row.swap(false, Relaxed)
+        self.hints.has_large_row.swap(false, Relaxed)
     }
 
     /// Reads a range of the runs that `is_chosen` selects, in ascending order.
     pub(super) fn merged_runs(
         &self,
         keys: Range<&[u8]>,
-        is_chosen: impl Fn(&Run) -> bool,
+        is_chosen: impl Fn(&SortedRun) -> bool,
     ) -> Result<Merged> {
         let runs = self.runs.iter().filter(|(run, _)| is_chosen(run) && run.overlaps(&keys));
         Merged::new(runs.map(|(_, table)| table), &keys, Direction::Ascending)
@@ -140,7 +140,7 @@ impl View {
         for table in runs.map(|(_, table)| table).chain([&self.base]) {
             if let Some(row) = table.get(key)? {
                 if is_large((key, row.value())) {
-                    self.findings.has_large_row.store(true, Relaxed);
+                    self.hints.has_large_row.store(true, Relaxed);
                 }
                 return Ok(Some(row.value()).filter(|row| !row.is_empty()).map(Blob::from));
             }
@@ -162,11 +162,11 @@ impl StoreView for View {
     ) -> Result<StoredRows, String> {
         let [start, end] = [keys.start, keys.end].map(|key| key_in(space, key));
         let mut rows = read(&self.health, || self.merged(&(&start[..]..&end[..]), direction))?;
-        let findings = Arc::clone(&self.findings);
+        let hints = Arc::clone(&self.hints);
         let health = Arc::clone(&self.health);
         Ok(Box::new(std::iter::from_fn(move || {
             let report = |keys| {
-                *lock(&findings.tombstones) = Some(keys);
+                *lock(&hints.tombstones) = Some(keys);
                 health.request_merge();
             };
             read(&health, || rows.next_live(report)).transpose()
@@ -189,14 +189,14 @@ impl Merged {
         keys: &Range<&[u8]>,
         direction: Direction,
     ) -> Result<Self> {
-        let mut sources = Vec::new();
+        let mut cursors = Vec::new();
         for (age, table) in tables.enumerate() {
             let mut rest = table.range_owned(keys.start..keys.end)?;
             if let Some(next) = step(&mut rest, direction)? {
-                sources.push(Source { next, rest, age, direction });
+                cursors.push(Cursor { next, rest, age, direction });
             }
         }
-        Ok(Self(sources.into()))
+        Ok(Self(cursors.into()))
     }
 
     /// Returns the next row that is not a tombstone. Calls `report` with the key range if it has
@@ -221,11 +221,11 @@ impl Merged {
     }
 
     fn pop(&mut self) -> Result<Option<Stored>> {
-        let Some(mut source) = self.0.peek_mut() else { return Ok(None) };
-        let direction = source.direction;
-        Ok(Some(match step(&mut source.rest, direction)? {
-            Some(next) => std::mem::replace(&mut source.next, next),
-            None => PeekMut::pop(source).next,
+        let Some(mut cursor) = self.0.peek_mut() else { return Ok(None) };
+        let direction = cursor.direction;
+        Ok(Some(match step(&mut cursor.rest, direction)? {
+            Some(next) => std::mem::replace(&mut cursor.next, next),
+            None => PeekMut::pop(cursor).next,
         }))
     }
 
@@ -246,7 +246,7 @@ impl Iterator for Merged {
     }
 }
 
-impl Ord for Source {
+impl Ord for Cursor {
     fn cmp(&self, other: &Self) -> Ordering {
         let by_key = self.next.0.value().cmp(other.next.0.value());
         let by_key = match self.direction {
@@ -257,19 +257,19 @@ impl Ord for Source {
     }
 }
 
-impl PartialOrd for Source {
+impl PartialOrd for Cursor {
     fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
         Some(self.cmp(other))
     }
 }
 
-impl PartialEq for Source {
+impl PartialEq for Cursor {
     fn eq(&self, other: &Self) -> bool {
         self.cmp(other).is_eq()
     }
 }
 
-impl Eq for Source {}
+impl Eq for Cursor {}
 
 /// Returns the least key that follows `key`.
 pub(super) fn after(key: &[u8]) -> Vec<u8> {

@@ -25,7 +25,7 @@ const STRETCH_ROWS: usize = 64;
 const SAMPLE_ROWS: usize = 5;
 const SAMPLE_BYTES: usize = 8 << 10;
 
-pub(super) fn save(
+pub(super) fn write(
     edit: &mut Edit,
     view: &View,
     changes: &mut dyn Iterator<Item = Change<'_>>,
@@ -55,7 +55,7 @@ pub(super) fn save(
     direct.sort_by_key(|(key, _)| *key);
     edit.write_to_base(&direct)?;
     edit.remove_keys_from_runs(&direct)?;
-    edit.append_to_run(RunId { first: runs::next_save(view.runs()), saves: 1 }, &buffered)
+    edit.append_to_run(RunId { first: runs::next_checkpoint(view.runs()), checkpoints: 1 }, &buffered)
 }
 
 fn has_large_row(view: &View, key: &[u8]) -> Result<bool> {
