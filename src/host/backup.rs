@@ -42,7 +42,7 @@ type Marks = BTreeMap<GroupId, (Mark, NodeId)>;
 
 /// The reason why no backup was written.
 #[derive(Debug, thiserror::Error)]
-enum Obstacle {
+enum BackupFailure {
     #[error(
         "group {0} has no leader; start its hosts, finish its creation, or remove it if it is lost"
     )]
@@ -63,9 +63,9 @@ enum Obstacle {
     Panicked(#[from] JoinError),
 }
 
-impl From<Obstacle> for HostError {
-    fn from(obstacle: Obstacle) -> Self {
-        Self::NoBackup(obstacle.to_string())
+impl From<BackupFailure> for HostError {
+    fn from(failure: BackupFailure) -> Self {
+        Self::NoBackup(failure.to_string())
     }
 }
 
@@ -126,12 +126,12 @@ impl Coordinator<'_> {
 
     /// Waits until every group has a leader, so that no command is paused for a backup that cannot
     /// succeed. Idle groups capture their states meanwhile.
-    async fn wait_for_leaders(&self) -> Result<(), Obstacle> {
+    async fn wait_for_leaders(&self) -> Result<(), BackupFailure> {
         let deadline = self.cluster.root().link().deadline();
         loop {
             let is_last = Instant::now() >= deadline;
             match self.collect().await.iter().find(|(_, it)| it.0 < Mark::Busy) {
-                Some((group, best)) if is_last => return Err(obstacle(*group, best)),
+                Some((group, best)) if is_last => return Err(failure_of(*group, best)),
                 Some(_) => sleep(self.cluster.election_timeout / 10).await,
                 None => return Ok(()),
             }
@@ -139,10 +139,10 @@ impl Coordinator<'_> {
     }
 
     /// Finds a consistent cut: steps 2 and 3 above.
-    async fn cut(&self) -> Result<Marks, Obstacle> {
+    async fn cut(&self) -> Result<Marks, BackupFailure> {
         let holding = self.keep_asking(BackupStep::Hold);
         let deadline = capturing::end_of_hold(self.cluster);
-        let mut reason = Obstacle::Late;
+        let mut reason = BackupFailure::Late;
         let mut marks = Marks::new();
         loop {
             let new = timeout_at(deadline, self.collect()).await.ok();
@@ -151,13 +151,13 @@ impl Coordinator<'_> {
                 marks = new;
                 break;
             };
-            reason = obstacle(group, mark);
+            reason = failure_of(group, mark);
             marks = new;
             sleep(self.cluster.election_timeout / 500).await;
         }
         drop(holding);
         match first_unsteady(&marks, &self.ask_all(BackupStep::Confirm).await) {
-            Some((group, _)) => Err(Obstacle::LeaderChanged(group)),
+            Some((group, _)) => Err(BackupFailure::LeaderChanged(group)),
             None => Ok(marks),
         }
     }
@@ -201,7 +201,7 @@ impl Coordinator<'_> {
         best
     }
 
-    async fn write(&self, marks: Marks, path: PathBuf) -> Result<Backup, Obstacle> {
+    async fn write(&self, marks: Marks, path: PathBuf) -> Result<Backup, BackupFailure> {
         let last = marks[&GroupId::ROOT].0.position().expect("all are captured");
         let root =
             Snapshot { last, membership: self.cluster.hosts(), membership_index: Index::ZERO };
@@ -231,15 +231,15 @@ impl Coordinator<'_> {
         group: GroupId,
         last: LogPosition,
         offset: u64,
-    ) -> Result<Piece, Obstacle> {
-        let question = Question::Backup(self.id, BackupStep::Read { group, last, offset });
-        let reason = match self.cluster.ask(host, question).await {
+    ) -> Result<Piece, BackupFailure> {
+        let rpc = Question::Backup(self.id, BackupStep::Read { group, last, offset });
+        let reason = match self.cluster.ask(host, rpc).await {
             Ok(Reply::Piece(piece)) => return Ok(piece),
             Ok(Reply::Refused(reason)) => reason,
             Ok(_) => "the host has left the backup".to_owned(),
             Err(error) => error.to_string(),
         };
-        Err(Obstacle::NotRead { group, host, reason })
+        Err(BackupFailure::NotRead { group, host, reason })
     }
 }
 
@@ -250,18 +250,18 @@ fn first_unsteady<'a>(marks: &'a Marks, others: &Marks) -> Option<(GroupId, &'a 
     found.map(|(group, best)| (*group, best))
 }
 
-fn obstacle(group: GroupId, (mark, host): &(Mark, NodeId)) -> Obstacle {
+fn failure_of(group: GroupId, (mark, host): &(Mark, NodeId)) -> BackupFailure {
     match mark {
-        Mark::Leaderless => Obstacle::Leaderless(group),
+        Mark::Leaderless => BackupFailure::Leaderless(group),
         Mark::Failed(reason) => {
-            Obstacle::NotCaptured { group, host: *host, reason: reason.clone() }
+            BackupFailure::NotCaptured { group, host: *host, reason: reason.clone() }
         }
-        Mark::Busy | Mark::Captured { .. } => Obstacle::Busy(group),
+        Mark::Busy | Mark::Captured { .. } => BackupFailure::Busy(group),
     }
 }
 
 async fn blocking<T: Send + 'static>(
     job: impl FnOnce() -> Result<T, BackupError> + Send + 'static,
-) -> Result<T, Obstacle> {
+) -> Result<T, BackupFailure> {
     Ok(kontiki_platform::spawn_blocking(job).await??)
 }

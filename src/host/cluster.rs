@@ -35,15 +35,15 @@ pub(super) struct Root {
     session: Session,
     registry: RootRegistry,
     started_at: Instant,
-    answers: Weak<dyn Answers>,
+    handler: Weak<dyn RpcHandler>,
     /// The callback to which the root passes the RPCs of other hosts.
     _receiver: Arc<AnswerFn>,
 }
 
 /// The RPC server of a host.
-pub(super) trait Answers: Send + Sync {
+pub(super) trait RpcHandler: Send + Sync {
     /// Handles an RPC from the host `from`, which may be this one.
-    fn answer(&self, from: NodeId, question: Question) -> Boxed<'_, Result<Reply, Refusal>>;
+    fn handle(&self, from: NodeId, rpc: Question) -> Boxed<'_, Result<Reply, Refusal>>;
 }
 
 /// The reason why an RPC has no reply. The request may have been delivered.
@@ -66,12 +66,12 @@ impl Cluster {
         &self,
         session: Session,
         registry: RootRegistry,
-        answers: Weak<dyn Answers>,
+        handler: Weak<dyn RpcHandler>,
     ) {
-        let receiver = receiver(answers.clone());
+        let receiver = receiver(handler.clone());
         let started_at = Instant::now();
         let _receiver = Arc::clone(&receiver);
-        self.root.get_or_init(|| Root { session, registry, started_at, answers, _receiver });
+        self.root.get_or_init(|| Root { session, registry, started_at, handler, _receiver });
         self.root().link().questions.answer_for_host(&receiver);
     }
 
@@ -230,14 +230,14 @@ impl Cluster {
     }
 
     /// Sends an RPC to a host, which may be this one. Has no timeout.
-    pub(super) async fn ask(&self, host: NodeId, question: Question) -> Result<Reply, NoReply> {
+    pub(super) async fn ask(&self, host: NodeId, rpc: Question) -> Result<Reply, NoReply> {
         if host == self.this_host {
-            return Ok(answer(self.started_root().answers.upgrade(), host, question).await);
+            return Ok(dispatch(self.started_root().handler.upgrade(), host, rpc).await);
         }
-        let lane = question.lane();
-        let question = wire::Question::ForHost(encode(&question)?).encode();
+        let lane = rpc.lane();
+        let rpc = wire::Question::ForHost(encode(&rpc)?).encode();
         let asking =
-            self.transport.upgrade().ok_or(NoReply::Stopped)?.ask_on_lane(host, lane, question);
+            self.transport.upgrade().ok_or(NoReply::Stopped)?.ask_on_lane(host, lane, rpc);
         match asking.await.map(wire::Answer::decode) {
             Ok(Some(wire::Answer::Given(reply))) => Ok(decode(&reply)?),
             Ok(_) | Err(AskError::Unsupported(_)) => Ok(Refusal::NotAHost(host).into()),
@@ -261,12 +261,12 @@ pub(super) fn is_leaving(root: &Membership, host: NodeId) -> bool {
 
 /// Returns the callback that decodes the RPCs of other hosts, handles them, and encodes the
 /// replies.
-fn receiver(answers: Weak<dyn Answers>) -> Arc<AnswerFn> {
-    Arc::new(move |from, question| {
-        let answers = answers.upgrade();
+fn receiver(handler: Weak<dyn RpcHandler>) -> Arc<AnswerFn> {
+    Arc::new(move |from, rpc| {
+        let handler = handler.upgrade();
         Box::pin(async move {
-            let reply = match decode(&question) {
-                Ok(question) => answer(answers, from, question).await,
+            let reply = match decode(&rpc) {
+                Ok(rpc) => dispatch(handler, from, rpc).await,
                 Err(error) => Refusal::UnknownQuestion(error).into(),
             };
             reply.encode()
@@ -274,7 +274,7 @@ fn receiver(answers: Weak<dyn Answers>) -> Arc<AnswerFn> {
     })
 }
 
-async fn answer(answers: Option<Arc<dyn Answers>>, from: NodeId, question: Question) -> Reply {
-    let Some(answers) = answers else { return Refusal::Host(HostError::Stopped).into() };
-    answers.answer(from, question).await.unwrap_or_else(Reply::from)
+async fn dispatch(handler: Option<Arc<dyn RpcHandler>>, from: NodeId, rpc: Question) -> Reply {
+    let Some(handler) = handler else { return Refusal::Host(HostError::Stopped).into() };
+    handler.handle(from, rpc).await.unwrap_or_else(Reply::from)
 }

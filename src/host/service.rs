@@ -13,7 +13,7 @@ use kontiki_storage::{GroupFiles, SavedGroups};
 use tokio::sync::mpsc;
 
 use super::backup::{self, Backups};
-use super::cluster::{Answers, Cluster};
+use super::cluster::{RpcHandler, Cluster};
 use super::error::HostError;
 use super::files::{Files, StateFiles};
 use super::groups::departure::{self, RootRules};
@@ -139,10 +139,10 @@ impl HostService {
         self.local.table.on_snapshot_damaged(id);
     }
 
-    async fn reply(&self, from: NodeId, question: Question) -> Result<Reply, Refusal> {
+    async fn reply(&self, from: NodeId, rpc: Question) -> Result<Reply, Refusal> {
         let Self { local, backups, receiving, .. } = self;
         let cluster = &*local.cluster;
-        Ok(match question {
+        Ok(match rpc {
             Question::Find(group) => Reply::Found(creating::find(local, group).await?),
             Question::Create { group, founding } => {
                 let founding = Founding::decode(&founding).ok_or(Refusal::InvalidFounding)?;
@@ -253,8 +253,8 @@ impl HostService {
     }
 }
 
-impl Answers for HostService {
-    fn answer(&self, from: NodeId, question: Question) -> Boxed<'_, Result<Reply, Refusal>> {
-        Box::pin(self.reply(from, question))
+impl RpcHandler for HostService {
+    fn handle(&self, from: NodeId, rpc: Question) -> Boxed<'_, Result<Reply, Refusal>> {
+        Box::pin(self.reply(from, rpc))
     }
 }

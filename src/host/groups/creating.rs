@@ -80,24 +80,24 @@ pub(in crate::host) async fn create(
     chosen_by: ChosenBy,
 ) -> Result<(), HostError> {
     let is_repeated = local.cluster.newest_record(group).await?.is_some();
-    let mut patience = local.cluster.election_timeout * STORING_TIMEOUTS;
+    let mut limit = local.cluster.election_timeout * STORING_TIMEOUTS;
     while let (Reserved::Pending, hosts) = reserve(local, group, founding, chosen_by).await? {
         let create = || Question::Create { group, founding: founding.encode() };
         let mut stored = departed(&local.cluster, founding);
         let began = Instant::now();
-        let answers = ask_all(&local.cluster, &hosts, patience, create).await;
+        let replies = ask_all(&local.cluster, &hosts, limit, create).await;
         // A replica may have moved away just now. The next reservation finds out.
-        if answers.iter().any(|(_, it)| matches!(it, Presence::Absent { was_removed: true, .. })) {
+        if replies.iter().any(|(_, it)| matches!(it, Presence::Absent { was_removed: true, .. })) {
             continue;
         }
-        for (host, presence) in answers {
+        for (host, presence) in replies {
             check(group, founding, host, &presence)?;
             stored += usize::from(matches!(presence, Presence::Replica(_)));
         }
         if is_majority(founding, stored) {
             break;
         }
-        patience = patience.max(2 * began.elapsed()); // The disks may be slow.
+        limit = limit.max(2 * began.elapsed()); // The disks may be slow.
         local.cluster.pause().await;
     }
     if is_repeated { health::check(&local.cluster, group, founding).await } else { Ok(()) }

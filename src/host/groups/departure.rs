@@ -80,26 +80,26 @@ async fn check(
     }
     let given = cluster.given_id(host.get()).id;
     let mut replies: FuturesUnordered<_> =
-        root.members().iter().map(|member| ask_about(cluster, member.id, host)).collect();
-    let mut without_answer = BTreeSet::new();
+        root.members().iter().map(|member| probe_through(cluster, member.id, host)).collect();
+    let mut without_reply = BTreeSet::new();
     while let Some(reply) = replies.next().await {
         match reply {
             Some((_, Reply::Replicas(None))) => return Ok(()),
             Some((_, Reply::Replicas(Some((replicas, first))))) => {
                 return Err(ChangeMembershipError::HostInUse { host: given, replicas, first });
             }
-            Some((asked, _)) => _ = without_answer.insert(asked),
+            Some((asked, _)) => _ = without_reply.insert(asked),
             None => {}
         }
     }
-    if !root.has_quorum(|id| without_answer.contains(&id)) {
+    if !root.has_quorum(|id| without_reply.contains(&id)) {
         return Err(ChangeMembershipError::Busy);
     }
     if is_given_up(cluster, host, set) {
         return Ok(());
     }
-    without_answer.remove(&host);
-    match majorities::first_at_risk(cluster, &root, host, &without_answer).await {
+    without_reply.remove(&host);
+    match majorities::first_at_risk(cluster, &root, host, &without_reply).await {
         Some(group) => Err(ChangeMembershipError::HostSilent { host: given, group }),
         None => Ok(()),
     }
@@ -127,10 +127,10 @@ async fn end_drain(cluster: &Cluster, next: NodeId) -> Result<(), ChangeMembersh
 /// An indirect probe: asks the host `asked` for the replicas on `leaving`. Only a connected host
 /// gets extra time for its own reply, so that dead hosts do not use up a call timeout of three
 /// election timeouts.
-async fn ask_about(cluster: &Cluster, asked: NodeId, leaving: NodeId) -> Option<(NodeId, Reply)> {
+async fn probe_through(cluster: &Cluster, asked: NodeId, leaving: NodeId) -> Option<(NodeId, Reply)> {
     let limit = cluster.election_timeout * LEAVING_TIMEOUTS;
     // The other host may have a longer election timeout, so the request carries the time limit.
-    let question = || {
+    let rpc = || {
         if cluster.registry().format() >= FormatNumber::FIVE {
             Question::ReplicasOnWithin(leaving, limit)
         } else {
@@ -139,7 +139,7 @@ async fn ask_about(cluster: &Cluster, asked: NodeId, leaving: NodeId) -> Option<
     };
     let mut asking = pin!(async {
         loop {
-            match cluster.ask(asked, question()).await {
+            match cluster.ask(asked, rpc()).await {
                 Ok(reply) => return (asked, reply),
                 Err(_) => cluster.pause().await,
             }

@@ -77,7 +77,7 @@ impl Everywhere {
         Ok(turn)
     }
 
-    async fn has_room_for(&self, group: GroupId) -> bool {
+    async fn has_capacity_for(&self, group: GroupId) -> bool {
         let look = self.local.call(move |groups| {
             let here = &groups.host;
             !here.has_banned(group) && (here.replica(group).is_some() || !here.is_full())
@@ -94,7 +94,7 @@ impl Everywhere {
             // sent.
             if Located::among(own_report(&self.local, group))
                 .is_none_or(|own| !plan(&own).is_empty())
-                && self.has_room_for(group).await
+                && self.has_capacity_for(group).await
                 && let Some(located) = locate(cluster, group).await
             {
                 located.change(cluster, plan(&located)).await;
@@ -113,7 +113,7 @@ fn plan(root: &Membership, host: NodeId, group: &Located) -> Vec<Change> {
         _ => return Vec::new(), // The root is changing the role of this host.
     };
     let members = &group.membership;
-    let take_vote = |change| [make_way(root, host, members), vec![change]].concat();
+    let take_vote = |change| [free_vote(root, host, members), vec![change]].concat();
     let Some(own) = on_host(members, host.get()) else {
         let new = NewMember { id: member_for(members, host), address: String::new() };
         return if is_voter {
@@ -141,7 +141,7 @@ fn plan(root: &Membership, host: NodeId, group: &Located) -> Vec<Change> {
 
 /// Returns the changes that free a vote for `host`. They remove its earlier generations, or else retire one
 /// voter whose host no longer votes in the root.
-fn make_way(root: &Membership, host: NodeId, group: &Membership) -> Vec<Change> {
+fn free_vote(root: &Membership, host: NodeId, group: &Membership) -> Vec<Change> {
     let present = |member: &Member| current_id(root, member.id.host());
     let has_left = |member: &Member| root.was_removed(member.id.host());
     let earlier =
@@ -170,10 +170,10 @@ mod tests {
         let id = |id| NodeId::new(id).expect("not zero");
         let group = Membership::new([1, 2, 3].map(id)).expect("voters");
         let grown = Membership::new([1, 2, 3, 4].map(id)).expect("voters");
-        assert_eq!(make_way(&grown, id(4), &group), []);
+        assert_eq!(free_vote(&grown, id(4), &group), []);
         for changes in [[Change::Remove(id(3))], [Change::Demote(id(3))]] {
             let root = grown.changed(&changes, |_| true).expect("valid").after_joint();
-            assert_eq!(make_way(&root.expect("joint"), id(4), &group), changes);
+            assert_eq!(free_vote(&root.expect("joint"), id(4), &group), changes);
         }
     }
 }

@@ -17,14 +17,14 @@ use crate::host::replicas::LocalHost;
 pub(super) const IDS_MAX: Threshold = Threshold { usual: 10_000, shrunk: 2 };
 /// The limits of a search: the number of lost groups, and the time.
 const LOST_MAX: usize = 100;
-const PATIENCE: Duration = Duration::from_secs(2);
+const SEARCH_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Returns the first lost groups, with their kinds. Only the leader of the root searches, and only
 /// while all hosts reply, because a silent host may have any group.
 pub(in crate::host) async fn lost_groups(cluster: &Cluster) -> Vec<(GroupId, String)> {
     let mut lost = Vec::new();
     if cluster.root().link().fencing_token().is_some() {
-        let _ = timeout(PATIENCE, find_lost(cluster, &mut lost)).await;
+        let _ = timeout(SEARCH_TIMEOUT, find_lost(cluster, &mut lost)).await;
     }
     lost
 }

@@ -19,7 +19,7 @@ use crate::host::messages::{Question, Reply};
 
 /// The replicas on the hosts that have replied.
 #[derive(Default)]
-struct Answers {
+struct Reports {
     /// The replicas that know their members.
     groups: BTreeMap<GroupId, Vec<ReplicaReport>>,
     /// The hosts of a release without the `Survey` RPC. Their replicas count as healthy.
@@ -33,11 +33,11 @@ pub(super) async fn first_at_risk(
     silent: NodeId,
     others: &BTreeSet<NodeId>,
 ) -> Option<GroupId> {
-    let answers = Answers::gather(cluster, others).await;
-    let is_known = |group| answers.groups.contains_key(&group);
-    let unknown = lost::first_lacking(cluster, &answers.earlier_releases, is_known).await;
-    for (&group, replicas) in &answers.groups {
-        if answers.may_need(root, silent, replicas) && !is_given_up(cluster, group, replicas).await
+    let reports = Reports::gather(cluster, others).await;
+    let is_known = |group| reports.groups.contains_key(&group);
+    let unknown = lost::first_lacking(cluster, &reports.earlier_releases, is_known).await;
+    for (&group, replicas) in &reports.groups {
+        if reports.may_need(root, silent, replicas) && !is_given_up(cluster, group, replicas).await
         {
             return Some(unknown.map_or(group, |unknown| unknown.min(group)));
         }
@@ -45,45 +45,45 @@ pub(super) async fn first_at_risk(
     unknown
 }
 
-impl Answers {
+impl Reports {
     async fn gather(cluster: &Cluster, hosts: &BTreeSet<NodeId>) -> Self {
         let replies = join_all(hosts.iter().map(|host| cluster.ask(*host, Question::Survey))).await;
-        let mut answers = Self::default();
+        let mut reports = Self::default();
         for (&host, reply) in hosts.iter().zip(replies) {
             match reply {
                 Ok(Reply::Survey(survey)) => {
                     for report in survey.replicas {
                         if report.membership.is_some() {
-                            answers.groups.entry(report.group).or_default().push(report);
+                            reports.groups.entry(report.group).or_default().push(report);
                         }
                     }
                 }
                 // All hosts support the `Survey` RPC from format 3 on.
                 Ok(_) if cluster.registry().format() < FormatNumber::THREE => {
-                    answers.earlier_releases.push(host)
+                    reports.earlier_releases.push(host)
                 }
                 _ => {}
             }
         }
-        answers
+        reports
     }
 
     fn may_need(&self, root: &Membership, silent: NodeId, replicas: &[ReplicaReport]) -> bool {
         let Some(Located { membership, .. }) = Located::among(replicas.to_vec()) else {
             return true;
         };
-        let answers = |voter: NodeId| {
+        let is_available = |voter: NodeId| {
             replicas.iter().any(|replica| replica.member == voter && replica.is_sound)
                 || self.earlier_releases.contains(&voter.host())
         };
         if on_host(&membership, silent.get()).is_some() {
             return !membership
-                .has_quorum(|voter| answers(voter) && !is_leaving(root, voter.host()));
+                .has_quorum(|voter| is_available(voter) && !is_leaving(root, voter.host()));
         }
         // Removing a successor reinstates the voter that it was to replace, and the group may be
         // waiting for that.
         let state = root.member(silent).map(|member| member.state);
-        state != Some(MemberState::Learner { promote: true }) && !membership.has_quorum(answers)
+        state != Some(MemberState::Learner { promote: true }) && !membership.has_quorum(is_available)
     }
 }
 

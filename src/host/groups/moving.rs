@@ -54,7 +54,7 @@ async fn move_through_replica(
         MoveRefused::HasReplica => HostError::HasReplica { group, host: to },
     })?;
     if !changes.is_empty() {
-        check_room(&local.cluster, group, new).await?;
+        check_capacity(&local.cluster, group, new).await?;
         if overlaps(&membership, from, new) {
             return Err(ChangeMembershipError::Refused(ChangeError::Replacing).into());
         }
@@ -70,7 +70,7 @@ async fn move_through_replica(
     let refused = async {
         loop {
             sleep(local.cluster.election_timeout).await;
-            if let Err(refusal) = check_room(&local.cluster, group, new).await {
+            if let Err(refusal) = check_capacity(&local.cluster, group, new).await {
                 return refusal;
             }
         }
@@ -142,7 +142,7 @@ async fn has_replica(cluster: &Cluster, group: GroupId, host: NodeId) -> bool {
 }
 
 /// Fails if the host of a new member replies that it cannot accept the replica.
-async fn check_room(cluster: &Cluster, group: GroupId, new: NodeId) -> Result<(), HostError> {
+async fn check_capacity(cluster: &Cluster, group: GroupId, new: NodeId) -> Result<(), HostError> {
     let host = new.host().get();
     let found =
         search::ask_all(cluster, &[new.host()], cluster.election_timeout, || Question::Find(group))

@@ -48,7 +48,7 @@ pub(in crate::host) fn watch(recovery: &Arc<Recovery>, replica: &Arc<Running>) {
         members => members.iter().all(|member| member.id == status.id),
     };
     if is_alone && status.repair_target.is_some() {
-        judge(replica, &[]);
+        mark_down_if_stranded(replica, &[]);
     }
     let recovery = Arc::clone(recovery);
     let replica = Arc::clone(replica);
@@ -102,13 +102,13 @@ async fn search_until_recovered(recovery: &Recovery, replica: &Running) {
             drop(turn);
             replica.completions.send(Completion::AwaitedMembers(members.clone()));
             local.cluster.pause().await;
-            judge(replica, &members);
+            mark_down_if_stranded(replica, &members);
         }
     }
 }
 
 /// Marks a replica as down if none of the members on other hosts can repair it.
-fn judge(replica: &Running, elsewhere: &[NodeId]) {
+fn mark_down_if_stranded(replica: &Running, elsewhere: &[NodeId]) {
     let status = replica.link.current_status();
     let is_sole_voter = is_sole_voter(&status);
     let has_all_reports = status.awaited_voters.as_ref().is_none_or(Vec::is_empty);

@@ -89,12 +89,12 @@ async fn former_hosts(cluster: &Cluster, group: GroupId) -> Option<Vec<NodeId>> 
     if !others.iter().all(|host| cluster.is_reachable(*host)) {
         return None;
     }
-    let answers =
+    let replies =
         ask_all(cluster, &others, cluster.election_timeout, || Question::Find(group)).await;
     let mut former = Vec::new();
-    for (host, presence) in &answers {
+    for (host, presence) in &replies {
         let Presence::Absent { was_removed, .. } = presence else { return None };
         former.extend(was_removed.then_some(*host));
     }
-    (answers.len() == others.len()).then_some(former)
+    (replies.len() == others.len()).then_some(former)
 }

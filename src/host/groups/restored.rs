@@ -25,7 +25,7 @@ const PAUSE_TIMEOUTS_MAX: u32 = 64;
 
 /// The history of a host, according to the root.
 #[derive(Default)]
-struct Past {
+struct History {
     registered: BTreeSet<GroupId>,
     founded: Vec<(GroupId, Founding)>,
     banned: Vec<GroupId>,
@@ -35,7 +35,7 @@ struct Past {
 /// nothing unless the host was restored.
 pub(in crate::host) async fn catch_up(local: Arc<LocalHost>) -> Result<(), HostError> {
     if local.call(|it| it.host.lacks_groups()).await? {
-        learn_past(&local).await?;
+        learn_history(&local).await?;
     }
     let mut earlier = local.call(|groups| groups.host.earlier_groups().clone()).await?;
     let mut timeouts = 1;
@@ -52,10 +52,10 @@ pub(in crate::host) async fn catch_up(local: Arc<LocalHost>) -> Result<(), HostE
     Ok(())
 }
 
-async fn learn_past(local: &LocalHost) -> Result<(), HostError> {
+async fn learn_history(local: &LocalHost) -> Result<(), HostError> {
     local.cluster.newest_record(GroupId::ROOT).await?;
-    let Past { registered, founded, banned } =
-        local.cluster.registry().look(|it| past(&local.cluster, it)).await;
+    let History { registered, founded, banned } =
+        local.cluster.registry().look(|it| history(&local.cluster, it)).await;
     store(local, &registered).await?;
     let caught_up = local.change(|host| {
         banned.into_iter().for_each(|group| host.ban(group));
@@ -105,19 +105,19 @@ async fn store(local: &LocalHost, groups: &BTreeSet<GroupId>) -> Result<(), Host
     Err(HostError::Stopped)
 }
 
-fn past(cluster: &Cluster, registry: &Registry) -> Past {
-    let mut past = Past::default();
+fn history(cluster: &Cluster, registry: &Registry) -> History {
+    let mut history = History::default();
     for group in registry.ids(cluster.id).map(GroupId) {
-        past.registered.insert(group);
+        history.registered.insert(group);
         if registry.has_banned(cluster.id, cluster.this_host.get(), group.0) {
-            past.banned.push(group);
+            history.banned.push(group);
         } else if let Some(Registered::Created(founding)) = registry.get(cluster.id, group.0)
             && !registry.is_restored(cluster.id, group.0)
             && let Some(founding) = Founding::decode(&founding)
             && founding.founders().contains(&cluster.this_host)
         {
-            past.founded.push((group, founding));
+            history.founded.push((group, founding));
         }
     }
-    past
+    history
 }

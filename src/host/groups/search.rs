@@ -35,15 +35,15 @@ pub(in crate::host) async fn search(cluster: &Cluster, group: GroupId) -> Search
 async fn search_once(cluster: &Cluster, group: GroupId) -> Search {
     let all = cluster.hosts();
     let hosts = cluster.reachable_hosts();
-    let answers =
+    let replies =
         ask_all(cluster, &hosts, cluster.election_timeout, || Question::Find(group)).await;
-    let founding = answers.iter().find_map(|(_, presence)| match presence {
+    let founding = replies.iter().find_map(|(_, presence)| match presence {
         Presence::Replica(founding) => Some(founding.clone()),
         Presence::Absent { .. } => None,
     });
     match founding {
         Some(founding) => Search::Found(founding),
-        None if answers.len() == all.members().len() => Search::Nowhere(answers),
+        None if replies.len() == all.members().len() => Search::Nowhere(replies),
         None => Search::Undecided,
     }
 }
@@ -52,9 +52,9 @@ async fn search_once(cluster: &Cluster, group: GroupId) -> Search {
 pub(super) async fn has_spread(cluster: &Cluster, group: GroupId, founding: &Founding) -> bool {
     let mut hosts = cluster.reachable_hosts();
     hosts.retain(|id| !founding.founders().contains(id));
-    let answers =
+    let replies =
         ask_all(cluster, &hosts, cluster.election_timeout, || Question::Find(group)).await;
-    answers.iter().any(|(_, presence)| matches!(presence, Presence::Replica(_)))
+    replies.iter().any(|(_, presence)| matches!(presence, Presence::Replica(_)))
 }
 
 /// Returns whether the founders can no longer bootstrap a group: the replica of one was removed, or
@@ -62,13 +62,13 @@ pub(super) async fn has_spread(cluster: &Cluster, group: GroupId, founding: &Fou
 pub(super) fn is_past_founding(
     cluster: &Cluster,
     founding: &Founding,
-    answers: &[(NodeId, Presence)],
+    replies: &[(NodeId, Presence)],
 ) -> bool {
     let has_given_away = |(host, presence): &(NodeId, Presence)| {
         founding.founders().contains(host)
             && matches!(presence, Presence::Absent { was_removed: true, .. })
     };
-    answers.iter().any(has_given_away) || is_majority(founding, departed(cluster, founding))
+    replies.iter().any(has_given_away) || is_majority(founding, departed(cluster, founding))
 }
 
 /// Returns whether no host has a replica of a registered group, and none will get one. `None` if
@@ -81,8 +81,8 @@ pub(in crate::host) async fn is_lost(
     match search(cluster, group).await {
         Search::Found(_) => Some(false),
         Search::Nowhere(_) if cluster.is_restored(group).await => Some(true),
-        Search::Nowhere(answers) => Some(
-            Founding::decode(founding).is_some_and(|it| is_past_founding(cluster, &it, &answers)),
+        Search::Nowhere(replies) => Some(
+            Founding::decode(founding).is_some_and(|it| is_past_founding(cluster, &it, &replies)),
         ),
         Search::Undecided => None,
     }
@@ -92,12 +92,12 @@ pub(in crate::host) async fn is_lost(
 pub(super) async fn ask_all(
     cluster: &Cluster,
     hosts: &[NodeId],
-    patience: Duration,
-    question: impl Fn() -> Question,
+    limit: Duration,
+    rpc: impl Fn() -> Question,
 ) -> Vec<(NodeId, Presence)> {
     let mut asking = Vec::new();
     for &host in hosts {
-        asking.push(timeout(patience, cluster.ask(host, question())));
+        asking.push(timeout(limit, cluster.ask(host, rpc())));
     }
     let replies = hosts.iter().zip(join_all(asking).await);
     let found = replies.filter_map(|(host, reply)| match reply {

@@ -50,12 +50,12 @@ pub(in crate::host) async fn send_snapshot(
         began: Instant::now(),
         chunks_max: 1,
         is_read: false,
-        obstacle: NotSent::Forgotten,
+        cause: NotSent::Forgotten,
     };
     let mut step = Step::Offer;
     loop {
         step = match step {
-            Step::End(last) => return last.map(drop).ok_or(outgoing.obstacle),
+            Step::End(last) => return last.map(drop).ok_or(outgoing.cause),
             Step::Wait => {
                 sleep(BUSY_PAUSE).await;
                 Step::Offer
@@ -85,7 +85,7 @@ struct Outgoing<'a> {
     /// True once the last chunk was read.
     is_read: bool,
     /// The last reason why the transfer has not advanced.
-    obstacle: NotSent,
+    cause: NotSent,
 }
 
 impl Outgoing<'_> {
@@ -110,19 +110,19 @@ impl Outgoing<'_> {
             Ok(Reply::Received(bytes)) => Receipt::Received(bytes),
             Ok(Reply::Done) => Receipt::Delivered,
             Ok(Reply::Busy) => {
-                self.obstacle = NotSent::Busy;
+                self.cause = NotSent::Busy;
                 Receipt::Busy
             }
             Ok(Reply::Refused(reason)) => {
-                self.obstacle = NotSent::Refused(reason);
+                self.cause = NotSent::Refused(reason);
                 refusal
             }
             Ok(other) => {
-                self.obstacle = NotSent::Unexpected(Box::new(other));
+                self.cause = NotSent::Unexpected(Box::new(other));
                 Receipt::Refused
             }
             Err(reason) => {
-                self.obstacle = reason;
+                self.cause = reason;
                 sleep(self.cluster.election_timeout / 4).await;
                 return self.sender.on_loss(self.began.elapsed());
             }
@@ -145,13 +145,13 @@ impl Chunks for Outgoing<'_> {
         let sender = self.sender.clone();
         let read = spawn_blocking(move || sender.read(offset, bytes_max)).await;
         let chunk = read.map_err(Box::from).and_then(|chunk| Ok(chunk?)).map_err(|error| {
-            self.obstacle = NotSent::Unreadable(error);
+            self.cause = NotSent::Unreadable(error);
             Step::End(None)
         })?;
         let bytes = chunk.len();
         self.cluster.pace(bytes).await;
         let SnapshotOffer { transfer, len_bytes, .. } = **self.sender.offer();
-        let question = match self.sender.extent() {
+        let rpc = match self.sender.extent() {
             Extent::File => {
                 self.is_read = offset + bytes as u64 == len_bytes;
                 Question::Chunk { transfer, offset, bytes: chunk }
@@ -163,7 +163,7 @@ impl Chunks for Outgoing<'_> {
         };
         let cluster = Arc::clone(self.cluster);
         let host = self.address.to.host();
-        let answer = Box::pin(async move { Ok(cluster.ask(host, question).await?) });
+        let answer = Box::pin(async move { Ok(cluster.ask(host, rpc).await?) });
         Ok(Some(Asked { bytes, answer }))
     }
 
