@@ -31,7 +31,7 @@ use tokio::time::{Instant, sleep, timeout_at};
 use super::cluster::Cluster;
 use super::error::HostError;
 use super::files::OUTGOING;
-use super::messages::{BackupStep, Mark, Piece, Question, Reply};
+use super::messages::{BackupStep, Mark, Piece, Rpc, Reply};
 use crate::engine::reads::Consistency;
 pub(super) use capturing::{Backups, answer};
 
@@ -116,7 +116,7 @@ impl Coordinator<'_> {
             let cluster = Arc::clone(self.cluster);
             async move {
                 loop {
-                    drop(cluster.ask(host, Question::Backup(id, step)).await);
+                    drop(cluster.ask(host, Rpc::Backup(id, step)).await);
                     cluster.pause().await;
                 }
             }
@@ -187,7 +187,7 @@ impl Coordinator<'_> {
 
     async fn ask_all(&self, step: BackupStep) -> Marks {
         let ask = |host| async move {
-            (host, self.cluster.ask(host, Question::Backup(self.id, step)).await)
+            (host, self.cluster.ask(host, Rpc::Backup(self.id, step)).await)
         };
         let mut best = Marks::new();
         for (host, reply) in join_all(self.cluster.reachable_hosts().into_iter().map(ask)).await {
@@ -232,7 +232,7 @@ impl Coordinator<'_> {
         last: LogPosition,
         offset: u64,
     ) -> Result<Piece, BackupFailure> {
-        let rpc = Question::Backup(self.id, BackupStep::Read { group, last, offset });
+        let rpc = Rpc::Backup(self.id, BackupStep::Read { group, last, offset });
         let reason = match self.cluster.ask(host, rpc).await {
             Ok(Reply::Piece(piece)) => return Ok(piece),
             Ok(Reply::Refused(reason)) => reason,

@@ -12,7 +12,7 @@ use kontiki_platform::Boxed;
 use tokio::time::{Instant, sleep, timeout_at};
 
 use super::error::HostError;
-use super::messages::{Question, Refusal, Reply};
+use super::messages::{Rpc, Refusal, Reply};
 use crate::app::RootRegistry;
 use crate::engine::reads::Consistency;
 use crate::error::ReadError;
@@ -43,7 +43,7 @@ pub(super) struct Root {
 /// The RPC server of a host.
 pub(super) trait RpcHandler: Send + Sync {
     /// Handles an RPC from the host `from`, which may be this one.
-    fn handle(&self, from: NodeId, rpc: Question) -> Boxed<'_, Result<Reply, Refusal>>;
+    fn handle(&self, from: NodeId, rpc: Rpc) -> Boxed<'_, Result<Reply, Refusal>>;
 }
 
 /// The reason why an RPC has no reply. The request may have been delivered.
@@ -230,7 +230,7 @@ impl Cluster {
     }
 
     /// Sends an RPC to a host, which may be this one. Has no timeout.
-    pub(super) async fn ask(&self, host: NodeId, rpc: Question) -> Result<Reply, NoReply> {
+    pub(super) async fn ask(&self, host: NodeId, rpc: Rpc) -> Result<Reply, NoReply> {
         if host == self.this_host {
             return Ok(dispatch(self.started_root().handler.upgrade(), host, rpc).await);
         }
@@ -267,14 +267,14 @@ fn receiver(handler: Weak<dyn RpcHandler>) -> Arc<AnswerFn> {
         Box::pin(async move {
             let reply = match decode(&rpc) {
                 Ok(rpc) => dispatch(handler, from, rpc).await,
-                Err(error) => Refusal::UnknownQuestion(error).into(),
+                Err(error) => Refusal::UnknownRpc(error).into(),
             };
             reply.encode()
         })
     })
 }
 
-async fn dispatch(handler: Option<Arc<dyn RpcHandler>>, from: NodeId, rpc: Question) -> Reply {
+async fn dispatch(handler: Option<Arc<dyn RpcHandler>>, from: NodeId, rpc: Rpc) -> Reply {
     let Some(handler) = handler else { return Refusal::Host(HostError::Stopped).into() };
     handler.handle(from, rpc).await.unwrap_or_else(Reply::from)
 }

@@ -29,7 +29,7 @@ use crate::app::querying::{Queried, QueryCall};
 use crate::app::relay::Attempt;
 
 #[derive(Debug, Serialize, Deserialize)]
-pub(super) enum Question {
+pub(super) enum Rpc {
     /// Asks whether the host has a replica of a group, and if not, whether it can accept one.
     Find(GroupId),
     Create {
@@ -200,7 +200,7 @@ pub(super) enum Refusal {
     #[error("node {0:#} is not a host; start it with start_host")]
     NotAHost(NodeId),
     #[error("the host does not know this question ({0}); upgrade it")]
-    UnknownQuestion(CodecError),
+    UnknownRpc(CodecError),
     #[error("ask for at most {0} groups")]
     TooManyIds(usize),
     #[error("the replica does not run")]
@@ -230,7 +230,7 @@ impl From<Refusal> for Reply {
     }
 }
 
-impl Question {
+impl Rpc {
     /// Returns the lane for this RPC. Those that users can make numerous or large use the bulk
     /// lane, so that they cause no head-of-line blocking for the others.
     pub(super) fn lane(&self) -> Lane {
@@ -331,7 +331,7 @@ mod tests {
             &[8, 1, 2],
         ];
         for (question, reply) in questions.into_iter().zip(replies) {
-            mutate::<Question>(question);
+            mutate::<Rpc>(question);
             mutate::<Reply>(reply);
         }
     }

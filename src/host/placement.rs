@@ -12,7 +12,7 @@ use kontiki_driver::protocol::{Directive, decode_value};
 
 use super::cluster::Cluster;
 use super::error::HostError;
-use super::messages::{Freshness, Question, Reply};
+use super::messages::{Freshness, Rpc, Reply};
 use super::replicas::LocalHost;
 pub(super) use controller::{Controller, answer};
 pub(super) use new_groups::create;
@@ -46,7 +46,7 @@ async fn ask_leader(local: &LocalHost, freshness: Freshness) -> Result<Placement
     while !local.has_stopped() {
         if let Some(leader) = local.cluster.root().link().leadership().current().leader
             && let Ok(Reply::Placement(status)) =
-                local.cluster.ask(leader, Question::Placement(freshness)).await
+                local.cluster.ask(leader, Rpc::Placement(freshness)).await
         {
             let status = status.ok_or(HostError::NoPlacement(leader.get()))?;
             return decode_value(&status).map_err(|_| HostError::NotUpgraded);

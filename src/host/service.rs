@@ -21,7 +21,7 @@ use super::groups::everywhere::Everywhere;
 use super::groups::recovery::{self, Recovery};
 use super::groups::status::{self, GroupStatus};
 use super::groups::{arranging, creating, health, locating, lost, reclaiming, remnants, restored};
-use super::messages::{Address, Freshness, Question, Refusal, Reply, Request};
+use super::messages::{Address, Freshness, Rpc, Refusal, Reply, Request};
 use super::placement::{self, Controller, Placement};
 use super::remote::{OnHost, answer_on_host};
 use super::replicas::factory::Factory;
@@ -139,66 +139,66 @@ impl HostService {
         self.local.table.on_snapshot_damaged(id);
     }
 
-    async fn reply(&self, from: NodeId, rpc: Question) -> Result<Reply, Refusal> {
+    async fn reply(&self, from: NodeId, rpc: Rpc) -> Result<Reply, Refusal> {
         let Self { local, backups, receiving, .. } = self;
         let cluster = &*local.cluster;
         Ok(match rpc {
-            Question::Find(group) => Reply::Found(creating::find(local, group).await?),
-            Question::Create { group, founding } => {
+            Rpc::Find(group) => Reply::Found(creating::find(local, group).await?),
+            Rpc::Create { group, founding } => {
                 let founding = Founding::decode(&founding).ok_or(Refusal::InvalidFounding)?;
                 Reply::Found(creating::create_here(local, group, founding).await?)
             }
-            Question::Propose { group, app, entry } => {
+            Rpc::Propose { group, app, entry } => {
                 answer_on_host(local, Sender::Host, Request::Propose { group, app, entry }).await
             }
-            Question::Remote(request) => answer_on_host(local, Sender::Host, request).await,
-            Question::Arrange(group, arrangement) => {
+            Rpc::Remote(request) => answer_on_host(local, Sender::Host, request).await,
+            Rpc::Arrange(group, arrangement) => {
                 Box::pin(arranging::answer(local, group, arrangement)).await
             }
-            Question::Survey => Reply::Survey(placement::survey(local, backups).await?),
-            Question::Step(group, set) => {
+            Rpc::Survey => Reply::Survey(placement::survey(local, backups).await?),
+            Rpc::Step(group, set) => {
                 Box::pin(placement::take_step(local, backups, group, set)).await?
             }
-            Question::Placement(freshness) => match &self.controller {
+            Rpc::Placement(freshness) => match &self.controller {
                 Some(controller) => placement::answer(cluster, controller, freshness).await,
                 None => Reply::Placement(None),
             },
-            Question::Backup(id, step) => {
+            Rpc::Backup(id, step) => {
                 Box::pin(backup::answer(local, backups, id, step)).await?
             }
-            Question::ForReplica { address, question } => {
+            Rpc::ForReplica { address, question } => {
                 let answerer = self.receiver(from, address)?.answerer().clone();
                 Reply::OfReplica(answerer.answer(address.from, question).await)
             }
-            Question::Offer { address, offer } | Question::PipelinedOffer { address, offer } => {
+            Rpc::Offer { address, offer } | Rpc::PipelinedOffer { address, offer } => {
                 let replica = self.receiver(from, address)?;
                 receiving.on_offer(replica, address.from, offer, Extent::File).await?
             }
-            Question::StreamOffer { address, offer } => {
+            Rpc::StreamOffer { address, offer } => {
                 let replica = self.receiver(from, address)?;
                 receiving.on_offer(replica, address.from, offer, Extent::Stream).await?
             }
-            Question::StreamChunk { check, bytes, .. } if checksum(&bytes) != check => {
+            Rpc::StreamChunk { check, bytes, .. } if checksum(&bytes) != check => {
                 return Err(Refusal::WrongChecksum);
             }
-            Question::Chunk { transfer, offset, bytes }
-            | Question::StreamChunk { transfer, offset, bytes, .. } => {
+            Rpc::Chunk { transfer, offset, bytes }
+            | Rpc::StreamChunk { transfer, offset, bytes, .. } => {
                 receiving.on_chunk(from, transfer, offset, bytes).await?
             }
-            Question::Replicas => departure::own_replicas(local).await?,
-            Question::ReplicasOn(host) => {
+            Rpc::Replicas => departure::own_replicas(local).await?,
+            Rpc::ReplicasOn(host) => {
                 departure::lasting_replicas(cluster, host, Duration::MAX).await
             }
-            Question::ReplicasOnWithin(host, limit) => {
+            Rpc::ReplicasOnWithin(host, limit) => {
                 departure::lasting_replicas(cluster, host, limit).await
             }
-            Question::HasBanned(group) => {
+            Rpc::HasBanned(group) => {
                 Reply::HasBanned(local.call(move |groups| groups.host.has_banned(group)).await?)
             }
-            Question::Health(group) => Reply::Health(health::of_replica(local, group).await),
-            Question::Locate(group) => Reply::Located(locating::own_report(local, group)),
-            Question::Lacking(groups) => lost::lacking(local, groups).await?,
-            Question::Member(group) => {
+            Rpc::Health(group) => Reply::Health(health::of_replica(local, group).await),
+            Rpc::Locate(group) => Reply::Located(locating::own_report(local, group)),
+            Rpc::Lacking(groups) => lost::lacking(local, groups).await?,
+            Rpc::Member(group) => {
                 let member = local.call(move |groups| Some(groups.host.replica(group)?.0.member));
                 Reply::Member(member.await?)
             }
@@ -254,7 +254,7 @@ impl HostService {
 }
 
 impl RpcHandler for HostService {
-    fn handle(&self, from: NodeId, rpc: Question) -> Boxed<'_, Result<Reply, Refusal>> {
+    fn handle(&self, from: NodeId, rpc: Rpc) -> Boxed<'_, Result<Reply, Refusal>> {
         Box::pin(self.reply(from, rpc))
     }
 }

@@ -10,7 +10,7 @@ use kontiki_driver::host::planner::CHOSEN_PRIORITY;
 use super::moving;
 use crate::error::ChangeMembershipError;
 use crate::host::error::HostError;
-use crate::host::messages::{Arrangement, Question, Reply};
+use crate::host::messages::{Arrangement, Rpc, Reply};
 use crate::host::replicas::LocalHost;
 
 /// Performs an arrangement, without a timeout. Arrangements are idempotent, so after a failed
@@ -25,7 +25,7 @@ pub(in crate::host) async fn arrange(
     while may_have_replica {
         may_have_replica = false;
         for host in local.cluster.reachable_hosts() {
-            match local.cluster.ask(host, Question::Arrange(group, arrangement)).await {
+            match local.cluster.ask(host, Rpc::Arrange(group, arrangement)).await {
                 Ok(Reply::Done) => return Ok(()),
                 Ok(Reply::NotArranged(error)) => return Err(error.into_error(group, host)),
                 Ok(Reply::Busy) | Err(_) => may_have_replica = true,

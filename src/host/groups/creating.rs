@@ -18,7 +18,7 @@ use super::health;
 use super::search::{self, Search, ask_all, departed, is_majority};
 use crate::host::cluster::Cluster;
 use crate::host::error::HostError;
-use crate::host::messages::{Presence, Question};
+use crate::host::messages::{Presence, Rpc};
 use crate::host::replicas::{HostGroups, LocalHost};
 
 /// The time that a founder has to store a group at the first attempt, in election timeouts.
@@ -82,7 +82,7 @@ pub(in crate::host) async fn create(
     let is_repeated = local.cluster.newest_record(group).await?.is_some();
     let mut limit = local.cluster.election_timeout * STORING_TIMEOUTS;
     while let (Reserved::Pending, hosts) = reserve(local, group, founding, chosen_by).await? {
-        let create = || Question::Create { group, founding: founding.encode() };
+        let create = || Rpc::Create { group, founding: founding.encode() };
         let mut stored = departed(&local.cluster, founding);
         let began = Instant::now();
         let replies = ask_all(&local.cluster, &hosts, limit, create).await;
@@ -232,7 +232,7 @@ async fn find_on_founders(
         hosts
     };
     let hosts = local.call(live).await?;
-    Ok(ask_all(&local.cluster, &hosts, local.cluster.election_timeout, || Question::Find(group))
+    Ok(ask_all(&local.cluster, &hosts, local.cluster.election_timeout, || Rpc::Find(group))
         .await)
 }
 

@@ -31,7 +31,7 @@ use crate::engine::link::HostRules;
 use crate::error::ChangeMembershipError;
 use crate::host::cluster::Cluster;
 use crate::host::error::HostError;
-use crate::host::messages::{Question, Reply};
+use crate::host::messages::{Rpc, Reply};
 use crate::host::replicas::LocalHost;
 
 /// The time that a host has to connect, and to delete the replicas that were moved away, in
@@ -132,9 +132,9 @@ async fn probe_through(cluster: &Cluster, asked: NodeId, leaving: NodeId) -> Opt
     // The other host may have a longer election timeout, so the request carries the time limit.
     let rpc = || {
         if cluster.registry().format() >= FormatNumber::FIVE {
-            Question::ReplicasOnWithin(leaving, limit)
+            Rpc::ReplicasOnWithin(leaving, limit)
         } else {
-            Question::ReplicasOn(leaving)
+            Rpc::ReplicasOn(leaving)
         }
     };
     let mut asking = pin!(async {
@@ -168,7 +168,7 @@ pub(in crate::host) async fn lasting_replicas(
     let mut known = Reply::Refused(format!("host {host:#} does not answer"));
     let asking = async {
         loop {
-            if let Ok(Reply::Replicas(replicas)) = cluster.ask(host, Question::Replicas).await {
+            if let Ok(Reply::Replicas(replicas)) = cluster.ask(host, Rpc::Replicas).await {
                 known = Reply::Replicas(replicas);
                 if replicas.is_none() {
                     return;

@@ -7,7 +7,7 @@ use tokio::time::timeout;
 
 use super::status::report;
 use crate::host::cluster::Cluster;
-use crate::host::messages::{Question, Reply};
+use crate::host::messages::{Rpc, Reply};
 use crate::host::replicas::LocalHost;
 
 /// The hosts of a group, by the ids that they were given; see [`Host::locate`](crate::Host::locate).
@@ -57,7 +57,7 @@ impl Located {
         let ReplicaReport { group, member, index, is_leader, .. } = self.report;
         if is_leader && !changes.is_empty() {
             let set = ChangeSet { changes, expected: Some(index), force: false };
-            let asking = cluster.ask(member.host(), Question::Step(group, set));
+            let asking = cluster.ask(member.host(), Rpc::Step(group, set));
             let reply = timeout(2 * cluster.election_timeout, asking).await;
             tracing::debug!(%group, ?reply, "asked a group to change its members");
         }
@@ -67,7 +67,7 @@ impl Located {
 /// Asks all reachable hosts. Returns `None` if none of them has a replica that knows its members.
 pub(in crate::host) async fn locate(cluster: &Cluster, group: GroupId) -> Option<Located> {
     let ask = |host| async move {
-        match timeout(cluster.election_timeout, cluster.ask(host, Question::Locate(group))).await {
+        match timeout(cluster.election_timeout, cluster.ask(host, Rpc::Locate(group))).await {
             Ok(Ok(Reply::Located(report))) => report,
             _ => None,
         }

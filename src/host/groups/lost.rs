@@ -10,7 +10,7 @@ use tokio::time::timeout;
 
 use super::search;
 use crate::host::cluster::Cluster;
-use crate::host::messages::{Question, Refusal, Reply};
+use crate::host::messages::{Rpc, Refusal, Reply};
 use crate::host::replicas::LocalHost;
 
 /// The maximum number of ids in one RPC.
@@ -44,7 +44,7 @@ pub(super) async fn first_lacking(
         for &host in hosts {
             if !groups.is_empty()
                 && let Ok(Reply::Lacking(lacking)) =
-                    cluster.ask(host, Question::Lacking(groups.clone())).await
+                    cluster.ask(host, Rpc::Lacking(groups.clone())).await
             {
                 groups = lacking;
             }
@@ -94,7 +94,7 @@ pub(super) async fn lacking_everywhere(
             break;
         }
         let asked =
-            cluster.is_reachable(host).then(|| cluster.ask(host, Question::Lacking(groups)));
+            cluster.is_reachable(host).then(|| cluster.ask(host, Rpc::Lacking(groups)));
         let Ok(Reply::Lacking(lacking)) = asked?.await else { return None };
         groups = lacking;
     }

@@ -15,7 +15,7 @@ use kontiki_driver::protocol::{FormatNumber, Registered};
 use super::locating::Located;
 use super::lost;
 use crate::host::cluster::{Cluster, is_leaving};
-use crate::host::messages::{Question, Reply};
+use crate::host::messages::{Rpc, Reply};
 
 /// The replicas on the hosts that have replied.
 #[derive(Default)]
@@ -47,7 +47,7 @@ pub(super) async fn first_at_risk(
 
 impl Reports {
     async fn gather(cluster: &Cluster, hosts: &BTreeSet<NodeId>) -> Self {
-        let replies = join_all(hosts.iter().map(|host| cluster.ask(*host, Question::Survey))).await;
+        let replies = join_all(hosts.iter().map(|host| cluster.ask(*host, Rpc::Survey))).await;
         let mut reports = Self::default();
         for (&host, reply) in hosts.iter().zip(replies) {
             match reply {

@@ -14,7 +14,7 @@ use crate::engine::link::Link;
 use crate::error::{ChangeMembershipError, StopReason};
 use crate::host::cluster::Cluster;
 use crate::host::error::HostError;
-use crate::host::messages::{Presence, Question, Reply};
+use crate::host::messages::{Presence, Rpc, Reply};
 use crate::host::replicas::LocalHost;
 use crate::status::Members;
 
@@ -134,7 +134,7 @@ async fn has_moved(local: &LocalHost, group: GroupId, to: u64) -> Result<bool, H
 /// Returns whether a host has a replica of the group. Retries until the host replies.
 async fn has_replica(cluster: &Cluster, group: GroupId, host: NodeId) -> bool {
     loop {
-        match cluster.ask(host, Question::Find(group)).await {
+        match cluster.ask(host, Rpc::Find(group)).await {
             Ok(Reply::Found(there)) => return matches!(there, Presence::Replica(_)),
             Ok(_) | Err(_) => cluster.pause().await,
         }
@@ -145,7 +145,7 @@ async fn has_replica(cluster: &Cluster, group: GroupId, host: NodeId) -> bool {
 async fn check_capacity(cluster: &Cluster, group: GroupId, new: NodeId) -> Result<(), HostError> {
     let host = new.host().get();
     let found =
-        search::ask_all(cluster, &[new.host()], cluster.election_timeout, || Question::Find(group))
+        search::ask_all(cluster, &[new.host()], cluster.election_timeout, || Rpc::Find(group))
             .await;
     match found[..] {
         [(_, Presence::Replica(_))] => Ok(()),
@@ -163,7 +163,7 @@ async fn check_capacity(cluster: &Cluster, group: GroupId, new: NodeId) -> Resul
 }
 
 async fn has_banned(cluster: &Cluster, group: GroupId, host: NodeId) -> bool {
-    let reply = timeout(cluster.election_timeout, cluster.ask(host, Question::HasBanned(group)));
+    let reply = timeout(cluster.election_timeout, cluster.ask(host, Rpc::HasBanned(group)));
     matches!(reply.await, Ok(Ok(Reply::HasBanned(true))))
 }
 

@@ -17,7 +17,7 @@ use tokio::time::{sleep, timeout_at};
 
 use super::locating::Located;
 use crate::host::cluster::Cluster;
-use crate::host::messages::{Question, Reply};
+use crate::host::messages::{Rpc, Reply};
 use crate::host::replicas::LocalHost;
 use crate::status::ids::ID_STEP;
 
@@ -73,7 +73,7 @@ pub(super) async fn survey(cluster: &Cluster) -> BTreeMap<GroupId, Vec<ReplicaRe
     let mut groups = BTreeMap::<_, Vec<_>>::new();
     for host in cluster.reachable_hosts() {
         let asking =
-            timeout_at(cluster.root().link().deadline(), cluster.ask(host, Question::Survey));
+            timeout_at(cluster.root().link().deadline(), cluster.ask(host, Rpc::Survey));
         if let Ok(Ok(Reply::Survey(survey))) = asking.await {
             survey
                 .replicas

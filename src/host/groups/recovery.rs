@@ -14,7 +14,7 @@ use crate::engine::completion::Completion;
 use crate::error::ReplicaDown;
 use crate::host::cluster::Cluster;
 use crate::host::error::HostError;
-use crate::host::messages::{Question, Reply};
+use crate::host::messages::{Rpc, Reply};
 use crate::host::replicas::LocalHost;
 use crate::host::table::Running;
 use crate::status::Status;
@@ -165,7 +165,7 @@ async fn ask_for_members(cluster: &Cluster, group: GroupId) -> Result<Vec<NodeId
     for host in
         hosts.membership.members().iter().map(|it| it.id).filter(|id| *id != cluster.this_host)
     {
-        match timeout(cluster.election_timeout, cluster.ask(host, Question::Member(group))).await {
+        match timeout(cluster.election_timeout, cluster.ask(host, Rpc::Member(group))).await {
             Ok(Ok(Reply::Member(member))) => members.extend(member),
             _ => return Err(Unanswered::Host(host)),
         }

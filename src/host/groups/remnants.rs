@@ -18,7 +18,7 @@ use tokio::time::sleep;
 use super::search::ask_all;
 use crate::error::ReplicaDown;
 use crate::host::cluster::Cluster;
-use crate::host::messages::{Presence, Question};
+use crate::host::messages::{Presence, Rpc};
 use crate::host::replicas::LocalHost;
 use crate::host::table::Running;
 use crate::status::Members;
@@ -90,7 +90,7 @@ async fn former_hosts(cluster: &Cluster, group: GroupId) -> Option<Vec<NodeId>> 
         return None;
     }
     let replies =
-        ask_all(cluster, &others, cluster.election_timeout, || Question::Find(group)).await;
+        ask_all(cluster, &others, cluster.election_timeout, || Rpc::Find(group)).await;
     let mut former = Vec::new();
     for (host, presence) in &replies {
         let Presence::Absent { was_removed, .. } = presence else { return None };

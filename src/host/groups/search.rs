@@ -8,7 +8,7 @@ use kontiki_core::{Founding, GroupId, NodeId};
 use tokio::time::timeout;
 
 use crate::host::cluster::Cluster;
-use crate::host::messages::{Presence, Question, Reply};
+use crate::host::messages::{Presence, Rpc, Reply};
 
 /// The result of asking all hosts for a group.
 pub(in crate::host) enum Search {
@@ -36,7 +36,7 @@ async fn search_once(cluster: &Cluster, group: GroupId) -> Search {
     let all = cluster.hosts();
     let hosts = cluster.reachable_hosts();
     let replies =
-        ask_all(cluster, &hosts, cluster.election_timeout, || Question::Find(group)).await;
+        ask_all(cluster, &hosts, cluster.election_timeout, || Rpc::Find(group)).await;
     let founding = replies.iter().find_map(|(_, presence)| match presence {
         Presence::Replica(founding) => Some(founding.clone()),
         Presence::Absent { .. } => None,
@@ -53,7 +53,7 @@ pub(super) async fn has_spread(cluster: &Cluster, group: GroupId, founding: &Fou
     let mut hosts = cluster.reachable_hosts();
     hosts.retain(|id| !founding.founders().contains(id));
     let replies =
-        ask_all(cluster, &hosts, cluster.election_timeout, || Question::Find(group)).await;
+        ask_all(cluster, &hosts, cluster.election_timeout, || Rpc::Find(group)).await;
     replies.iter().any(|(_, presence)| matches!(presence, Presence::Replica(_)))
 }
 
@@ -93,7 +93,7 @@ pub(super) async fn ask_all(
     cluster: &Cluster,
     hosts: &[NodeId],
     limit: Duration,
-    rpc: impl Fn() -> Question,
+    rpc: impl Fn() -> Rpc,
 ) -> Vec<(NodeId, Presence)> {
     let mut asking = Vec::new();
     for &host in hosts {

@@ -29,7 +29,7 @@ use crate::handle::leading::while_leader;
 use crate::host::cluster::Cluster;
 use crate::host::error::HostError;
 use crate::host::groups::search;
-use crate::host::messages::{Freshness, Question, Reply};
+use crate::host::messages::{Freshness, Rpc, Reply};
 use crate::status::Members;
 use crate::sync::lock;
 
@@ -180,7 +180,7 @@ impl<'a> Rounds<'a> {
 
     async fn survey_hosts(&self) -> BTreeMap<NodeId, Survey> {
         let ask = |host| async move {
-            match timeout(2 * self.period, self.cluster.ask(host, Question::Survey)).await {
+            match timeout(2 * self.period, self.cluster.ask(host, Rpc::Survey)).await {
                 Ok(Ok(Reply::Survey(survey))) => Some((host, survey)),
                 _ => None,
             }
@@ -235,7 +235,7 @@ impl<'a> Rounds<'a> {
         let Some(leader) = group.leader else { return false };
         let set = ChangeSet { changes, expected: Some(group.index), force: false };
         let reply =
-            timeout(2 * self.period, self.cluster.ask(leader, Question::Step(group.id, set))).await;
+            timeout(2 * self.period, self.cluster.ask(leader, Rpc::Step(group.id, set))).await;
         let Ok(Ok(Reply::Done)) = reply else {
             tracing::debug!(group = %group.id, ?reply, "a step of placement failed");
             return false;

@@ -18,7 +18,7 @@ use crate::engine::link::deadline;
 use crate::error::NotExecuted;
 use crate::handle::sessions::Route;
 use crate::host::cluster::{Cluster, NoReply};
-use crate::host::messages::{Absence, Question, Reply, Request};
+use crate::host::messages::{Absence, Rpc, Reply, Request};
 use crate::host::replicas::LocalHost;
 use crate::sync::lock;
 
@@ -201,10 +201,10 @@ impl Origin {
         match (self, request) {
             // Hosts of earlier releases know only this form.
             (Self::Host(host), Request::Propose { group, app, entry }) => {
-                host.local.cluster.ask(node, Question::Propose { group, app, entry }).await
+                host.local.cluster.ask(node, Rpc::Propose { group, app, entry }).await
             }
             (Self::Host(host), request) => {
-                host.local.cluster.ask(node, Question::Remote(request)).await
+                host.local.cluster.ask(node, Rpc::Remote(request)).await
             }
             (Self::Outside(outside), request) => outside.ask(node, &request).await,
         }

@@ -12,7 +12,7 @@ use kontiki_platform::Boxed;
 use tokio::sync::oneshot;
 
 use crate::host::cluster::Cluster;
-use crate::host::messages::{Address, Question, Reply};
+use crate::host::messages::{Address, Rpc, Reply};
 use crate::host::transfer::sending::{self, NotSent};
 use crate::peers::{AskError, Asking, OutgoingSnapshot, Peers};
 use crate::sync::lock;
@@ -86,7 +86,7 @@ impl Peers for GroupPeers {
     fn ask(&self, peer: NodeId, question: Bytes) -> Asking {
         let (cluster, address) = (Arc::clone(&self.cluster), self.address(peer));
         Box::pin(async move {
-            match cluster.ask(peer.host(), Question::ForReplica { address, question }).await {
+            match cluster.ask(peer.host(), Rpc::ForReplica { address, question }).await {
                 Ok(Reply::OfReplica(reply)) => Ok(reply),
                 Ok(_) => Err(AskError::NotAnswering(peer)),
                 Err(error) => {

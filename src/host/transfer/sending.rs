@@ -11,7 +11,7 @@ use kontiki_platform::spawn_blocking;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::host::cluster::{Cluster, NoReply};
-use crate::host::messages::{Address, Offer, Question, Reply};
+use crate::host::messages::{Address, Offer, Rpc, Reply};
 use crate::peers::transfer::{self, Asked, Chunks, Stalled};
 
 /// The reason why a transfer does not advance.
@@ -95,13 +95,13 @@ impl Outgoing<'_> {
         let offer = Offer::of(self.sender.offer());
         self.chunks_max = Window::CHUNKS_MAX;
         if self.sender.extent() == Extent::Stream {
-            return Ok(self.cluster.ask(host, Question::StreamOffer { address, offer }).await?);
+            return Ok(self.cluster.ask(host, Rpc::StreamOffer { address, offer }).await?);
         }
         if self.cluster.lacks(host, Feature::PipelinedTransfers) {
             self.chunks_max = 1;
-            return Ok(self.cluster.ask(host, Question::Offer { address, offer }).await?);
+            return Ok(self.cluster.ask(host, Rpc::Offer { address, offer }).await?);
         }
-        Ok(self.cluster.ask(host, Question::PipelinedOffer { address, offer }).await?)
+        Ok(self.cluster.ask(host, Rpc::PipelinedOffer { address, offer }).await?)
     }
 
     /// Passes a reply to the sender. `refusal` is the meaning of [`Reply::Refused`].
@@ -154,11 +154,11 @@ impl Chunks for Outgoing<'_> {
         let rpc = match self.sender.extent() {
             Extent::File => {
                 self.is_read = offset + bytes as u64 == len_bytes;
-                Question::Chunk { transfer, offset, bytes: chunk }
+                Rpc::Chunk { transfer, offset, bytes: chunk }
             }
             Extent::Stream => {
                 self.is_read = bytes == 0;
-                Question::StreamChunk { transfer, offset, check: checksum(&chunk), bytes: chunk }
+                Rpc::StreamChunk { transfer, offset, check: checksum(&chunk), bytes: chunk }
             }
         };
         let cluster = Arc::clone(self.cluster);
