@@ -118,7 +118,7 @@ impl Journey<'_> {
         let order = &self.caller.order;
         // A second copy on the wire would slow the first one down.
         let sending = time_on_slow_link(self.entries.iter().map(Bytes::len).sum());
-        let mut patience = lock(order).first_patience();
+        let mut patience = lock(order).first_hedge_delay();
         let mut rounds = Vec::new();
         let mut is_unknown = false;
         loop {
@@ -141,7 +141,7 @@ impl Journey<'_> {
             if let Some(&host) = lock(&self.asked).last() {
                 self.caller.on_late(host);
             }
-            patience = lock(order).patience();
+            patience = lock(order).hedge_delay();
         }
     }
 

@@ -10,7 +10,7 @@ use kontiki_core::NodeId;
 use tokio::time::Instant;
 
 /// The time after which a call also tries other hosts, in election timeouts.
-const PATIENCE_TIMEOUTS: u32 = 2;
+const HEDGE_TIMEOUTS: u32 = 2;
 /// A call waits for a host that was late for an election timeout divided by this number.
 const RETRIAL_DIVISOR: u32 = 10;
 /// The time for which a late host is not preferred as the leader, in election timeouts.
@@ -34,16 +34,16 @@ impl HostOrder {
         self.first.clone()
     }
 
-    /// Returns the usual time after which a call also tries other hosts.
-    pub(super) fn patience(&self) -> Duration {
-        self.election_timeout * PATIENCE_TIMEOUTS
+    /// Returns the hedge delay: the usual time after which a call also tries other hosts.
+    pub(super) fn hedge_delay(&self) -> Duration {
+        self.election_timeout * HEDGE_TIMEOUTS
     }
 
     /// Returns the hedge delay for the first host of a call, which is shorter if that host was
     /// late.
-    pub(super) fn first_patience(&self) -> Duration {
+    pub(super) fn first_hedge_delay(&self) -> Duration {
         let is_retrial = self.late.iter().any(|(host, _)| Some(host) == self.first.first());
-        if is_retrial { self.election_timeout / RETRIAL_DIVISOR } else { self.patience() }
+        if is_retrial { self.election_timeout / RETRIAL_DIVISOR } else { self.hedge_delay() }
     }
 
     /// Handles the reply of a host, which has named the host of its leader.
@@ -90,7 +90,7 @@ mod tests {
     async fn a_late_leader_is_avoided_and_then_tried_briefly() {
         let [leader, follower] = [1, 2].map(|id| NodeId::new(id).expect("not zero"));
         let mut order = HostOrder::new(Vec::new(), SECOND);
-        let next = |order: &HostOrder| (order.first()[0], order.first_patience());
+        let next = |order: &HostOrder| (order.first()[0], order.first_hedge_delay());
         order.on_answered(follower, Some(leader));
         assert_eq!(next(&order), (leader, 2 * SECOND));
 

@@ -99,7 +99,7 @@ impl<A: App> Remote<A> {
             name: query.name().to_owned(),
             argument: encode_value(&argument).map_err(QueryError::Codec)?.into(),
             consistency,
-            patience: lock(&self.caller.order).patience(),
+            patience: lock(&self.caller.order).hedge_delay(),
         };
         let wait = if query.may_wait() { WAIT_MAX } else { Duration::ZERO };
         loop {
@@ -142,8 +142,8 @@ impl RemoteCaller {
         let Self { origin, group, .. } = self;
         let deadline = origin.deadline();
         let mut failure = None;
-        let mut patience = call.patience;
-        let mut first_patience = Some(lock(&self.order).first_patience());
+        let mut limit = call.patience;
+        let mut first_limit = Some(lock(&self.order).first_hedge_delay());
         while Instant::now() < deadline && !origin.has_stopped() {
             let mut has_replica = false;
             let mut refusal = None;
@@ -152,7 +152,7 @@ impl RemoteCaller {
                 if began >= deadline {
                     break;
                 }
-                call.patience = first_patience.take().unwrap_or(patience).min(deadline - began);
+                call.patience = first_limit.take().unwrap_or(limit).min(deadline - began);
                 match self.query_at(host, &call, deadline, wait).await {
                     None => continue,
                     Some(Queried::Answered(answer)) => return Ok(Some(answer)),
@@ -183,7 +183,7 @@ impl RemoteCaller {
                     None => {}
                 }
             }
-            patience = patience.saturating_mul(2);
+            limit = limit.saturating_mul(2);
             origin.pause().await;
         }
         Err(match origin.refusal() {
