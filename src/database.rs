@@ -106,7 +106,7 @@ impl OpenDatabase {
                     Err(message) => message,
                 };
             let kind = match file.fault() {
-                Some(Fault::Damaged(_)) => continue, // The file was set aside.
+                Some(Fault::Damaged(_)) => continue, // The file was quarantined.
                 Some(Fault::NewerFormat(_)) => Kind::NewerFormat,
                 Some(Fault::Locked | Fault::Changed) => Kind::Locked,
                 Some(Fault::Failed(_)) | None => Kind::Storage,
@@ -180,7 +180,7 @@ impl Worker {
         loop {
             self.until(|| self.file.needs_merge()).await;
             let file = Arc::clone(&self.file);
-            drop(spawn_blocking(move || file.merge()).await); // The file keeps the error.
+            drop(spawn_blocking(move || file.merge()).await); // The file records the error.
         }
     }
 
@@ -200,7 +200,7 @@ impl Worker {
         loop {
             sleep(CHECK_PAUSE).await;
             let file = Arc::clone(&self.file);
-            drop(spawn_blocking(move || file.check()).await); // The file keeps the error.
+            drop(spawn_blocking(move || file.check()).await); // The file records the error.
         }
     }
 

@@ -159,7 +159,7 @@ impl Pages {
         }
         writer.unsynced_bytes = 0;
         let header = mem::take(&mut writer.is_header_new).then(|| writer.header.clone());
-        drop(writer); // A read may write a page, to make room in the cache of redb.
+        drop(writer); // A read may write a page, to evict it from the cache of redb.
         self.file.sync_data()?;
 
         let Some(mut sector) = header else { return Ok(()) };

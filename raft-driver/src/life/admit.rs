@@ -61,7 +61,7 @@ pub struct Liveness {
 pub struct Admission {
     /// The changes, as one set. Empty if the node is a member already.
     pub changes: Vec<Change>,
-    /// The address at which the node must answer before the changes are made.
+    /// The address at which the node must reply before the changes are made.
     pub call_back: Option<String>,
 }
 

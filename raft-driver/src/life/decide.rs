@@ -5,7 +5,7 @@
 //!   the disk counts only once it is [recorded](kontiki_core::Raft::counting_recorded_disks).
 //! - A node founds a group without evidence only if no group replies to its first RPC, because one
 //!   node has to be the first. Its log is then [provisional](Provisional).
-//! - An empty disk takes part in a first election only if its node, or the node that answers, may found a
+//! - An empty disk takes part in a first election only if its node, or the node that replies, may found a
 //!   group. Otherwise it could replace a lost disk beside a founder that no leader has reached.
 //! - Only a provisional log is deleted, and only when the node can join the group with a new log.
 
@@ -118,7 +118,7 @@ fn resume(intent: &Intent, log: &Log, heard: Heard<'_>, senders: Senders) -> Ste
         return Step::Refuse(Cause::NoAddress(log.id));
     }
     match log.provisional {
-        // The group that has superseded this log a moment ago no longer answers.
+        // The group that has superseded this log a moment ago no longer replies.
         _ if matches!(heard, Heard::Again(_)) => Step::Wait(Cause::Unreachable),
         Some(Provisional::Unused) => Step::Resume(Standing::Founding),
         Some(Provisional::Restored(_)) if intent.has_backup => Step::Resume(Standing::Founding),

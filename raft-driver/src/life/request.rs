@@ -78,7 +78,7 @@ pub enum Refusal {
         /// The time that it has left to return.
         remaining: Duration,
     },
-    /// The node has not answered the leader's call at this address.
+    /// The node has not replied to the leader's call at this address.
     #[error(
         "the leader does not reach this node at {0}; check that address, or allow a new one with \
          Builder::auto_join, a secret, or a certificate that also names that host"

@@ -86,7 +86,7 @@ pub enum Need {
 pub enum Cause {
     /// The directory is said to be a copy, but is empty.
     NothingRolledBack,
-    /// The directory of the survivor is empty, and no recovered group answers.
+    /// The directory of the survivor is empty, and no recovered group replies.
     NothingToRecover,
     /// The directory is empty, the node must not found a group, and it knows no other node.
     NothingToJoin,
@@ -99,7 +99,7 @@ pub enum Cause {
     StateAhead,
     /// The log of this member lacks its address, and the node knows no other node.
     NoAddress(NodeId),
-    /// No node answers.
+    /// No node replies.
     Unreachable,
     /// The node that replies has never heard from a leader, and neither node may found a group.
     NoHistory {

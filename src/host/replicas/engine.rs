@@ -310,7 +310,7 @@ impl HostGroups {
         let is_removed = self.host.replica(id.group).is_none_or(|(present, _)| present != id);
         match started {
             Ok(Launched { mut hosted, running, stopped }) => {
-                hosted.take_mail(); // Its mail so far has woken the engine in vain.
+                hosted.take_mail(); // The engine has ignored the earlier wake-ups for this mail.
                 self.running.insert(id.group, Running { id, hosted, stopped });
                 if is_removed {
                     return self.stop_replica(id.group, StopReason::Removed);

@@ -22,7 +22,7 @@ impl Replica<Answer> {
         let reason = self.handle_mail(now).or_else(|| self.perform_tasks(now));
         host.end_turn(now, id, &mut self.driver, &mut self.work);
         if let Some(reason) = reason.or_else(|| self.has_finished(now)) {
-            return Some(reason); // The callers get their errors once the host has left the reason.
+            return Some(reason); // The callers fail once the host has recorded the reason.
         }
         self.dispatch();
         if let Some(due) = self.batching_until() {
