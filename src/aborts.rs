@@ -89,8 +89,11 @@ impl Aborts {
     pub fn named(&self, group: GroupId) -> Option<Named> {
         let text = |start| self.files.get(&name(start, group)).map_or("", String::as_str);
         let earlier = numbers(text(ABORTED));
-        let earlier =
-            earlier.map(|[index, crashes]| Named { index: Index(index), crashes, has_aborted: false });
+        let earlier = earlier.map(|[index, crashes]| Named {
+            index: Index(index),
+            crashes,
+            has_aborted: false,
+        });
         let Some(index) = running(text(EXECUTING)) else { return earlier };
         let crashes =
             earlier.filter(|earlier| earlier.index == index).map_or(0, |earlier| earlier.crashes);

@@ -16,7 +16,7 @@ mod step;
 
 pub use admit::{Admission, Certificate, Liveness, Policy, admit, replacement, successor};
 pub use decide::{decide, decide_with, superseding};
-pub use facts::{Reply, Disk, Heard, Intent, Knows, Log, Provisional, Recovery, Senders};
+pub use facts::{Disk, Heard, Intent, Knows, Log, Provisional, Recovery, Reply, Senders};
 pub use ids::{ID_STEP, current_id, is_known, next_id, unused_id};
 pub use request::{Claim, Refusal, Request};
-pub use step::{Need, Cause, OldLog, Standing, Step};
+pub use step::{Cause, Need, OldLog, Standing, Step};

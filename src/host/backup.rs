@@ -31,7 +31,7 @@ use tokio::time::{Instant, sleep, timeout_at};
 use super::cluster::Cluster;
 use super::error::HostError;
 use super::files::OUTGOING;
-use super::messages::{BackupStep, Mark, Piece, Rpc, Reply};
+use super::messages::{BackupStep, Mark, Piece, Reply, Rpc};
 use crate::engine::reads::Consistency;
 pub(super) use capturing::{Backups, answer};
 
@@ -186,9 +186,8 @@ impl Coordinator<'_> {
     }
 
     async fn ask_all(&self, step: BackupStep) -> Marks {
-        let ask = |host| async move {
-            (host, self.cluster.ask(host, Rpc::Backup(self.id, step)).await)
-        };
+        let ask =
+            |host| async move { (host, self.cluster.ask(host, Rpc::Backup(self.id, step)).await) };
         let mut best = Marks::new();
         for (host, reply) in join_all(self.cluster.reachable_hosts().into_iter().map(ask)).await {
             let Ok(Reply::Marks(marks)) = reply else { continue };

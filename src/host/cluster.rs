@@ -12,7 +12,7 @@ use kontiki_platform::Boxed;
 use tokio::time::{Instant, sleep, timeout_at};
 
 use super::error::HostError;
-use super::messages::{Rpc, Refusal, Reply};
+use super::messages::{Refusal, Reply, Rpc};
 use crate::app::RootRegistry;
 use crate::engine::reads::Consistency;
 use crate::error::ReadError;
@@ -236,8 +236,7 @@ impl Cluster {
         }
         let lane = rpc.lane();
         let rpc = wire::Question::ForHost(encode(&rpc)?).encode();
-        let asking =
-            self.transport.upgrade().ok_or(NoReply::Stopped)?.ask_on_lane(host, lane, rpc);
+        let asking = self.transport.upgrade().ok_or(NoReply::Stopped)?.ask_on_lane(host, lane, rpc);
         match asking.await.map(wire::Answer::decode) {
             Ok(Some(wire::Answer::Given(reply))) => Ok(decode(&reply)?),
             Ok(_) | Err(AskError::Unsupported(_)) => Ok(Refusal::NotAHost(host).into()),

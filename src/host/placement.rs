@@ -12,7 +12,7 @@ use kontiki_driver::protocol::{Directive, decode_value};
 
 use super::cluster::Cluster;
 use super::error::HostError;
-use super::messages::{Freshness, Rpc, Reply};
+use super::messages::{Freshness, Reply, Rpc};
 use super::replicas::LocalHost;
 pub(super) use controller::{Controller, answer};
 pub(super) use new_groups::create;

@@ -13,7 +13,7 @@ use kontiki_storage::{GroupFiles, SavedGroups};
 use tokio::sync::mpsc;
 
 use super::backup::{self, Backups};
-use super::cluster::{RpcHandler, Cluster};
+use super::cluster::{Cluster, RpcHandler};
 use super::error::HostError;
 use super::files::{Files, StateFiles};
 use super::groups::departure::{self, RootRules};
@@ -21,7 +21,7 @@ use super::groups::everywhere::Everywhere;
 use super::groups::recovery::{self, Recovery};
 use super::groups::status::{self, GroupStatus};
 use super::groups::{arranging, creating, health, locating, lost, reclaiming, remnants, restored};
-use super::messages::{Address, Freshness, Rpc, Refusal, Reply, Request};
+use super::messages::{Address, Freshness, Refusal, Reply, Request, Rpc};
 use super::placement::{self, Controller, Placement};
 use super::remote::{OnHost, answer_on_host};
 use super::replicas::factory::Factory;
@@ -163,9 +163,7 @@ impl HostService {
                 Some(controller) => placement::answer(cluster, controller, freshness).await,
                 None => Reply::Placement(None),
             },
-            Rpc::Backup(id, step) => {
-                Box::pin(backup::answer(local, backups, id, step)).await?
-            }
+            Rpc::Backup(id, step) => Box::pin(backup::answer(local, backups, id, step)).await?,
             Rpc::ForReplica { address, question } => {
                 let answerer = self.receiver(from, address)?.answerer().clone();
                 Reply::OfReplica(answerer.answer(address.from, question).await)

@@ -1,7 +1,7 @@
 //! Turns the cause of a failed bootstrap or join into a `StartError` with a kind and advice.
 
 use kontiki_core::{Index, NodeId, RestoreError};
-use kontiki_driver::life::{Reply, Need, Cause};
+use kontiki_driver::life::{Cause, Need, Reply};
 
 use super::facts::Discovery;
 use super::settings::Settings;

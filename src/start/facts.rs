@@ -3,7 +3,7 @@
 
 use kontiki_core::handshake::mark;
 use kontiki_core::{Incarnation, Index};
-use kontiki_driver::life::{Reply, Disk, Knows, Log, Provisional, Senders, is_known};
+use kontiki_driver::life::{Disk, Knows, Log, Provisional, Reply, Senders, is_known};
 #[cfg(feature = "grpc-plaintext")]
 use kontiki_grpc::internal::{Found, find_groups};
 #[cfg(feature = "grpc-plaintext")]

@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use kontiki_core::{Incarnation, Index, NodeId};
-use kontiki_driver::life::{Disk, Heard, Intent, Cause, Standing, Step, decide, decide_with};
+use kontiki_driver::life::{Cause, Disk, Heard, Intent, Standing, Step, decide, decide_with};
 #[cfg(feature = "grpc-plaintext")]
 use kontiki_driver::life::{Need, OldLog};
 use kontiki_storage::Recovered;
@@ -19,10 +19,10 @@ use super::causes::storage_error;
 use super::directory::{self, Directory, OpenLog};
 #[cfg(not(feature = "grpc-plaintext"))]
 use super::disabled::{PeerListener, bind_as, bind_given};
+use super::explain::explain;
 use super::facts::{self, Discovery};
 #[cfg(feature = "grpc-plaintext")]
 use super::listen::{address_in, addresses, bind_as, bind_given, bind_newer, stored_address};
-use super::explain::explain;
 use super::opened::Opened;
 use super::plan::{Plan, Program};
 #[cfg(feature = "grpc-plaintext")]
@@ -106,9 +106,7 @@ impl Start<'_> {
                 }
                 #[cfg(feature = "grpc-plaintext")]
                 Step::Request { reply, id, need } => self.request(reply, id, need).await?,
-                Step::Wait(cause) => {
-                    self.retry(explain(cause, settings, &self.discovery)).await?
-                }
+                Step::Wait(cause) => self.retry(explain(cause, settings, &self.discovery)).await?,
                 Step::Refuse(Cause::NothingToJoin) => return self.await_leader(),
                 Step::Refuse(cause) => return Err(explain(cause, settings, &self.discovery)),
                 Step::Found(standing) | Step::Restore(standing) => {
@@ -163,7 +161,8 @@ impl Start<'_> {
         let RequestOutcome { error, retry_after } =
             self.requester.send(&self.discovery.members_like(reply), id, need).await?;
         if !retry_after.is_zero() {
-            self.deadline = Instant::now() + retry_after + self.plan.settings.engine.start_timeout();
+            self.deadline =
+                Instant::now() + retry_after + self.plan.settings.engine.start_timeout();
         }
         self.retry(error).await
     }

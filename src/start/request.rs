@@ -48,7 +48,8 @@ impl<'a> Requester<'a> {
     ) -> Result<RequestOutcome, StartError> {
         let plan = self.plan;
         let group = &members[0].group;
-        let next = unused_id(&group.membership, id).filter(|_| need != Need::Membership).unwrap_or(id);
+        let next =
+            unused_id(&group.membership, id).filter(|_| need != Need::Membership).unwrap_or(id);
         // Fail before the members change if the certificate names an earlier generation.
         plan.transport(next)?;
         let (node, claim) = match (need, plan.settings.joins_as) {

@@ -11,9 +11,9 @@
 
 use kontiki_core::{Index, LogPosition, NodeId};
 
-use super::facts::{Reply, Disk, Heard, Intent, Knows, Log, Provisional, Recovery, Senders};
+use super::facts::{Disk, Heard, Intent, Knows, Log, Provisional, Recovery, Reply, Senders};
 use super::ids::is_known;
-use super::step::{Need, Cause, OldLog, Standing, Step};
+use super::step::{Cause, Need, OldLog, Standing, Step};
 
 /// Returns the next step of a node's start, if anyone may have sent the replies.
 pub fn decide(intent: &Intent, disk: &Disk, heard: Heard<'_>) -> Step {

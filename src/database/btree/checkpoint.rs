@@ -55,7 +55,10 @@ pub(super) fn write(
     direct.sort_by_key(|(key, _)| *key);
     edit.write_to_base(&direct)?;
     edit.remove_keys_from_runs(&direct)?;
-    edit.append_to_run(RunId { first: runs::next_checkpoint(view.runs()), checkpoints: 1 }, &buffered)
+    edit.append_to_run(
+        RunId { first: runs::next_checkpoint(view.runs()), checkpoints: 1 },
+        &buffered,
+    )
 }
 
 fn has_large_row(view: &View, key: &[u8]) -> Result<bool> {

@@ -9,7 +9,7 @@ use redb::{
 };
 
 use super::filter::KeyHash;
-use super::runs::{PIECES, Piece, SortedRun, RunId};
+use super::runs::{PIECES, Piece, RunId, SortedRun};
 use super::{BASE, Raw, Result, Row, key_in};
 
 /// The number of consecutive new keys after which further keys are likely to fall into the same gap

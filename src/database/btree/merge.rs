@@ -11,7 +11,7 @@ use redb::ReadableTableMetadata;
 
 use super::Result;
 use super::edit::Edit;
-use super::runs::{self, FANOUT, SortedRun, RunId, CHECKPOINTS_MAX};
+use super::runs::{self, CHECKPOINTS_MAX, FANOUT, RunId, SortedRun};
 use super::view::{END, Merged, Stored, View, after};
 
 /// The sweep advances while the runs have more than one row for this many in the base.

@@ -59,7 +59,8 @@ impl RunId {
     /// Returns the run into which this one is merged.
     pub(super) fn parent(self) -> Option<Self> {
         let checkpoints = self.checkpoints * FANOUT;
-        (checkpoints <= CHECKPOINTS_MAX).then(|| Self { first: self.first - self.first % checkpoints, checkpoints })
+        (checkpoints <= CHECKPOINTS_MAX)
+            .then(|| Self { first: self.first - self.first % checkpoints, checkpoints })
     }
 
     pub(super) fn table_name(self) -> String {

@@ -7,7 +7,7 @@ use kontiki_storage::{Access, Disk};
 use kontiki_testkit::Dice;
 use kontiki_testkit::disk::SimDisk;
 
-use super::runs::{FANOUT, CHECKPOINTS_MAX};
+use super::runs::{CHECKPOINTS_MAX, FANOUT};
 use super::*;
 
 type Model = BTreeMap<(u64, u32), Vec<u8>>;

@@ -73,7 +73,11 @@ impl View {
         Ok(Self { runs, base: transaction.open_table(BASE)?, hints, health })
     }
 
-    pub(super) fn successor(&self, transaction: &ReadTransaction, runs: Vec<SortedRun>) -> Result<Self> {
+    pub(super) fn successor(
+        &self,
+        transaction: &ReadTransaction,
+        runs: Vec<SortedRun>,
+    ) -> Result<Self> {
         Self::open(transaction, runs, Arc::clone(&self.hints), Arc::clone(&self.health))
     }
 

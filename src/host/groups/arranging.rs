@@ -10,7 +10,7 @@ use kontiki_driver::host::planner::CHOSEN_PRIORITY;
 use super::moving;
 use crate::error::ChangeMembershipError;
 use crate::host::error::HostError;
-use crate::host::messages::{Arrangement, Rpc, Reply};
+use crate::host::messages::{Arrangement, Reply, Rpc};
 use crate::host::replicas::LocalHost;
 
 /// Performs an arrangement, without a timeout. Arrangements are idempotent, so after a failed

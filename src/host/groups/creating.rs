@@ -232,8 +232,7 @@ async fn find_on_founders(
         hosts
     };
     let hosts = local.call(live).await?;
-    Ok(ask_all(&local.cluster, &hosts, local.cluster.election_timeout, || Rpc::Find(group))
-        .await)
+    Ok(ask_all(&local.cluster, &hosts, local.cluster.election_timeout, || Rpc::Find(group)).await)
 }
 
 pub(in crate::host) async fn find(

@@ -31,7 +31,7 @@ use crate::engine::link::HostRules;
 use crate::error::ChangeMembershipError;
 use crate::host::cluster::Cluster;
 use crate::host::error::HostError;
-use crate::host::messages::{Rpc, Reply};
+use crate::host::messages::{Reply, Rpc};
 use crate::host::replicas::LocalHost;
 
 /// The time that a host has to connect, and to delete the replicas that were moved away, in
@@ -127,7 +127,11 @@ async fn end_drain(cluster: &Cluster, next: NodeId) -> Result<(), ChangeMembersh
 /// An indirect probe: asks the host `asked` for the replicas on `leaving`. Only a connected host
 /// gets extra time for its own reply, so that dead hosts do not use up a call timeout of three
 /// election timeouts.
-async fn probe_through(cluster: &Cluster, asked: NodeId, leaving: NodeId) -> Option<(NodeId, Reply)> {
+async fn probe_through(
+    cluster: &Cluster,
+    asked: NodeId,
+    leaving: NodeId,
+) -> Option<(NodeId, Reply)> {
     let limit = cluster.election_timeout * LEAVING_TIMEOUTS;
     // The other host may have a longer election timeout, so the request carries the time limit.
     let rpc = || {

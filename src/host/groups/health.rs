@@ -8,7 +8,7 @@ use super::status::could_not_start;
 use crate::error::ReplicaDown;
 use crate::host::cluster::Cluster;
 use crate::host::error::HostError;
-use crate::host::messages::{Health, Rpc, Reply};
+use crate::host::messages::{Health, Reply, Rpc};
 use crate::host::replicas::LocalHost;
 
 /// Fails if a replica of the group is down, and no reachable host has a healthy one.
@@ -22,9 +22,7 @@ pub(super) async fn check(
         let mut is_undecided = false;
         let hosts = reachable_hosts(cluster, founding);
         for &host in &hosts {
-            match timeout(cluster.election_timeout, cluster.ask(host, Rpc::Health(group)))
-                .await
-            {
+            match timeout(cluster.election_timeout, cluster.ask(host, Rpc::Health(group))).await {
                 Ok(Ok(Reply::Health(Health::Absent))) => {}
                 Ok(Ok(Reply::Health(Health::Down(reason)))) => {
                     down = Some(ReplicaDown::new(ReplicaId { group, member: host }, reason));

@@ -7,7 +7,7 @@ use tokio::time::timeout;
 
 use super::status::report;
 use crate::host::cluster::Cluster;
-use crate::host::messages::{Rpc, Reply};
+use crate::host::messages::{Reply, Rpc};
 use crate::host::replicas::LocalHost;
 
 /// The hosts of a group, by the ids that they were given; see [`Host::locate`](crate::Host::locate).

@@ -10,7 +10,7 @@ use tokio::time::timeout;
 
 use super::search;
 use crate::host::cluster::Cluster;
-use crate::host::messages::{Rpc, Refusal, Reply};
+use crate::host::messages::{Refusal, Reply, Rpc};
 use crate::host::replicas::LocalHost;
 
 /// The maximum number of ids in one RPC.
@@ -93,8 +93,7 @@ pub(super) async fn lacking_everywhere(
         if groups.is_empty() {
             break;
         }
-        let asked =
-            cluster.is_reachable(host).then(|| cluster.ask(host, Rpc::Lacking(groups)));
+        let asked = cluster.is_reachable(host).then(|| cluster.ask(host, Rpc::Lacking(groups)));
         let Ok(Reply::Lacking(lacking)) = asked?.await else { return None };
         groups = lacking;
     }

@@ -15,7 +15,7 @@ use kontiki_driver::protocol::{FormatNumber, Registered};
 use super::locating::Located;
 use super::lost;
 use crate::host::cluster::{Cluster, is_leaving};
-use crate::host::messages::{Rpc, Reply};
+use crate::host::messages::{Reply, Rpc};
 
 /// The replicas on the hosts that have replied.
 #[derive(Default)]
@@ -83,7 +83,8 @@ impl Reports {
         // Removing a successor reinstates the voter that it was to replace, and the group may be
         // waiting for that.
         let state = root.member(silent).map(|member| member.state);
-        state != Some(MemberState::Learner { promote: true }) && !membership.has_quorum(is_available)
+        state != Some(MemberState::Learner { promote: true })
+            && !membership.has_quorum(is_available)
     }
 }
 

@@ -14,7 +14,7 @@ use crate::engine::link::Link;
 use crate::error::{ChangeMembershipError, StopReason};
 use crate::host::cluster::Cluster;
 use crate::host::error::HostError;
-use crate::host::messages::{Presence, Rpc, Reply};
+use crate::host::messages::{Presence, Reply, Rpc};
 use crate::host::replicas::LocalHost;
 use crate::status::Members;
 

@@ -17,7 +17,7 @@ use tokio::time::{sleep, timeout_at};
 
 use super::locating::Located;
 use crate::host::cluster::Cluster;
-use crate::host::messages::{Rpc, Reply};
+use crate::host::messages::{Reply, Rpc};
 use crate::host::replicas::LocalHost;
 use crate::status::ids::ID_STEP;
 
@@ -72,8 +72,7 @@ fn plan(cluster: &Cluster, group: &Located) -> Option<Vec<Change>> {
 pub(super) async fn survey(cluster: &Cluster) -> BTreeMap<GroupId, Vec<ReplicaReport>> {
     let mut groups = BTreeMap::<_, Vec<_>>::new();
     for host in cluster.reachable_hosts() {
-        let asking =
-            timeout_at(cluster.root().link().deadline(), cluster.ask(host, Rpc::Survey));
+        let asking = timeout_at(cluster.root().link().deadline(), cluster.ask(host, Rpc::Survey));
         if let Ok(Ok(Reply::Survey(survey))) = asking.await {
             survey
                 .replicas

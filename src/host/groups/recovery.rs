@@ -14,7 +14,7 @@ use crate::engine::completion::Completion;
 use crate::error::ReplicaDown;
 use crate::host::cluster::Cluster;
 use crate::host::error::HostError;
-use crate::host::messages::{Rpc, Reply};
+use crate::host::messages::{Reply, Rpc};
 use crate::host::replicas::LocalHost;
 use crate::host::table::Running;
 use crate::status::Status;

@@ -89,8 +89,7 @@ async fn former_hosts(cluster: &Cluster, group: GroupId) -> Option<Vec<NodeId>> 
     if !others.iter().all(|host| cluster.is_reachable(*host)) {
         return None;
     }
-    let replies =
-        ask_all(cluster, &others, cluster.election_timeout, || Rpc::Find(group)).await;
+    let replies = ask_all(cluster, &others, cluster.election_timeout, || Rpc::Find(group)).await;
     let mut former = Vec::new();
     for (host, presence) in &replies {
         let Presence::Absent { was_removed, .. } = presence else { return None };

@@ -8,7 +8,7 @@ use kontiki_core::{Founding, GroupId, NodeId};
 use tokio::time::timeout;
 
 use crate::host::cluster::Cluster;
-use crate::host::messages::{Presence, Rpc, Reply};
+use crate::host::messages::{Presence, Reply, Rpc};
 
 /// The result of asking all hosts for a group.
 pub(in crate::host) enum Search {
@@ -35,8 +35,7 @@ pub(in crate::host) async fn search(cluster: &Cluster, group: GroupId) -> Search
 async fn search_once(cluster: &Cluster, group: GroupId) -> Search {
     let all = cluster.hosts();
     let hosts = cluster.reachable_hosts();
-    let replies =
-        ask_all(cluster, &hosts, cluster.election_timeout, || Rpc::Find(group)).await;
+    let replies = ask_all(cluster, &hosts, cluster.election_timeout, || Rpc::Find(group)).await;
     let founding = replies.iter().find_map(|(_, presence)| match presence {
         Presence::Replica(founding) => Some(founding.clone()),
         Presence::Absent { .. } => None,
@@ -52,8 +51,7 @@ async fn search_once(cluster: &Cluster, group: GroupId) -> Search {
 pub(super) async fn has_spread(cluster: &Cluster, group: GroupId, founding: &Founding) -> bool {
     let mut hosts = cluster.reachable_hosts();
     hosts.retain(|id| !founding.founders().contains(id));
-    let replies =
-        ask_all(cluster, &hosts, cluster.election_timeout, || Rpc::Find(group)).await;
+    let replies = ask_all(cluster, &hosts, cluster.election_timeout, || Rpc::Find(group)).await;
     replies.iter().any(|(_, presence)| matches!(presence, Presence::Replica(_)))
 }
 

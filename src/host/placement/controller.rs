@@ -29,7 +29,7 @@ use crate::handle::leading::while_leader;
 use crate::host::cluster::Cluster;
 use crate::host::error::HostError;
 use crate::host::groups::search;
-use crate::host::messages::{Freshness, Rpc, Reply};
+use crate::host::messages::{Freshness, Reply, Rpc};
 use crate::status::Members;
 use crate::sync::lock;
 

@@ -18,7 +18,7 @@ use crate::engine::link::deadline;
 use crate::error::NotExecuted;
 use crate::handle::sessions::Route;
 use crate::host::cluster::{Cluster, NoReply};
-use crate::host::messages::{Absence, Rpc, Reply, Request};
+use crate::host::messages::{Absence, Reply, Request, Rpc};
 use crate::host::replicas::LocalHost;
 use crate::sync::lock;
 
@@ -203,9 +203,7 @@ impl Origin {
             (Self::Host(host), Request::Propose { group, app, entry }) => {
                 host.local.cluster.ask(node, Rpc::Propose { group, app, entry }).await
             }
-            (Self::Host(host), request) => {
-                host.local.cluster.ask(node, Rpc::Remote(request)).await
-            }
+            (Self::Host(host), request) => host.local.cluster.ask(node, Rpc::Remote(request)).await,
             (Self::Outside(outside), request) => outside.ask(node, &request).await,
         }
     }

@@ -12,7 +12,7 @@ use kontiki_platform::Boxed;
 use tokio::sync::oneshot;
 
 use crate::host::cluster::Cluster;
-use crate::host::messages::{Address, Rpc, Reply};
+use crate::host::messages::{Address, Reply, Rpc};
 use crate::host::transfer::sending::{self, NotSent};
 use crate::peers::{AskError, Asking, OutgoingSnapshot, Peers};
 use crate::sync::lock;

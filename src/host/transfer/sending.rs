@@ -11,7 +11,7 @@ use kontiki_platform::spawn_blocking;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::host::cluster::{Cluster, NoReply};
-use crate::host::messages::{Address, Offer, Rpc, Reply};
+use crate::host::messages::{Address, Offer, Reply, Rpc};
 use crate::peers::transfer::{self, Asked, Chunks, Stalled};
 
 /// The reason why a transfer does not advance.

@@ -283,8 +283,9 @@ impl Opened {
                 Addresses { id, link, transport, moved_to, has_both, servers, encryption, pause };
             let link = node.link();
             Box::pin(async move {
-                let passing =
-                    forward_events(events, &notices, |event| provisional_node.as_ref()?.reason_to_stop(&link, event));
+                let passing = forward_events(events, &notices, |event| {
+                    provisional_node.as_ref()?.reason_to_stop(&link, event)
+                });
                 let watching = async {
                     let reason = provisional_node.as_ref()?.watch(&link, pause).await?;
                     notices.send(Notice::WrongDisk(reason)).await.ok()

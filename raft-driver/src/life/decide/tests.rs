@@ -118,9 +118,7 @@ fn outcome(content: &str, group: &str, setting: &str) -> &'static str {
 
 fn name(obstacle: Cause) -> &'static str {
     match obstacle {
-        Cause::NothingRolledBack | Cause::NothingToRecover | Cause::NothingToJoin => {
-            "no-log"
-        }
+        Cause::NothingRolledBack | Cause::NothingToRecover | Cause::NothingToJoin => "no-log",
         Cause::LostGroup { .. } => "old",
         Cause::StateAhead => "ahead",
         Cause::NoAddress(_) => "address",

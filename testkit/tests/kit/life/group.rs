@@ -10,7 +10,7 @@ use kontiki_core::{
     RoleKind,
 };
 use kontiki_driver::life::{
-    Reply, Claim, Heard, Intent, Liveness, Need, OldLog, Policy, Request, Step, admit, decide,
+    Claim, Heard, Intent, Liveness, Need, OldLog, Policy, Reply, Request, Step, admit, decide,
     successor,
 };
 

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use kontiki_core::{
     Entry, HardState, Incarnation, Index, Membership, NodeId, Payload, Raft, Saved, Write,
 };
-use kontiki_driver::life::{Reply, Disk, Knows, Log, Provisional, is_known};
+use kontiki_driver::life::{Disk, Knows, Log, Provisional, Reply, is_known};
 
 #[derive(Clone, Default, Hash)]
 pub(super) struct Machine {

@@ -193,8 +193,7 @@ fn has_recorded_majority(group: &Group) -> bool {
         let last = machine.volume.as_ref()?.entries.last()?;
         Some((last.position(), machine.reply()?))
     });
-    let known =
-        best.max_by_key(|(last, (index, _))| (*last, *index)).map(|(_, (_, reply))| reply);
+    let known = best.max_by_key(|(last, (index, _))| (*last, *index)).map(|(_, (_, reply))| reply);
     let is_late = |id| {
         known.as_ref().is_some_and(|known| {
             known.membership.is_voter(id) && !known.joined.is_empty() && !known.joined.contains(&id)
