@@ -1,16 +1,17 @@
-//! One backup of all groups, at one point in time.
+//! A consistent snapshot of all groups at one point in time, by double collect. This file is the
+//! coordinator; `capturing.rs` is the participant on each host.
 //!
-//! 1. The leader of each group captures its state, if it has applied its whole log. It answers with the
-//!    *mark* of that state: its term and its last index.
-//! 2. The marks are collected until two collections in a row are complete and equal.
+//! 1. The leader of each group captures its state, if it has applied its whole log. It replies with
+//!    the *mark* of that state: its term and its last index.
+//! 2. The coordinator collects the marks until two consecutive collections are complete and equal.
 //! 3. Each leader confirms with a majority that it still leads in that term.
-//! 4. The captured states are copied into the file.
+//! 4. The coordinator copies the captured states into the file.
 //!
 //! Take any moment between the two collections. Each of these leaders led then, and its log ended at
 //! its mark. So the backup has every command that had returned by then, and none that was called later.
 //!
-//! During step 2, the hosts hold new commands back, so that busy groups stand still. The argument does
-//! not depend on that: a host that fails to do so only causes another attempt.
+//! During step 2, the hosts pause new commands, so that the marks of busy groups stop changing.
+//! Safety does not depend on that: a host that fails to pause only causes another attempt.
 
 mod capturing;
 pub(super) mod single;
@@ -30,7 +31,7 @@ use tokio::time::{Instant, sleep, timeout_at};
 use super::cluster::Cluster;
 use super::error::HostError;
 use super::files::OUTGOING;
-use super::messages::{BackupStep, Mark, Piece, Question, Reply};
+use super::messages::{BackupStep, Mark, Piece, Reply, Rpc};
 use crate::engine::reads::Consistency;
 pub(super) use capturing::{Backups, answer};
 
@@ -41,7 +42,7 @@ type Marks = BTreeMap<GroupId, (Mark, NodeId)>;
 
 /// The reason why no backup was written.
 #[derive(Debug, thiserror::Error)]
-enum Obstacle {
+enum BackupFailure {
     #[error(
         "group {0} has no leader; start its hosts, finish its creation, or remove it if it is lost"
     )]
@@ -62,13 +63,14 @@ enum Obstacle {
     Panicked(#[from] JoinError),
 }
 
-impl From<Obstacle> for HostError {
-    fn from(obstacle: Obstacle) -> Self {
-        Self::NoBackup(obstacle.to_string())
+impl From<BackupFailure> for HostError {
+    fn from(failure: BackupFailure) -> Self {
+        Self::NoBackup(failure.to_string())
     }
 }
 
-/// Returns a backup in a file without a name, in this directory.
+/// Writes a backup to an unlinked temporary file in `dir`, and returns it for sending to an
+/// operator.
 pub(super) async fn to_send(
     cluster: &Arc<Cluster>,
     dir: &Path,
@@ -107,14 +109,14 @@ struct Coordinator<'a> {
 }
 
 impl Coordinator<'_> {
-    /// Keeps a call open on every host, until the result is dropped.
+    /// Keeps an RPC pending on every host, until the returned tasks are dropped.
     fn keep_asking(&self, step: BackupStep) -> JoinSet<Infallible> {
         let id = self.id;
         let ask = |host| {
             let cluster = Arc::clone(self.cluster);
             async move {
                 loop {
-                    drop(cluster.ask(host, Question::Backup(id, step)).await);
+                    drop(cluster.ask(host, Rpc::Backup(id, step)).await);
                     cluster.pause().await;
                 }
             }
@@ -122,24 +124,25 @@ impl Coordinator<'_> {
         self.cluster.hosts().members().iter().map(|it| ask(it.id)).collect()
     }
 
-    /// Lets idle groups capture their states, and holds no command back for a backup that cannot succeed.
-    async fn wait_for_leaders(&self) -> Result<(), Obstacle> {
+    /// Waits until every group has a leader, so that no command is paused for a backup that cannot
+    /// succeed. Idle groups capture their states meanwhile.
+    async fn wait_for_leaders(&self) -> Result<(), BackupFailure> {
         let deadline = self.cluster.root().link().deadline();
         loop {
             let is_last = Instant::now() >= deadline;
             match self.collect().await.iter().find(|(_, it)| it.0 < Mark::Busy) {
-                Some((group, best)) if is_last => return Err(obstacle(*group, best)),
+                Some((group, best)) if is_last => return Err(failure_of(*group, best)),
                 Some(_) => sleep(self.cluster.election_timeout / 10).await,
                 None => return Ok(()),
             }
         }
     }
 
-    /// Performs steps 2 and 3.
-    async fn cut(&self) -> Result<Marks, Obstacle> {
+    /// Finds a consistent cut: steps 2 and 3 above.
+    async fn cut(&self) -> Result<Marks, BackupFailure> {
         let holding = self.keep_asking(BackupStep::Hold);
         let deadline = capturing::end_of_hold(self.cluster);
-        let mut reason = Obstacle::Late;
+        let mut reason = BackupFailure::Late;
         let mut marks = Marks::new();
         loop {
             let new = timeout_at(deadline, self.collect()).await.ok();
@@ -148,13 +151,13 @@ impl Coordinator<'_> {
                 marks = new;
                 break;
             };
-            reason = obstacle(group, mark);
+            reason = failure_of(group, mark);
             marks = new;
             sleep(self.cluster.election_timeout / 500).await;
         }
         drop(holding);
         match first_unsteady(&marks, &self.ask_all(BackupStep::Confirm).await) {
-            Some((group, _)) => Err(Obstacle::LeaderChanged(group)),
+            Some((group, _)) => Err(BackupFailure::LeaderChanged(group)),
             None => Ok(marks),
         }
     }
@@ -183,9 +186,8 @@ impl Coordinator<'_> {
     }
 
     async fn ask_all(&self, step: BackupStep) -> Marks {
-        let ask = |host| async move {
-            (host, self.cluster.ask(host, Question::Backup(self.id, step)).await)
-        };
+        let ask =
+            |host| async move { (host, self.cluster.ask(host, Rpc::Backup(self.id, step)).await) };
         let mut best = Marks::new();
         for (host, reply) in join_all(self.cluster.reachable_hosts().into_iter().map(ask)).await {
             let Ok(Reply::Marks(marks)) = reply else { continue };
@@ -198,7 +200,7 @@ impl Coordinator<'_> {
         best
     }
 
-    async fn write(&self, marks: Marks, path: PathBuf) -> Result<Backup, Obstacle> {
+    async fn write(&self, marks: Marks, path: PathBuf) -> Result<Backup, BackupFailure> {
         let last = marks[&GroupId::ROOT].0.position().expect("all are captured");
         let root =
             Snapshot { last, membership: self.cluster.hosts(), membership_index: Index::ZERO };
@@ -228,15 +230,15 @@ impl Coordinator<'_> {
         group: GroupId,
         last: LogPosition,
         offset: u64,
-    ) -> Result<Piece, Obstacle> {
-        let question = Question::Backup(self.id, BackupStep::Read { group, last, offset });
-        let reason = match self.cluster.ask(host, question).await {
+    ) -> Result<Piece, BackupFailure> {
+        let rpc = Rpc::Backup(self.id, BackupStep::Read { group, last, offset });
+        let reason = match self.cluster.ask(host, rpc).await {
             Ok(Reply::Piece(piece)) => return Ok(piece),
             Ok(Reply::Refused(reason)) => reason,
             Ok(_) => "the host has left the backup".to_owned(),
             Err(error) => error.to_string(),
         };
-        Err(Obstacle::NotRead { group, host, reason })
+        Err(BackupFailure::NotRead { group, host, reason })
     }
 }
 
@@ -247,18 +249,18 @@ fn first_unsteady<'a>(marks: &'a Marks, others: &Marks) -> Option<(GroupId, &'a 
     found.map(|(group, best)| (*group, best))
 }
 
-fn obstacle(group: GroupId, (mark, host): &(Mark, NodeId)) -> Obstacle {
+fn failure_of(group: GroupId, (mark, host): &(Mark, NodeId)) -> BackupFailure {
     match mark {
-        Mark::Leaderless => Obstacle::Leaderless(group),
+        Mark::Leaderless => BackupFailure::Leaderless(group),
         Mark::Failed(reason) => {
-            Obstacle::NotCaptured { group, host: *host, reason: reason.clone() }
+            BackupFailure::NotCaptured { group, host: *host, reason: reason.clone() }
         }
-        Mark::Busy | Mark::Captured { .. } => Obstacle::Busy(group),
+        Mark::Busy | Mark::Captured { .. } => BackupFailure::Busy(group),
     }
 }
 
 async fn blocking<T: Send + 'static>(
     job: impl FnOnce() -> Result<T, BackupError> + Send + 'static,
-) -> Result<T, Obstacle> {
+) -> Result<T, BackupFailure> {
     Ok(kontiki_platform::spawn_blocking(job).await??)
 }

@@ -1,5 +1,5 @@
-//! This host's view of the cluster: the root group, which lists the hosts and registers the groups, and the
-//! way to ask another host.
+//! This host's view of the cluster: the root group, which is the metadata group that lists the
+//! hosts and registers the groups, and the RPC client for other hosts.
 
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
@@ -12,7 +12,7 @@ use kontiki_platform::Boxed;
 use tokio::time::{Instant, sleep, timeout_at};
 
 use super::error::HostError;
-use super::messages::{Question, Refusal, Reply};
+use super::messages::{Refusal, Reply, Rpc};
 use crate::app::RootRegistry;
 use crate::engine::reads::Consistency;
 use crate::error::ReadError;
@@ -35,18 +35,18 @@ pub(super) struct Root {
     session: Session,
     registry: RootRegistry,
     started_at: Instant,
-    answers: Weak<dyn Answers>,
-    /// The function to which the root passes the questions of other hosts.
+    handler: Weak<dyn RpcHandler>,
+    /// The callback to which the root passes the RPCs of other hosts.
     _receiver: Arc<AnswerFn>,
 }
 
-/// The part of a host that answers questions.
-pub(super) trait Answers: Send + Sync {
-    /// Answers the host `from`, which may be this one.
-    fn answer(&self, from: NodeId, question: Question) -> Boxed<'_, Result<Reply, Refusal>>;
+/// The RPC server of a host.
+pub(super) trait RpcHandler: Send + Sync {
+    /// Handles an RPC from the host `from`, which may be this one.
+    fn handle(&self, from: NodeId, rpc: Rpc) -> Boxed<'_, Result<Reply, Refusal>>;
 }
 
-/// The reason why a question has no reply. It may have been delivered.
+/// The reason why an RPC has no reply. The request may have been delivered.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum NoReply {
     #[error("this host has stopped")]
@@ -54,7 +54,7 @@ pub(super) enum NoReply {
     /// The error of the transport.
     #[error("{0}")]
     Connection(String),
-    /// The question was not delivered.
+    /// The request was not delivered.
     #[error("the question exceeds the host's limit; give all hosts the same entry_bytes_max")]
     TooLarge,
     #[error(transparent)]
@@ -66,12 +66,12 @@ impl Cluster {
         &self,
         session: Session,
         registry: RootRegistry,
-        answers: Weak<dyn Answers>,
+        handler: Weak<dyn RpcHandler>,
     ) {
-        let receiver = receiver(answers.clone());
+        let receiver = receiver(handler.clone());
         let started_at = Instant::now();
         let _receiver = Arc::clone(&receiver);
-        self.root.get_or_init(|| Root { session, registry, started_at, answers, _receiver });
+        self.root.get_or_init(|| Root { session, registry, started_at, handler, _receiver });
         self.root().link().rpcs.answer_for_host(&receiver);
     }
 
@@ -111,7 +111,8 @@ impl Cluster {
         self.registry().look(|it| it.is_restored(self.id, group.0)).await
     }
 
-    /// Waits until this host has all registrations, and all hosts know placement and backups of all groups.
+    /// Waits until this host has all registrations, and all hosts run a release with placement and
+    /// backups of all groups.
     pub(super) async fn wait_for_upgrade(&self) -> Result<(), HostError> {
         let deadline = Instant::now() + self.root().link().call_timeout / 2;
         loop {
@@ -143,7 +144,8 @@ impl Cluster {
         is_leaving(&self.root().link().members.borrow().membership, host)
     }
 
-    /// Returns the record of a group, with every registration that has returned on any host.
+    /// Returns the record of a group after a linearizable read, so it reflects every registration
+    /// that has returned on any host.
     pub(super) async fn newest_record(
         &self,
         group: GroupId,
@@ -157,12 +159,12 @@ impl Cluster {
         }
     }
 
-    /// Returns the id of a host, which has changed if it has lost its disk.
+    /// Returns the current id of a host, which changes when the host loses its disk.
     pub(super) fn present_id(&self, host: u64) -> u64 {
         NodeId::new(host).map_or(host, |id| current_id(&self.hosts(), id).get())
     }
 
-    /// Returns the id that a host was given.
+    /// Returns the id in a host's settings, and its generation.
     pub(super) fn given_id(&self, host: u64) -> GivenId {
         let unknown = GivenId { id: host, generation: 0 };
         NodeId::new(host).map_or(unknown, |id| GivenId::of(&self.hosts(), id))
@@ -191,7 +193,7 @@ impl Cluster {
         self.registry().register(registration, is_done).await.ok_or(HostError::Stopped)
     }
 
-    /// Ends a call at the call timeout. Its error names hosts by the ids that they were given.
+    /// Runs a call with the call timeout. Its error names hosts by the ids in their settings.
     pub(super) async fn in_time<T>(
         &self,
         group: GroupId,
@@ -227,15 +229,14 @@ impl Cluster {
         }
     }
 
-    /// Asks a host, which may be this one. Has no timeout.
-    pub(super) async fn ask(&self, host: NodeId, question: Question) -> Result<Reply, NoReply> {
+    /// Sends an RPC to a host, which may be this one. Has no timeout.
+    pub(super) async fn ask(&self, host: NodeId, rpc: Rpc) -> Result<Reply, NoReply> {
         if host == self.this_host {
-            return Ok(answer(self.started_root().answers.upgrade(), host, question).await);
+            return Ok(dispatch(self.started_root().handler.upgrade(), host, rpc).await);
         }
-        let lane = question.lane();
-        let question = wire::Rpc::ForHost(encode(&question)?).encode();
-        let asking =
-            self.transport.upgrade().ok_or(NoReply::Stopped)?.ask_on_lane(host, lane, question);
+        let lane = rpc.lane();
+        let rpc = wire::Rpc::ForHost(encode(&rpc)?).encode();
+        let asking = self.transport.upgrade().ok_or(NoReply::Stopped)?.ask_on_lane(host, lane, rpc);
         match asking.await.map(wire::Reply::decode) {
             Ok(Some(wire::Reply::Given(reply))) => Ok(decode(&reply)?),
             Ok(_) | Err(AskError::Unsupported(_)) => Ok(Refusal::NotAHost(host).into()),
@@ -257,21 +258,22 @@ pub(super) fn is_leaving(root: &Membership, host: NodeId) -> bool {
         || root.was_removed(host)
 }
 
-/// Returns the function that decodes the questions of other hosts, and encodes their replies.
-fn receiver(answers: Weak<dyn Answers>) -> Arc<AnswerFn> {
-    Arc::new(move |from, question| {
-        let answers = answers.upgrade();
+/// Returns the callback that decodes the RPCs of other hosts, handles them, and encodes the
+/// replies.
+fn receiver(handler: Weak<dyn RpcHandler>) -> Arc<AnswerFn> {
+    Arc::new(move |from, rpc| {
+        let handler = handler.upgrade();
         Box::pin(async move {
-            let reply = match decode(&question) {
-                Ok(question) => answer(answers, from, question).await,
-                Err(error) => Refusal::UnknownQuestion(error).into(),
+            let reply = match decode(&rpc) {
+                Ok(rpc) => dispatch(handler, from, rpc).await,
+                Err(error) => Refusal::UnknownRpc(error).into(),
             };
             reply.encode()
         })
     })
 }
 
-async fn answer(answers: Option<Arc<dyn Answers>>, from: NodeId, question: Question) -> Reply {
-    let Some(answers) = answers else { return Refusal::Host(HostError::Stopped).into() };
-    answers.answer(from, question).await.unwrap_or_else(Reply::from)
+async fn dispatch(handler: Option<Arc<dyn RpcHandler>>, from: NodeId, rpc: Rpc) -> Reply {
+    let Some(handler) = handler else { return Refusal::Host(HostError::Stopped).into() };
+    handler.handle(from, rpc).await.unwrap_or_else(Reply::from)
 }

@@ -1,4 +1,5 @@
-//! Chooses the hosts of groups, and repairs and balances them. Its rules are in `kontiki_driver::host::planner`.
+//! The rebalancer: chooses the hosts of groups, replaces lost replicas, and balances the hosts. Its
+//! rules are in `kontiki_driver::host::planner`.
 
 mod controller;
 mod new_groups;
@@ -11,7 +12,7 @@ use kontiki_driver::protocol::{Directive, decode_value};
 
 use super::cluster::Cluster;
 use super::error::HostError;
-use super::messages::{Freshness, Question, Reply};
+use super::messages::{Freshness, Reply, Rpc};
 use super::replicas::LocalHost;
 pub(super) use controller::{Controller, answer};
 pub(super) use new_groups::create;
@@ -24,7 +25,7 @@ pub(super) async fn direct(cluster: &Cluster, directive: Directive) -> Result<()
     cluster.in_time(GroupId::ROOT, cluster.record(directive)).await
 }
 
-/// Returns the status of a round of the root's leader.
+/// Fetches the status of a round from the root's leader.
 pub(super) async fn status(
     local: &LocalHost,
     freshness: Freshness,
@@ -45,7 +46,7 @@ async fn ask_leader(local: &LocalHost, freshness: Freshness) -> Result<Placement
     while !local.has_stopped() {
         if let Some(leader) = local.cluster.root().link().leadership().current().leader
             && let Ok(Reply::Placement(status)) =
-                local.cluster.ask(leader, Question::Placement(freshness)).await
+                local.cluster.ask(leader, Rpc::Placement(freshness)).await
         {
             let status = status.ok_or(HostError::NoPlacement(leader.get()))?;
             return decode_value(&status).map_err(|_| HostError::NotUpgraded);

@@ -1,4 +1,4 @@
-//! Puts the parts of a host together, and passes each question to the part that answers it.
+//! The RPC server of a host: assembles its parts, and dispatches each RPC to its handler.
 
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
@@ -13,7 +13,7 @@ use kontiki_storage::{GroupFiles, SavedGroups};
 use tokio::sync::mpsc;
 
 use super::backup::{self, Backups};
-use super::cluster::{Answers, Cluster};
+use super::cluster::{Cluster, RpcHandler};
 use super::error::HostError;
 use super::files::{Files, StateFiles};
 use super::groups::departure::{self, RootRules};
@@ -21,7 +21,7 @@ use super::groups::everywhere::Everywhere;
 use super::groups::recovery::{self, Recovery};
 use super::groups::status::{self, GroupStatus};
 use super::groups::{arranging, creating, health, locating, lost, reclaiming, remnants, restored};
-use super::messages::{Address, Freshness, Question, Refusal, Reply, Request};
+use super::messages::{Address, Freshness, Refusal, Reply, Request, Rpc};
 use super::placement::{self, Controller, Placement};
 use super::remote::{OnHost, answer_on_host};
 use super::replicas::factory::Factory;
@@ -42,7 +42,8 @@ pub(crate) struct Hosting {
     pub(crate) rejoins: bool,
 }
 
-/// All that a host gets from the node of its root: its identity, its log and its transport.
+/// The resources that a host gets from the node of its root: its identity, its log and its
+/// transport.
 pub(crate) struct RootParts {
     pub(crate) cluster: u64,
     pub(crate) id: NodeId,
@@ -61,7 +62,8 @@ pub(crate) struct HostService {
     pub(super) remotes: Arc<OnHost>,
     pub(super) controller: Option<Arc<Controller>>,
     pub(super) everywhere: Arc<Everywhere>,
-    /// True if the host itself gets its replicas back after the loss of its disk.
+    /// True if the host rebuilds its own replicas after the loss of its disk, because there is no
+    /// placement.
     reclaims: bool,
     backups: Backups,
     recovery: Arc<Recovery>,
@@ -109,14 +111,15 @@ impl HostService {
         (service, setup)
     }
 
-    /// Begins to answer questions, and starts the tasks of the host.
+    /// Starts the RPC server and the background tasks of the host.
     pub(crate) fn on_root_started(self: &Arc<Self>, root: &Arc<Service>) {
         let cluster = &self.local.cluster;
         let registry = RootRegistry::of(Arc::clone(root));
         cluster.on_root_started(root.session().clone(), registry, Arc::<Self>::downgrade(self));
         let root = cluster.root().link();
         root.host.get_or_init(|| Box::new(RootRules(Arc::downgrade(cluster))));
-        // Its first call also causes the turn in which the replicas start, which wait for the root.
+        // The replicas wait for the root. The first call of this task also triggers the turn in
+        // which they start.
         root.platform.spawn(restored::catch_up(Arc::clone(&self.local)));
         root.platform.spawn(remnants::run(Arc::clone(&self.local)));
         if self.reclaims {
@@ -136,73 +139,71 @@ impl HostService {
         self.local.table.on_snapshot_damaged(id);
     }
 
-    async fn reply(&self, from: NodeId, question: Question) -> Result<Reply, Refusal> {
+    async fn reply(&self, from: NodeId, rpc: Rpc) -> Result<Reply, Refusal> {
         let Self { local, backups, receiving, .. } = self;
         let cluster = &*local.cluster;
-        Ok(match question {
-            Question::Find(group) => Reply::Found(creating::find(local, group).await?),
-            Question::Create { group, founding } => {
+        Ok(match rpc {
+            Rpc::Find(group) => Reply::Found(creating::find(local, group).await?),
+            Rpc::Create { group, founding } => {
                 let founding = Founding::decode(&founding).ok_or(Refusal::InvalidFounding)?;
                 Reply::Found(creating::create_here(local, group, founding).await?)
             }
-            Question::Propose { group, app, entry } => {
+            Rpc::Propose { group, app, entry } => {
                 answer_on_host(local, Sender::Host, Request::Propose { group, app, entry }).await
             }
-            Question::Remote(request) => answer_on_host(local, Sender::Host, request).await,
-            Question::Arrange(group, arrangement) => {
+            Rpc::Remote(request) => answer_on_host(local, Sender::Host, request).await,
+            Rpc::Arrange(group, arrangement) => {
                 Box::pin(arranging::answer(local, group, arrangement)).await
             }
-            Question::Survey => Reply::Survey(placement::survey(local, backups).await?),
-            Question::Step(group, set) => {
+            Rpc::Survey => Reply::Survey(placement::survey(local, backups).await?),
+            Rpc::Step(group, set) => {
                 Box::pin(placement::take_step(local, backups, group, set)).await?
             }
-            Question::Placement(freshness) => match &self.controller {
+            Rpc::Placement(freshness) => match &self.controller {
                 Some(controller) => placement::answer(cluster, controller, freshness).await,
                 None => Reply::Placement(None),
             },
-            Question::Backup(id, step) => {
-                Box::pin(backup::answer(local, backups, id, step)).await?
-            }
-            Question::ForReplica { address, question } => {
+            Rpc::Backup(id, step) => Box::pin(backup::answer(local, backups, id, step)).await?,
+            Rpc::ForReplica { address, question } => {
                 let answerer = self.receiver(from, address)?.answerer().clone();
                 Reply::OfReplica(answerer.answer(address.from, question).await)
             }
-            Question::Offer { address, offer } | Question::PipelinedOffer { address, offer } => {
+            Rpc::Offer { address, offer } | Rpc::PipelinedOffer { address, offer } => {
                 let replica = self.receiver(from, address)?;
                 receiving.on_offer(replica, address.from, offer, Extent::File).await?
             }
-            Question::StreamOffer { address, offer } => {
+            Rpc::StreamOffer { address, offer } => {
                 let replica = self.receiver(from, address)?;
                 receiving.on_offer(replica, address.from, offer, Extent::Stream).await?
             }
-            Question::StreamChunk { check, bytes, .. } if checksum(&bytes) != check => {
+            Rpc::StreamChunk { check, bytes, .. } if checksum(&bytes) != check => {
                 return Err(Refusal::WrongChecksum);
             }
-            Question::Chunk { transfer, offset, bytes }
-            | Question::StreamChunk { transfer, offset, bytes, .. } => {
+            Rpc::Chunk { transfer, offset, bytes }
+            | Rpc::StreamChunk { transfer, offset, bytes, .. } => {
                 receiving.on_chunk(from, transfer, offset, bytes).await?
             }
-            Question::Replicas => departure::own_replicas(local).await?,
-            Question::ReplicasOn(host) => {
+            Rpc::Replicas => departure::own_replicas(local).await?,
+            Rpc::ReplicasOn(host) => {
                 departure::lasting_replicas(cluster, host, Duration::MAX).await
             }
-            Question::ReplicasOnWithin(host, limit) => {
+            Rpc::ReplicasOnWithin(host, limit) => {
                 departure::lasting_replicas(cluster, host, limit).await
             }
-            Question::HasBanned(group) => {
+            Rpc::HasBanned(group) => {
                 Reply::HasBanned(local.call(move |groups| groups.host.has_banned(group)).await?)
             }
-            Question::Health(group) => Reply::Health(health::of_replica(local, group).await),
-            Question::Locate(group) => Reply::Located(locating::own_report(local, group)),
-            Question::Lacking(groups) => lost::lacking(local, groups).await?,
-            Question::Member(group) => {
+            Rpc::Health(group) => Reply::Health(health::of_replica(local, group).await),
+            Rpc::Locate(group) => Reply::Located(locating::own_report(local, group)),
+            Rpc::Lacking(groups) => lost::lacking(local, groups).await?,
+            Rpc::Member(group) => {
                 let member = local.call(move |groups| Some(groups.host.replica(group)?.0.member));
                 Reply::Member(member.await?)
             }
         })
     }
 
-    /// Returns the replica to which a member on the host `from` has addressed a question.
+    /// Returns the replica to which a member on the host `from` has addressed an RPC.
     fn receiver(&self, from: NodeId, address: Address) -> Result<Arc<Running>, Refusal> {
         let id = ReplicaId { group: address.group, member: address.to };
         let replica = self.local.table.member(id, address.fingerprint);
@@ -250,8 +251,8 @@ impl HostService {
     }
 }
 
-impl Answers for HostService {
-    fn answer(&self, from: NodeId, question: Question) -> Boxed<'_, Result<Reply, Refusal>> {
-        Box::pin(self.reply(from, question))
+impl RpcHandler for HostService {
+    fn handle(&self, from: NodeId, rpc: Rpc) -> Boxed<'_, Result<Reply, Refusal>> {
+        Box::pin(self.reply(from, rpc))
     }
 }

@@ -1,8 +1,9 @@
-//! Gathers the facts for the decisions of a start, from the log and from the other nodes.
+//! Gathers the inputs of the bootstrap decision: facts from the log, and the replies to a discovery
+//! RPC to the other nodes.
 
 use kontiki_core::handshake::mark;
 use kontiki_core::{Incarnation, Index};
-use kontiki_driver::life::{Answer, Disk, Knows, Log, Provisional, Senders, is_known};
+use kontiki_driver::life::{Disk, Knows, Log, Provisional, Reply, Senders, is_known};
 #[cfg(feature = "grpc-plaintext")]
 use kontiki_grpc::internal::{Found, find_groups};
 #[cfg(feature = "grpc-plaintext")]
@@ -14,33 +15,33 @@ use super::own_log;
 use super::settings::Settings;
 use crate::saved::was_admitted;
 
-/// The result of one question to the nodes in the settings.
+/// The result of one round of discovery RPCs to the nodes in the settings.
 #[derive(Default)]
-pub(super) struct Survey {
-    pub(super) answers: Vec<Answer>,
-    /// The senders of the answers, in the same order.
+pub(super) struct Discovery {
+    pub(super) replies: Vec<Reply>,
+    /// The senders of the replies, in the same order.
     #[cfg(feature = "grpc-plaintext")]
     pub(super) found: Vec<Found>,
-    /// The reason why there is no answer.
+    /// The reason why there is no reply.
     pub(super) failure: String,
 }
 
 #[cfg(feature = "grpc-plaintext")]
-impl Survey {
-    pub(super) async fn take(transport: &Config) -> Self {
+impl Discovery {
+    pub(super) async fn run(transport: &Config) -> Self {
         match find_groups(&transport.seeds, transport).await {
             Ok(found) => {
-                Self { answers: found.iter().map(answer).collect(), found, ..Self::default() }
+                Self { replies: found.iter().map(reply).collect(), found, ..Self::default() }
             }
             Err(error) => Self { failure: error.to_string(), ..Self::default() },
         }
     }
 
-    /// Returns the sender of an answer, and then the others of its cluster.
-    pub(super) fn members_like(&self, answer: usize) -> Vec<Found> {
+    /// Returns the sender of a reply, and then the other senders of the same cluster.
+    pub(super) fn members_like(&self, reply: usize) -> Vec<Found> {
         let mut members = self.found.clone();
-        members.swap(0, answer);
-        members.retain(|member| member.group.cluster == self.found[answer].group.cluster);
+        members.swap(0, reply);
+        members.retain(|member| member.group.cluster == self.found[reply].group.cluster);
         members
     }
 }
@@ -79,8 +80,8 @@ pub(super) fn of_log(log: &OpenLog, recovered: &Recovered) -> Log {
     }
 }
 
-/// Returns `None` unless the log still ends in the term with which it was created. A restore stores that
-/// term. Without it, every entry counts as a leader's.
+/// Returns `None` unless the log still ends in the term with which it was created. A restore stores
+/// that term. Without it, every entry counts as written by a leader.
 fn provisional(log: &OpenLog, recovered: &Recovered) -> Option<Provisional> {
     let last = recovered.log.last();
     let knowledge = log.knowledge();
@@ -99,10 +100,10 @@ fn provisional(log: &OpenLog, recovered: &Recovered) -> Option<Provisional> {
 }
 
 #[cfg(feature = "grpc-plaintext")]
-fn answer(found: &Found) -> Answer {
+fn reply(found: &Found) -> Reply {
     let Discovered { cluster, node, membership, joined, .. } = found.group.clone();
     let marks = found.marks.iter().copied().collect();
-    Answer {
+    Reply {
         node,
         cluster: cluster.0,
         membership,

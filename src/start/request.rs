@@ -1,4 +1,5 @@
-//! Asks a group for a place, and answers the call back of its leader.
+//! The joining node's side of the join RPC: asks a group to add or replace this node, and handles
+//! the call back with which the leader verifies its address.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -17,7 +18,7 @@ use crate::admission::asking::ask;
 use crate::error::{StartError, StartErrorKind as Kind, advice};
 use crate::host::CallerService;
 
-/// The requests of one start.
+/// The join requests of one start.
 pub(super) struct Requester<'a> {
     plan: &'a Plan,
     applicant: Option<Applicant>,
@@ -25,12 +26,12 @@ pub(super) struct Requester<'a> {
     has_waited: bool,
 }
 
-/// The outcome of one request. The node has its place only when a member's answer shows it.
-pub(super) struct Asked {
-    /// The error of the start in case the node gets no place in time.
+/// The outcome of one request. The node is admitted only once a member's discovery reply shows it.
+pub(super) struct RequestOutcome {
+    /// The error of the start, in case the node is not admitted in time.
     pub(super) error: StartError,
     /// The time for which the group has told the node to wait.
-    pub(super) patience: Duration,
+    pub(super) retry_after: Duration,
 }
 
 impl<'a> Requester<'a> {
@@ -44,10 +45,11 @@ impl<'a> Requester<'a> {
         members: &[Found],
         id: NodeId,
         need: Need,
-    ) -> Result<Asked, StartError> {
+    ) -> Result<RequestOutcome, StartError> {
         let plan = self.plan;
         let group = &members[0].group;
-        let next = unused_id(&group.membership, id).filter(|_| need != Need::Place).unwrap_or(id);
+        let next =
+            unused_id(&group.membership, id).filter(|_| need != Need::Membership).unwrap_or(id);
         // Fail before the members change if the certificate names an earlier generation.
         plan.transport(next)?;
         let (node, claim) = match (need, plan.settings.joins_as) {
@@ -75,20 +77,21 @@ impl<'a> Requester<'a> {
             let request = Request { address: stored.to_owned(), ..request };
             outcome = applicant.ask_any(members, &request).await.or(outcome);
         }
-        let (obstacle, patience) = match outcome {
+        let (cause, retry_after) = match outcome {
             Ok(()) => ("wait until the members have its entry".to_owned(), Duration::ZERO),
             Err((member, refusal)) => {
-                (format!("node {member:#} says: {refusal}"), refusal.patience())
+                (format!("node {member:#} says: {refusal}"), refusal.retry_after())
             }
         };
-        if !patience.is_zero() && !std::mem::replace(&mut self.has_waited, true) {
-            tracing::warn!(obstacle, "waiting for a place in the group");
+        if !retry_after.is_zero() && !std::mem::replace(&mut self.has_waited, true) {
+            tracing::warn!(obstacle = cause, "waiting for a place in the group");
         }
-        Ok(Asked { error: self.error(node, need, &obstacle), patience })
+        Ok(RequestOutcome { error: self.error(node, need, &cause), retry_after })
     }
 
-    /// Asks for this node's address if the member `id` was announced with another, for example by a machine
-    /// that is gone. A refusal does not stop the start, because both addresses may lead here.
+    /// Asks the group to record this node's address if the member `id` was announced with another,
+    /// for example by a machine that is gone. A refusal does not stop the start, because both
+    /// addresses may lead here.
     pub(super) async fn claim_address(
         &mut self,
         members: &[Found],
@@ -99,7 +102,7 @@ impl<'a> Requester<'a> {
             self.given_address().is_some_and(|given| Some(given) != address_in(membership, id));
         let may_ask = self.plan.intent.auto_joins || self.plan.intent.rejoins;
         if differs && may_ask && membership.is_learner(id) && !joined.contains(&id) {
-            self.send(members, id, Need::Place).await?;
+            self.send(members, id, Need::Membership).await?;
         }
         Ok(())
     }
@@ -130,27 +133,28 @@ impl<'a> Requester<'a> {
         settings.given_address().filter(|_| check_reachable(settings).is_ok())
     }
 
-    fn error(&self, id: NodeId, need: Need, obstacle: &str) -> StartError {
+    fn error(&self, id: NodeId, need: Need, cause: &str) -> StartError {
         match need {
             Need::Replacement => Kind::DiskLost.error(format!(
                 "member {id:#} has joined with another disk, {} is empty, and no leader has replaced \
-                 the member; {obstacle}; {}",
+                 the member; {cause}; {}",
                 self.plan.settings.data_dir.display(),
                 advice::NOT_REPLACED
             )),
             Need::Return => Kind::Removed.error(format!(
-                "the group has not added node {id:#}; {obstacle}; its last generation was removed, {}",
+                "the group has not added node {id:#}; {cause}; its last generation was removed, {}",
                 advice::REMOVED
             )),
-            Need::Place => Kind::NotMember.error(format!(
-                "the group has not added node {id:#}; {obstacle}; {}",
+            Need::Membership => Kind::NotMember.error(format!(
+                "the group has not added node {id:#}; {cause}; {}",
                 advice::NOT_ADDED
             )),
         }
     }
 }
 
-/// A transport without a log behind it. It drops all messages.
+/// A temporary transport without a log, for the join request and its call back. It drops all Raft
+/// messages.
 struct Applicant {
     transport: GrpcTransport,
     servers: Servers,
@@ -196,7 +200,8 @@ impl Applicant {
         outcome
     }
 
-    /// Asks a member, and then the leader if the member names it. The error has the one that has refused.
+    /// Asks a member, and follows its redirect to the leader. The error names the node that has
+    /// refused.
     async fn ask(&self, found: &Found, request: &Request) -> Result<(), (NodeId, Refusal)> {
         let mut member = found.group.node;
         let mut revision = found.revision;

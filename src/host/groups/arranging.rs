@@ -1,4 +1,5 @@
-//! Moves a replica or prefers a leader, through any host that has a replica of the group.
+//! Request forwarding for replica moves and leader preferences (*arrangements*): runs them on this
+//! host, or on any other host that has a replica of the group.
 
 use std::sync::Arc;
 
@@ -9,10 +10,11 @@ use kontiki_driver::host::planner::CHOSEN_PRIORITY;
 use super::moving;
 use crate::error::ChangeMembershipError;
 use crate::host::error::HostError;
-use crate::host::messages::{Arrangement, Question, Reply};
+use crate::host::messages::{Arrangement, Reply, Rpc};
 use crate::host::replicas::LocalHost;
 
-/// Has no timeout. Each arrangement can be repeated, so a failed connection leads to the next host.
+/// Performs an arrangement, without a timeout. Arrangements are idempotent, so after a failed
+/// connection the next host is tried.
 pub(in crate::host) async fn arrange(
     local: &LocalHost,
     group: GroupId,
@@ -23,7 +25,7 @@ pub(in crate::host) async fn arrange(
     while may_have_replica {
         may_have_replica = false;
         for host in local.cluster.reachable_hosts() {
-            match local.cluster.ask(host, Question::Arrange(group, arrangement)).await {
+            match local.cluster.ask(host, Rpc::Arrange(group, arrangement)).await {
                 Ok(Reply::Done) => return Ok(()),
                 Ok(Reply::NotArranged(error)) => return Err(error.into_error(group, host)),
                 Ok(Reply::Busy) | Err(_) => may_have_replica = true,

@@ -1,13 +1,16 @@
-//! Keeps a host from leaving the root with replicas, because it would stop for good.
+//! Safe decommissioning: refuses to remove a host from the root while it has replicas, because a
+//! removed host stops permanently.
 //!
-//! 1. Before a removal, every host asks the leaving one for its replicas. If it has any, the removal
-//!    is refused. If it has none, it promises to take none while the request may be on its way.
-//! 2. From the request on, the root's members show the host as leaving, and it takes no replica.
-//! 3. A host that does not answer may be alive. It leaves only if a majority of the root's voters has
-//!    no answer either, and [every group keeps a majority that answers](super::majorities).
-//! 4. Otherwise a group may end with it. That takes a forced change, or
-//!    the host's own answer with another disk. A refused connection proves no more than silence,
-//!    because a firewall or a proxy may refuse it.
+//! 1. Before a removal, every host asks the leaving host for its replicas. If it has any, the
+//!    removal is refused. If it has none, it promises to accept none while the removal may be in
+//!    flight.
+//! 2. Once the removal is requested, the root's membership shows the host as leaving, and it
+//!    accepts no replica.
+//! 3. A host that does not reply may be alive. It is removed only if a majority of the root's
+//!    voters gets no reply either, and [every group keeps a reachable majority](super::majorities).
+//! 4. Otherwise the removal may destroy a group. It then needs a forced change, or a reply from the
+//!    host itself with another disk. A refused connection proves no more than silence, because a
+//!    firewall or a proxy may refuse it.
 
 use std::collections::BTreeSet;
 use std::pin::pin;
@@ -28,11 +31,11 @@ use crate::engine::link::HostRules;
 use crate::error::ChangeMembershipError;
 use crate::host::cluster::Cluster;
 use crate::host::error::HostError;
-use crate::host::messages::{Question, Reply};
+use crate::host::messages::{Reply, Rpc};
 use crate::host::replicas::LocalHost;
 
-/// The time that a host has to connect, and to delete the replicas that were moved away, in election
-/// timeouts. Those who ask it have one more for their own answer.
+/// The time that a host has to connect, and to delete the replicas that were moved away, in
+/// election timeouts. The hosts that probe it get one more for their own reply.
 const LEAVING_TIMEOUTS: u32 = 2;
 
 /// The rules for the membership changes of the root.
@@ -64,7 +67,8 @@ impl HostRules for RootRules {
     }
 }
 
-/// Fails unless the host has no replicas, or may leave without an answer. `set` removes it.
+/// Fails unless the host has no replicas, or may be removed without a reply. `set` is the change
+/// that removes it.
 async fn check(
     cluster: &Cluster,
     host: NodeId,
@@ -76,33 +80,33 @@ async fn check(
     }
     let given = cluster.given_id(host.get()).id;
     let mut replies: FuturesUnordered<_> =
-        root.members().iter().map(|member| ask_about(cluster, member.id, host)).collect();
-    let mut without_answer = BTreeSet::new();
+        root.members().iter().map(|member| probe_through(cluster, member.id, host)).collect();
+    let mut without_reply = BTreeSet::new();
     while let Some(reply) = replies.next().await {
         match reply {
             Some((_, Reply::Replicas(None))) => return Ok(()),
             Some((_, Reply::Replicas(Some((replicas, first))))) => {
                 return Err(ChangeMembershipError::HostInUse { host: given, replicas, first });
             }
-            Some((asked, _)) => _ = without_answer.insert(asked),
+            Some((asked, _)) => _ = without_reply.insert(asked),
             None => {}
         }
     }
-    if !root.has_quorum(|id| without_answer.contains(&id)) {
+    if !root.has_quorum(|id| without_reply.contains(&id)) {
         return Err(ChangeMembershipError::Busy);
     }
     if is_given_up(cluster, host, set) {
         return Ok(());
     }
-    without_answer.remove(&host);
-    match majorities::first_at_risk(cluster, &root, host, &without_answer).await {
+    without_reply.remove(&host);
+    match majorities::first_at_risk(cluster, &root, host, &without_reply).await {
         Some(group) => Err(ChangeMembershipError::HostSilent { host: given, group }),
         None => Ok(()),
     }
 }
 
-/// Ends the drain of a host that has left, and is about to return as `next`. Its next generation would
-/// take that drain over, as after the loss of a disk.
+/// Ends the drain of a host that has left, and is about to return as `next`. Its next generation
+/// would otherwise inherit the drain, as after the loss of a disk.
 async fn end_drain(cluster: &Cluster, next: NodeId) -> Result<(), ChangeMembershipError> {
     let root = cluster.hosts();
     let Some(first) = NodeId::new(next.get() % ID_STEP) else { return Ok(()) };
@@ -120,21 +124,26 @@ async fn end_drain(cluster: &Cluster, next: NodeId) -> Result<(), ChangeMembersh
     Ok(())
 }
 
-/// Asks a host for the replicas on `leaving`. Only a host that has connected gets the time for its own
-/// answer, so that dead hosts do not use up a call timeout of three election timeouts.
-async fn ask_about(cluster: &Cluster, asked: NodeId, leaving: NodeId) -> Option<(NodeId, Reply)> {
+/// An indirect probe: asks the host `asked` for the replicas on `leaving`. Only a connected host
+/// gets extra time for its own reply, so that dead hosts do not use up a call timeout of three
+/// election timeouts.
+async fn probe_through(
+    cluster: &Cluster,
+    asked: NodeId,
+    leaving: NodeId,
+) -> Option<(NodeId, Reply)> {
     let limit = cluster.election_timeout * LEAVING_TIMEOUTS;
-    // The other host may have a longer election timeout, so the question names the time.
-    let question = || {
+    // The other host may have a longer election timeout, so the request carries the time limit.
+    let rpc = || {
         if cluster.registry().format() >= FormatNumber::FIVE {
-            Question::ReplicasOnWithin(leaving, limit)
+            Rpc::ReplicasOnWithin(leaving, limit)
         } else {
-            Question::ReplicasOn(leaving)
+            Rpc::ReplicasOn(leaving)
         }
     };
     let mut asking = pin!(async {
         loop {
-            match cluster.ask(asked, question()).await {
+            match cluster.ask(asked, rpc()).await {
                 Ok(reply) => return (asked, reply),
                 Err(_) => cluster.pause().await,
             }
@@ -148,12 +157,13 @@ async fn ask_about(cluster: &Cluster, asked: NodeId, leaving: NodeId) -> Option<
     }
 }
 
-/// Returns whether a host that does not answer may take groups with it.
+/// Returns whether an unreachable host may be removed even if that destroys groups.
 fn is_given_up(cluster: &Cluster, host: NodeId, set: &ChangeSet) -> bool {
     set.force || cluster.transport.upgrade().is_some_and(|peers| peers.has_other_disk(host))
 }
 
-/// Answers with the replicas that `host` keeps. Refuses if it does not answer, at the latest after `limit`.
+/// Handles an indirect probe: replies with the replicas that `host` keeps. Refuses if that host
+/// does not reply, at the latest after `limit`.
 pub(in crate::host) async fn lasting_replicas(
     cluster: &Cluster,
     host: NodeId,
@@ -162,7 +172,7 @@ pub(in crate::host) async fn lasting_replicas(
     let mut known = Reply::Refused(format!("host {host:#} does not answer"));
     let asking = async {
         loop {
-            if let Ok(Reply::Replicas(replicas)) = cluster.ask(host, Question::Replicas).await {
+            if let Ok(Reply::Replicas(replicas)) = cluster.ask(host, Rpc::Replicas).await {
                 known = Reply::Replicas(replicas);
                 if replicas.is_none() {
                     return;
@@ -171,12 +181,12 @@ pub(in crate::host) async fn lasting_replicas(
             cluster.pause().await;
         }
     };
-    // Either outcome leaves the last answer.
+    // Ignore a timeout: `known` has the last reply in either case.
     let _ = timeout(limit.min(cluster.election_timeout * LEAVING_TIMEOUTS), asking).await;
     known
 }
 
-/// Answers with the number of this host's replicas, and the first of their groups.
+/// Replies with the number of this host's replicas, and the first of their groups.
 pub(in crate::host) async fn own_replicas(local: &LocalHost) -> Result<Reply, HostError> {
     let replicas = local.call(|groups| {
         let first = groups.host.replicas().next().map(|(id, _)| id.group);

@@ -1,10 +1,13 @@
-//! Keeps a replica of some groups on this host, with the role that the host has in the root.
+//! A reconciliation loop for groups with a replica on every host: it keeps this host's replica in
+//! the role that the host has in the root.
 //!
-//! The list of these groups is not stored. Every host names them at each start, and then asks their leaders
-//! for its own changes. The host that leads also removes the members of hosts that have left the root.
+//! The list of these groups is not stored. Every host names them at each start, and then asks their
+//! leaders for the changes that concern it. The host that leads also removes the members on hosts
+//! that have left the root.
 //!
-//! Invariant: a host gets its vote in the same change in which a former voter of the root loses its own. Beside
-//! a dead voter, it would raise the majority, and its next failure would stop the group.
+//! Invariant: a host becomes a voter in the same change in which a former voter of the root loses
+//! its vote. If it were added beside a dead voter, the quorum would grow, and its next failure
+//! would stop the group.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
@@ -63,7 +66,8 @@ impl Everywhere {
         lock(&self.groups).contains(&group)
     }
 
-    /// Gives up this host's replicas. It asks for them again when the result is dropped.
+    /// Removes this host's replicas from their groups. The host asks for them again once the
+    /// returned guard is dropped.
     pub(in crate::host) async fn withdraw(&self) -> Result<impl Send + '_, HostError> {
         let turn = self.turn.lock().await;
         let groups = lock(&self.groups).clone();
@@ -73,7 +77,7 @@ impl Everywhere {
         Ok(turn)
     }
 
-    async fn has_room_for(&self, group: GroupId) -> bool {
+    async fn has_capacity_for(&self, group: GroupId) -> bool {
         let look = self.local.call(move |groups| {
             let here = &groups.host;
             !here.has_banned(group) && (here.replica(group).is_some() || !here.is_full())
@@ -86,10 +90,11 @@ impl Everywhere {
         while !self.local.has_stopped() {
             let turn = self.turn.lock().await;
             let plan = |group: &Located| plan(&cluster.hosts(), cluster.this_host, group);
-            // At rest, the own replica shows that nothing is to be done, and no message is sent.
+            // In the steady state, the local replica shows that nothing is to be done, so no RPC is
+            // sent.
             if Located::among(own_report(&self.local, group))
                 .is_none_or(|own| !plan(&own).is_empty())
-                && self.has_room_for(group).await
+                && self.has_capacity_for(group).await
                 && let Some(located) = locate(cluster, group).await
             {
                 located.change(cluster, plan(&located)).await;
@@ -108,7 +113,7 @@ fn plan(root: &Membership, host: NodeId, group: &Located) -> Vec<Change> {
         _ => return Vec::new(), // The root is changing the role of this host.
     };
     let members = &group.membership;
-    let take_vote = |change| [make_way(root, host, members), vec![change]].concat();
+    let take_vote = |change| [free_vote(root, host, members), vec![change]].concat();
     let Some(own) = on_host(members, host.get()) else {
         let new = NewMember { id: member_for(members, host), address: String::new() };
         return if is_voter {
@@ -136,7 +141,7 @@ fn plan(root: &Membership, host: NodeId, group: &Located) -> Vec<Change> {
 
 /// Returns the changes that free a vote for `host`. They remove its earlier generations, or else retire one
 /// voter whose host no longer votes in the root.
-fn make_way(root: &Membership, host: NodeId, group: &Membership) -> Vec<Change> {
+fn free_vote(root: &Membership, host: NodeId, group: &Membership) -> Vec<Change> {
     let present = |member: &Member| current_id(root, member.id.host());
     let has_left = |member: &Member| root.was_removed(member.id.host());
     let earlier =
@@ -165,10 +170,10 @@ mod tests {
         let id = |id| NodeId::new(id).expect("not zero");
         let group = Membership::new([1, 2, 3].map(id)).expect("voters");
         let grown = Membership::new([1, 2, 3, 4].map(id)).expect("voters");
-        assert_eq!(make_way(&grown, id(4), &group), []);
+        assert_eq!(free_vote(&grown, id(4), &group), []);
         for changes in [[Change::Remove(id(3))], [Change::Demote(id(3))]] {
             let root = grown.changed(&changes, |_| true).expect("valid").after_joint();
-            assert_eq!(make_way(&root.expect("joint"), id(4), &group), changes);
+            assert_eq!(free_vote(&root.expect("joint"), id(4), &group), changes);
         }
     }
 }

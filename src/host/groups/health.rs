@@ -1,4 +1,5 @@
-//! Finds out whether an existing group is down, so that its repeated creation does not hide that.
+//! A health check for an existing group, so that a repeated creation does not succeed while the
+//! group is down.
 
 use kontiki_core::{Founding, GroupId, NodeId, ReplicaId};
 use tokio::time::timeout;
@@ -7,10 +8,10 @@ use super::status::could_not_start;
 use crate::error::ReplicaDown;
 use crate::host::cluster::Cluster;
 use crate::host::error::HostError;
-use crate::host::messages::{Health, Question, Reply};
+use crate::host::messages::{Health, Reply, Rpc};
 use crate::host::replicas::LocalHost;
 
-/// Fails if a replica of the group is down, and no reachable host has a sound one.
+/// Fails if a replica of the group is down, and no reachable host has a healthy one.
 pub(super) async fn check(
     cluster: &Cluster,
     group: GroupId,
@@ -21,16 +22,14 @@ pub(super) async fn check(
         let mut is_undecided = false;
         let hosts = reachable_hosts(cluster, founding);
         for &host in &hosts {
-            match timeout(cluster.election_timeout, cluster.ask(host, Question::Health(group)))
-                .await
-            {
+            match timeout(cluster.election_timeout, cluster.ask(host, Rpc::Health(group))).await {
                 Ok(Ok(Reply::Health(Health::Absent))) => {}
                 Ok(Ok(Reply::Health(Health::Down(reason)))) => {
                     down = Some(ReplicaDown::new(ReplicaId { group, member: host }, reason));
                 }
                 Ok(Ok(Reply::Health(Health::InDoubt)) | Err(_)) | Err(_) => is_undecided = true,
                 Ok(Ok(Reply::Health(Health::Sound))) => return Ok(()),
-                // A host of an earlier release cannot tell, and may have a sound replica.
+                // A host of an earlier release cannot tell, and may have a healthy replica.
                 Ok(Ok(_)) => return Ok(()),
             }
         }

@@ -1,10 +1,12 @@
-//! Takes the replicas of removed groups out of service, such as those of a host that was down meanwhile.
+//! Fences the orphaned replicas of removed groups, such as those on a host that was down during the
+//! removal.
 //!
-//! The removal of one replica does not end a group, but that of most voters does. The other replicas are then
-//! *remnants*. They serve nothing, and count for no creation, search or backup.
+//! Removing one replica does not end a group, but removing a majority of its voters does. The other
+//! replicas are then *remnants*. They serve no calls, and creations, searches and backups ignore
+//! them.
 //!
-//! A remnant is neither deleted nor stopped: the application may want to salvage it, and the voters that it
-//! knows may be outdated. It serves again if a leader sends it other ones.
+//! A remnant is neither deleted nor stopped: the application may want to salvage it, and its list
+//! of voters may be outdated. It serves again if a leader sends it other voters.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -16,7 +18,7 @@ use tokio::time::sleep;
 use super::search::ask_all;
 use crate::error::ReplicaDown;
 use crate::host::cluster::Cluster;
-use crate::host::messages::{Presence, Question};
+use crate::host::messages::{Presence, Rpc};
 use crate::host::replicas::LocalHost;
 use crate::host::table::Running;
 use crate::status::Members;
@@ -79,19 +81,19 @@ async fn is_remnant(cluster: &Cluster, replica: &Running, members: &Membership) 
     members.members().is_empty() || are_most(&removed_on)
 }
 
-/// Returns the hosts that have deleted a replica of a group, if all other hosts answer that they have none.
+/// Returns the hosts that have deleted a replica of a group, if all other hosts reply that they
+/// have none.
 async fn former_hosts(cluster: &Cluster, group: GroupId) -> Option<Vec<NodeId>> {
     let mut others: Vec<_> = cluster.hosts().members().iter().map(|member| member.id).collect();
     others.retain(|host| *host != cluster.this_host);
     if !others.iter().all(|host| cluster.is_reachable(*host)) {
         return None;
     }
-    let answers =
-        ask_all(cluster, &others, cluster.election_timeout, || Question::Find(group)).await;
+    let replies = ask_all(cluster, &others, cluster.election_timeout, || Rpc::Find(group)).await;
     let mut former = Vec::new();
-    for (host, presence) in &answers {
+    for (host, presence) in &replies {
         let Presence::Absent { was_removed, .. } = presence else { return None };
         former.extend(was_removed.then_some(*host));
     }
-    (answers.len() == others.len()).then_some(former)
+    (replies.len() == others.len()).then_some(former)
 }

@@ -1,8 +1,10 @@
-//! Tells a restored host what the root knows of the time since the copy of its disk: the groups that
-//! it has founded, those that it has removed, and all that it may have had.
+//! Rollback protection for a host whose disk was restored from a copy. The host learns from the
+//! root what it may have forgotten: the groups that it has founded (bootstrapped), those that it
+//! has removed, and all that it may have had.
 //!
-//! Invariant: a replica that this host may have forgotten begins as a restored one, also after a restart. So the
-//! host stores the groups that it may have had, until it knows their members.
+//! Invariant: a replica that this host may have forgotten starts as a restored replica, even after
+//! a restart. The host therefore stores the groups that it may have had, until it knows their
+//! members.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -18,21 +20,22 @@ use crate::host::cluster::Cluster;
 use crate::host::error::HostError;
 use crate::host::replicas::LocalHost;
 
-/// The longest pause between two surveys, in election timeouts.
+/// The longest backoff between two polls of the other hosts, in election timeouts.
 const PAUSE_TIMEOUTS_MAX: u32 = 64;
 
-/// The past of a host, according to the root.
+/// The history of a host, according to the root.
 #[derive(Default)]
-struct Past {
+struct History {
     registered: BTreeSet<GroupId>,
     founded: Vec<(GroupId, Founding)>,
     banned: Vec<GroupId>,
 }
 
-/// Does nothing unless the host was restored.
+/// Learns the host's history from the root, and tracks the groups in doubt until none is left. Does
+/// nothing unless the host was restored.
 pub(in crate::host) async fn catch_up(local: Arc<LocalHost>) -> Result<(), HostError> {
     if local.call(|it| it.host.lacks_groups()).await? {
-        learn_past(&local).await?;
+        learn_history(&local).await?;
     }
     let mut earlier = local.call(|groups| groups.host.earlier_groups().clone()).await?;
     let mut timeouts = 1;
@@ -49,10 +52,10 @@ pub(in crate::host) async fn catch_up(local: Arc<LocalHost>) -> Result<(), HostE
     Ok(())
 }
 
-async fn learn_past(local: &LocalHost) -> Result<(), HostError> {
+async fn learn_history(local: &LocalHost) -> Result<(), HostError> {
     local.cluster.newest_record(GroupId::ROOT).await?;
-    let Past { registered, founded, banned } =
-        local.cluster.registry().look(|it| past(&local.cluster, it)).await;
+    let History { registered, founded, banned } =
+        local.cluster.registry().look(|it| history(&local.cluster, it)).await;
     store(local, &registered).await?;
     let caught_up = local.change(|host| {
         banned.into_iter().for_each(|group| host.ban(group));
@@ -62,7 +65,8 @@ async fn learn_past(local: &LocalHost) -> Result<(), HostError> {
     caught_up.await
 }
 
-/// Drops the groups that no host has, and those whose leader names no member that this host lacks.
+/// Returns the groups that are still in doubt. A group is settled if no host has it, or if its
+/// leader lists no member on this host that this host lacks.
 async fn still_in_doubt(
     local: &LocalHost,
     mut groups: BTreeSet<GroupId>,
@@ -101,19 +105,19 @@ async fn store(local: &LocalHost, groups: &BTreeSet<GroupId>) -> Result<(), Host
     Err(HostError::Stopped)
 }
 
-fn past(cluster: &Cluster, registry: &Registry) -> Past {
-    let mut past = Past::default();
+fn history(cluster: &Cluster, registry: &Registry) -> History {
+    let mut history = History::default();
     for group in registry.ids(cluster.id).map(GroupId) {
-        past.registered.insert(group);
+        history.registered.insert(group);
         if registry.has_banned(cluster.id, cluster.this_host.get(), group.0) {
-            past.banned.push(group);
+            history.banned.push(group);
         } else if let Some(Registered::Created(founding)) = registry.get(cluster.id, group.0)
             && !registry.is_restored(cluster.id, group.0)
             && let Some(founding) = Founding::decode(&founding)
             && founding.founders().contains(&cluster.this_host)
         {
-            past.founded.push((group, founding));
+            history.founded.push((group, founding));
         }
     }
-    past
+    history
 }

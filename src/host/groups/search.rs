@@ -1,4 +1,5 @@
-//! Asks the hosts where replicas are. The root knows only where each group was founded.
+//! Scatter-gather search for the replicas of a group. The root records only the hosts on which each
+//! group was founded (bootstrapped), not where its replicas are now.
 
 use std::time::Duration;
 
@@ -7,21 +8,22 @@ use kontiki_core::{Founding, GroupId, NodeId};
 use tokio::time::timeout;
 
 use crate::host::cluster::Cluster;
-use crate::host::messages::{Presence, Question, Reply};
+use crate::host::messages::{Presence, Reply, Rpc};
 
 /// The result of asking all hosts for a group.
 pub(in crate::host) enum Search {
     /// A host has a replica with this encoded founding.
     Found(Vec<u8>),
-    /// All hosts have given these answers, and none has a replica.
+    /// All hosts have sent these replies, and none has a replica.
     Nowhere(Vec<(NodeId, Presence)>),
-    /// Some hosts have not answered, and the others have no replica.
+    /// Some hosts have not replied, and the others have no replica.
     Undecided,
 }
 
 pub(in crate::host) async fn search(cluster: &Cluster, group: GroupId) -> Search {
     match search_once(cluster, group).await {
-        // A replica may have moved between two answers, or to a host that has just joined.
+        // Search again: a replica may have moved between two replies, or to a host that has just
+        // joined.
         Search::Nowhere(_) => match cluster.root().link().newest_members().await {
             Ok(_) => search_once(cluster, group).await,
             Err(_) => Search::Undecided,
@@ -33,44 +35,42 @@ pub(in crate::host) async fn search(cluster: &Cluster, group: GroupId) -> Search
 async fn search_once(cluster: &Cluster, group: GroupId) -> Search {
     let all = cluster.hosts();
     let hosts = cluster.reachable_hosts();
-    let answers =
-        ask_all(cluster, &hosts, cluster.election_timeout, || Question::Find(group)).await;
-    let founding = answers.iter().find_map(|(_, presence)| match presence {
+    let replies = ask_all(cluster, &hosts, cluster.election_timeout, || Rpc::Find(group)).await;
+    let founding = replies.iter().find_map(|(_, presence)| match presence {
         Presence::Replica(founding) => Some(founding.clone()),
         Presence::Absent { .. } => None,
     });
     match founding {
         Some(founding) => Search::Found(founding),
-        None if answers.len() == all.members().len() => Search::Nowhere(answers),
+        None if replies.len() == all.members().len() => Search::Nowhere(replies),
         None => Search::Undecided,
     }
 }
 
-/// Returns whether another host than its founders has a replica of a group.
+/// Returns whether a host that is not a founder has a replica of the group.
 pub(super) async fn has_spread(cluster: &Cluster, group: GroupId, founding: &Founding) -> bool {
     let mut hosts = cluster.reachable_hosts();
     hosts.retain(|id| !founding.founders().contains(id));
-    let answers =
-        ask_all(cluster, &hosts, cluster.election_timeout, || Question::Find(group)).await;
-    answers.iter().any(|(_, presence)| matches!(presence, Presence::Replica(_)))
+    let replies = ask_all(cluster, &hosts, cluster.election_timeout, || Rpc::Find(group)).await;
+    replies.iter().any(|(_, presence)| matches!(presence, Presence::Replica(_)))
 }
 
-/// Returns whether the founders can no longer store a group: one has given its replica away, or
-/// most have left the root.
+/// Returns whether the founders can no longer bootstrap a group: the replica of one was removed, or
+/// a majority of them has left the root.
 pub(super) fn is_past_founding(
     cluster: &Cluster,
     founding: &Founding,
-    answers: &[(NodeId, Presence)],
+    replies: &[(NodeId, Presence)],
 ) -> bool {
     let has_given_away = |(host, presence): &(NodeId, Presence)| {
         founding.founders().contains(host)
             && matches!(presence, Presence::Absent { was_removed: true, .. })
     };
-    answers.iter().any(has_given_away) || is_majority(founding, departed(cluster, founding))
+    replies.iter().any(has_given_away) || is_majority(founding, departed(cluster, founding))
 }
 
 /// Returns whether no host has a replica of a registered group, and none will get one. `None` if
-/// that depends on a host that has not answered.
+/// that depends on a host that has not replied.
 pub(in crate::host) async fn is_lost(
     cluster: &Cluster,
     group: GroupId,
@@ -79,23 +79,23 @@ pub(in crate::host) async fn is_lost(
     match search(cluster, group).await {
         Search::Found(_) => Some(false),
         Search::Nowhere(_) if cluster.is_restored(group).await => Some(true),
-        Search::Nowhere(answers) => Some(
-            Founding::decode(founding).is_some_and(|it| is_past_founding(cluster, &it, &answers)),
+        Search::Nowhere(replies) => Some(
+            Founding::decode(founding).is_some_and(|it| is_past_founding(cluster, &it, &replies)),
         ),
         Search::Undecided => None,
     }
 }
 
-/// Returns the replies that arrive in time.
+/// Sends an RPC to these hosts in parallel, and returns the replies that arrive within `limit`.
 pub(super) async fn ask_all(
     cluster: &Cluster,
     hosts: &[NodeId],
-    patience: Duration,
-    question: impl Fn() -> Question,
+    limit: Duration,
+    rpc: impl Fn() -> Rpc,
 ) -> Vec<(NodeId, Presence)> {
     let mut asking = Vec::new();
     for &host in hosts {
-        asking.push(timeout(patience, cluster.ask(host, question())));
+        asking.push(timeout(limit, cluster.ask(host, rpc())));
     }
     let replies = hosts.iter().zip(join_all(asking).await);
     let found = replies.filter_map(|(host, reply)| match reply {

@@ -1,4 +1,5 @@
-//! The transport of one replica: the host's connections, addressed by member ids.
+//! The transport of one replica, multiplexed over the host's connections and addressed by member
+//! ids.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -11,7 +12,7 @@ use kontiki_platform::Boxed;
 use tokio::sync::oneshot;
 
 use crate::host::cluster::Cluster;
-use crate::host::messages::{Address, Question, Reply};
+use crate::host::messages::{Address, Reply, Rpc};
 use crate::host::transfer::sending::{self, NotSent};
 use crate::peers::{AskError, Asking, OutgoingSnapshot, Peers};
 use crate::sync::lock;
@@ -21,7 +22,7 @@ pub(super) struct GroupPeers {
     group: GroupId,
     member: NodeId,
     fingerprint: u64,
-    /// The last transfer to each host, which ends when its sender is dropped.
+    /// The last snapshot transfer to each host. Dropping its sender cancels it.
     transfers: Mutex<BTreeMap<NodeId, oneshot::Sender<Infallible>>>,
 }
 
@@ -85,7 +86,7 @@ impl Peers for GroupPeers {
     fn ask(&self, peer: NodeId, question: Bytes) -> Asking {
         let (cluster, address) = (Arc::clone(&self.cluster), self.address(peer));
         Box::pin(async move {
-            match cluster.ask(peer.host(), Question::ForReplica { address, question }).await {
+            match cluster.ask(peer.host(), Rpc::ForReplica { address, question }).await {
                 Ok(Reply::OfReplica(reply)) => Ok(reply),
                 Ok(_) => Err(AskError::NotAnswering(peer)),
                 Err(error) => {

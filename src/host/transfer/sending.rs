@@ -1,4 +1,5 @@
-//! Connects the [`Sender`] of a group's snapshot to the questions and the rate limit of its host.
+//! The sending side of InstallSnapshot: connects the [`Sender`] of a group's snapshot to the RPCs
+//! and the rate limit of its host.
 
 use std::error::Error;
 use std::sync::Arc;
@@ -10,7 +11,7 @@ use kontiki_platform::spawn_blocking;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::host::cluster::{Cluster, NoReply};
-use crate::host::messages::{Address, Offer, Question, Reply};
+use crate::host::messages::{Address, Offer, Reply, Rpc};
 use crate::peers::transfer::{self, Asked, Chunks, Stalled};
 
 /// The reason why a transfer does not advance.
@@ -49,12 +50,12 @@ pub(in crate::host) async fn send_snapshot(
         began: Instant::now(),
         chunks_max: 1,
         is_read: false,
-        obstacle: NotSent::Forgotten,
+        cause: NotSent::Forgotten,
     };
     let mut step = Step::Offer;
     loop {
         step = match step {
-            Step::End(last) => return last.map(drop).ok_or(outgoing.obstacle),
+            Step::End(last) => return last.map(drop).ok_or(outgoing.cause),
             Step::Wait => {
                 sleep(BUSY_PAUSE).await;
                 Step::Offer
@@ -79,12 +80,12 @@ struct Outgoing<'a> {
     address: Address,
     sender: Sender,
     began: Instant,
-    /// The number of chunks that the peer takes at a time.
+    /// The number of chunks that may be in flight to the peer.
     chunks_max: usize,
     /// True once the last chunk was read.
     is_read: bool,
     /// The last reason why the transfer has not advanced.
-    obstacle: NotSent,
+    cause: NotSent,
 }
 
 impl Outgoing<'_> {
@@ -94,13 +95,13 @@ impl Outgoing<'_> {
         let offer = Offer::of(self.sender.offer());
         self.chunks_max = Window::CHUNKS_MAX;
         if self.sender.extent() == Extent::Stream {
-            return Ok(self.cluster.ask(host, Question::StreamOffer { address, offer }).await?);
+            return Ok(self.cluster.ask(host, Rpc::StreamOffer { address, offer }).await?);
         }
         if self.cluster.lacks(host, Feature::PipelinedTransfers) {
             self.chunks_max = 1;
-            return Ok(self.cluster.ask(host, Question::Offer { address, offer }).await?);
+            return Ok(self.cluster.ask(host, Rpc::Offer { address, offer }).await?);
         }
-        Ok(self.cluster.ask(host, Question::PipelinedOffer { address, offer }).await?)
+        Ok(self.cluster.ask(host, Rpc::PipelinedOffer { address, offer }).await?)
     }
 
     /// Passes a reply to the sender. `refusal` is the meaning of [`Reply::Refused`].
@@ -109,19 +110,19 @@ impl Outgoing<'_> {
             Ok(Reply::Received(bytes)) => Receipt::Received(bytes),
             Ok(Reply::Done) => Receipt::Delivered,
             Ok(Reply::Busy) => {
-                self.obstacle = NotSent::Busy;
+                self.cause = NotSent::Busy;
                 Receipt::Busy
             }
             Ok(Reply::Refused(reason)) => {
-                self.obstacle = NotSent::Refused(reason);
+                self.cause = NotSent::Refused(reason);
                 refusal
             }
             Ok(other) => {
-                self.obstacle = NotSent::Unexpected(Box::new(other));
+                self.cause = NotSent::Unexpected(Box::new(other));
                 Receipt::Refused
             }
             Err(reason) => {
-                self.obstacle = reason;
+                self.cause = reason;
                 sleep(self.cluster.election_timeout / 4).await;
                 return self.sender.on_loss(self.began.elapsed());
             }
@@ -144,25 +145,25 @@ impl Chunks for Outgoing<'_> {
         let sender = self.sender.clone();
         let read = spawn_blocking(move || sender.read(offset, bytes_max)).await;
         let chunk = read.map_err(Box::from).and_then(|chunk| Ok(chunk?)).map_err(|error| {
-            self.obstacle = NotSent::Unreadable(error);
+            self.cause = NotSent::Unreadable(error);
             Step::End(None)
         })?;
         let bytes = chunk.len();
         self.cluster.pace(bytes).await;
         let SnapshotOffer { transfer, len_bytes, .. } = **self.sender.offer();
-        let question = match self.sender.extent() {
+        let rpc = match self.sender.extent() {
             Extent::File => {
                 self.is_read = offset + bytes as u64 == len_bytes;
-                Question::Chunk { transfer, offset, bytes: chunk }
+                Rpc::Chunk { transfer, offset, bytes: chunk }
             }
             Extent::Stream => {
                 self.is_read = bytes == 0;
-                Question::StreamChunk { transfer, offset, check: checksum(&chunk), bytes: chunk }
+                Rpc::StreamChunk { transfer, offset, check: checksum(&chunk), bytes: chunk }
             }
         };
         let cluster = Arc::clone(self.cluster);
         let host = self.address.to.host();
-        let answer = Box::pin(async move { Ok(cluster.ask(host, question).await?) });
+        let answer = Box::pin(async move { Ok(cluster.ask(host, rpc).await?) });
         Ok(Some(Asked { bytes, answer }))
     }
 

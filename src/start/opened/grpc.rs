@@ -1,4 +1,5 @@
-//! Starts the built-in transport, and the services that only it has: operators, callers, joining and hosts.
+//! Starts the built-in gRPC transport, and the services that only it has: admin, external callers,
+//! join requests and multi-Raft hosts.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
@@ -29,12 +30,12 @@ use crate::peers::{Inbox, Notice};
 use crate::saved::lacks_snapshot;
 use crate::start::addresses::Addresses;
 use crate::start::causes::storage_error;
-use crate::start::connect::{Network, pass_on};
+use crate::start::connect::{Network, forward_events};
 use crate::start::facts;
 use crate::start::listen::stored_address;
 use crate::start::log::Log;
 use crate::start::plan::Plan;
-use crate::start::provisional::Newcomer;
+use crate::start::provisional::ProvisionalNode;
 use crate::start::servers::{PeerListener, Servers};
 
 /// The maximum numbers of received messages that wait for the driver, on each lane.
@@ -42,7 +43,8 @@ const CONTROL_MESSAGES_MAX: usize = 256;
 const BULK_MESSAGES_MAX: usize = 64;
 /// The maximum number of waiting notices. The transport repeats notices that do not fit.
 const EVENTS_MAX: usize = 256;
-/// The capacity of the channels for other groups than the root. Pulses wait behind these batches.
+/// The capacity of the channels for groups other than the root. The heartbeats between hosts
+/// (pulses) queue behind these batches.
 const GROUP_BATCHES_MAX: usize = 16;
 
 /// The built-in transport and its services, before they start.
@@ -52,7 +54,7 @@ pub(in crate::start) struct Grpc {
     access: Access,
     policy: Policy,
     /// Set if the log is provisional.
-    newcomer: Option<Newcomer>,
+    provisional_node: Option<ProvisionalNode>,
     callers: Option<Arc<CallerService>>,
     /// Set for an `App`.
     app: Option<AppSlot>,
@@ -66,7 +68,7 @@ pub(in crate::start) struct HostSettings {
     pub(in crate::start) on_removed: OnRemoved,
 }
 
-/// Gives the running app, and its host, to operators and callers.
+/// Connects the running app, and its host, to the services for operators and callers.
 type OnStarted = Box<dyn FnOnce(&Arc<Service>, Option<&Arc<HostService>>)>;
 
 impl Grpc {
@@ -116,16 +118,16 @@ impl Grpc {
                 replaces_after: settings.replaces_after,
                 moves_after: settings
                     .replaces_after
-                    .unwrap_or_else(|| settings.engine.start_patience()),
+                    .unwrap_or_else(|| settings.engine.start_timeout()),
                 ..Policy::default()
             },
-            newcomer: Newcomer::new(intent, facts, transport),
+            provisional_node: ProvisionalNode::new(intent, facts, transport),
             callers: settings.caller_limits.map(CallerService::new),
             app: None,
         })
     }
 
-    /// Adds the other members to the seeds, before the log starts again. The new log may not name them,
+    /// Adds the other members to the seeds, before the log is reset. The new log may not list them,
     /// but they must be able to vouch for each other.
     pub(super) fn seed_with_members(&mut self, recovered: &Recovered) {
         let network = &mut self.network;
@@ -271,7 +273,7 @@ impl Opened {
         let id = self.config.raft.id;
         let pause = self.config.raft.election_timeout;
         let policy = self.grpc.policy;
-        let newcomer = self.grpc.newcomer.take();
+        let provisional_node = self.grpc.provisional_node.take();
         let attach = move |node: &Handle<R>| -> Boxed<'static, ()> {
             admin.on_started(node);
             let admitting = admission::serve(&transport, node.link(), policy, address);
@@ -281,10 +283,11 @@ impl Opened {
                 Addresses { id, link, transport, moved_to, has_both, servers, encryption, pause };
             let link = node.link();
             Box::pin(async move {
-                let passing =
-                    pass_on(events, &notices, |event| newcomer.as_ref()?.judge(&link, event));
+                let passing = forward_events(events, &notices, |event| {
+                    provisional_node.as_ref()?.reason_to_stop(&link, event)
+                });
                 let watching = async {
-                    let reason = newcomer.as_ref()?.watch(&link, pause).await?;
+                    let reason = provisional_node.as_ref()?.watch(&link, pause).await?;
                     notices.send(Notice::WrongDisk(reason)).await.ok()
                 };
                 tokio::join!(passing, watching, admitting, addresses.run());
@@ -294,9 +297,9 @@ impl Opened {
     }
 }
 
-/// Returns the other groups of a host. A replica whose log begins after a damaged snapshot forgets that
-/// log, and gets the state from the other members. One without the snapshot may keep its state in other
-/// files, so it forgets its log only at the request of the operator.
+/// Returns the other groups of a host. A replica whose log begins after a damaged snapshot discards
+/// that log, and gets the state from the other members. A replica whose snapshot is missing may
+/// keep its state in other files, so it discards its log only at the request of the operator.
 fn usable_groups(log: &mut Wal, files: &StateFiles) -> SavedGroups {
     let mut groups = log.saved_groups();
     for replica in &mut groups.replicas {
