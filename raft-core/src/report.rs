@@ -1,4 +1,7 @@
 //! The log summary that members exchange for rollback protection; `raft/reports.rs` has the rules.
+//!
+//! A node whose disk was restored from an older copy learns from it which terms and committed
+//! entries it has forgotten.
 
 use alloc::sync::Arc;
 use alloc::vec::Vec;

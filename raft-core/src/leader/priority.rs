@@ -1,9 +1,9 @@
 //! Leader priorities: transfers the leadership (thesis §3.10) to a voter with a higher priority.
 //!
 //! **The target must be able to win.** Otherwise each attempt would depose a working leader. So the
-//! target first checks with a [straw poll](crate::straw_poll) that it reaches a quorum, and writes
-//! continue meanwhile. A target that does not reply in time is skipped for a while, in favour of
-//! the next best voter.
+//! target first checks with a [straw poll](crate::straw_poll), a PreVote round, that it reaches a
+//! quorum, and writes continue meanwhile. A target that does not reply in time is skipped for a
+//! while, in favour of the next best voter.
 
 use super::Leader;
 use crate::node::Node;

@@ -1,4 +1,8 @@
 //! Quiescence on the leader: decides whether it may stop sending heartbeats; see `raft/sleep.rs`.
+//!
+//! It may if the whole log is committed, every peer on a live host has that log and the commit
+//! index, a quorum has replied within an election timeout, and no read, membership change or
+//! leadership transfer is pending or due.
 
 use super::Leader;
 use crate::NodeId;

@@ -1,5 +1,13 @@
 //! Protocol-aware recovery in the core: the election restriction (Raft §5.4.1) for a log that has
-//! lost acknowledged entries, and the check that another log has this node's committed entries.
+//! lost acknowledged entries, through damage or a disk that was restored from an older copy.
+//!
+//! **The node votes as if it still had the lost entries, and does not lead until it has them
+//! again.** A candidate's log must reach the latest of three positions: the end of this log, its
+//! end before the loss (the *repair target*), and the last entry that this node knows to be
+//! committed.
+//!
+//! This file also detects that another log cannot contain this node's committed entries. Terms
+//! never decrease along a log, so one position of that log can show it.
 
 use super::Node;
 use crate::{LogPosition, RepairTarget};

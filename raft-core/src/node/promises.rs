@@ -1,4 +1,7 @@
 //! Persists the node's [lease promise](crate::lease), so that it holds across a restart.
+//!
+//! The promise is to help elect no other leader for a stated time. A node states a promise only
+//! once it is durable.
 
 use super::Node;
 
