@@ -15,7 +15,7 @@
 //! ```
 //! Followers ask the leader for readings, because the last entry of an idle group is old. The
 //! groups of a host send no such RPCs, so that they can sleep: their leaders follow the clock of
-//! the root.
+//! the root, the group of all hosts.
 
 mod stamps;
 

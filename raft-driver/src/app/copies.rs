@@ -1,4 +1,5 @@
-//! Second copies of the state, for rollback and for snapshots that do not block commands.
+//! Second copies of the state, for rollback and for snapshots that do not block commands. A
+//! *capture* is a pass over the whole state, for a snapshot or a digest.
 //!
 //! | module | job |
 //! |---|---|

@@ -1,6 +1,9 @@
 //! Detects lost or rolled-back disks: schedules the RPCs in which peers exchange summaries of their
-//! logs (*reports*), and the writes of the commit index. The rules that use them are in
-//! `raft-core/src/raft/reports.rs`.
+//! logs (*reports*), and the writes of the commit index.
+//!
+//! A round of requests is retried until every peer has replied. From the reports, a node learns of
+//! committed entries that it lacks, and then neither campaigns nor votes for a candidate without
+//! them. All rules are in `raft-core/src/raft/reports.rs`.
 
 use std::collections::BTreeSet;
 use std::mem;

@@ -1,5 +1,9 @@
 //! Quiescence of idle groups (*sleep*), and the memory and log limits of their host: the driver's
 //! part.
+//!
+//! A replica may sleep, without Raft timers, only if no request, read or snapshot is pending, and
+//! the core is quiet too. On request of its host, it frees its caches, or compacts all applied
+//! entries.
 
 use kontiki_core::{Instant, NodeId, Raft};
 

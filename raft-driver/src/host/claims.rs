@@ -1,4 +1,6 @@
-//! Anti-entropy for quiesced groups: finds sleeping replicas that disagree about their leader.
+//! Anti-entropy for quiesced groups: finds sleeping replicas that disagree about their leader. A
+//! *sleeping* replica has no timers, and relies on *pulses*: the heartbeats between hosts, which
+//! serve all of their groups.
 //!
 //! A live host is not a live leader: a leader can step down, stop or restart while its host keeps
 //! sending pulses. So each host keeps two sets of (group, term) for each peer: the groups in which

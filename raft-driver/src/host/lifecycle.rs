@@ -5,9 +5,10 @@
 //! that this disk neither has nor has removed never existed on it, so it has no vote to forget.
 //!
 //! **Removal.** A replica is removed when a committed configuration says so, its own or a peer's,
-//! or when the application does. A *tombstone* in the log keeps the generation, so that a stale
-//! member cannot invite it again and form a second majority with it. A [ban](Host::ban) is the
-//! tombstone of the last generation.
+//! or when the application does. A *tombstone* in the log keeps its *generation*, the part of a
+//! member id that counts the earlier replicas of the group on this host, so that a stale member
+//! cannot invite it again and form a second majority with it. A [ban](Host::ban) is the tombstone
+//! of the last generation.
 
 use std::collections::BTreeSet;
 use std::mem;

@@ -1,5 +1,8 @@
 //! Replica moves: plans the membership changes that move a replica from one host to another. The
 //! state of a move is in the group's members, so a move can be planned again at any of its steps.
+//!
+//! A move is one set of changes: it adds a member on the target host, and removes the old one. The
+//! new member never reuses a removed id: it gets the next *generation*, a counter within the id.
 
 use kontiki_core::{Change, Member, MemberState, Membership, NewMember, NodeId};
 

@@ -1,5 +1,5 @@
 //! The placement scheduler, which repairs and rebalances groups: a pure function from a [`View`] of
-//! the cluster to the next membership changes.
+//! the cluster to the next membership changes. The *root* is the group of all hosts.
 //!
 //! The rules, by precedence:
 //!
@@ -11,9 +11,9 @@
 //! 5. A replica moves to a host with at least two fewer, unless that undoes rule 4.
 //! 6. A group prefers a leader on a host that leads at least two groups fewer.
 //!
-//! **Safety.** A voter leaves only in the change that promotes its successor. Except for repairs, a
-//! replica moves only while all others of its group work, and never to a host on which another replica
-//! is down. Rules 4 to 6 need a [calm](View::is_calm) view.
+//! **Safety.** A voter leaves only in the change that promotes the learner that replaces it. Except
+//! for repairs, a replica moves only while all others of its group work, and never to a host on
+//! which another replica is down. Rules 4 to 6 need a [calm](View::is_calm) view.
 //!
 //! **Termination.** Rules 2 to 6 each lower a number that no later rule raises: the misplaced
 //! replicas, the missing voters, the pairs in one zone, and the sums of the squared replicas and

@@ -1,8 +1,8 @@
 //! Timer slack: lets the timers of replicas fire late while their host is busy.
 //!
-//! A leader delays its commit index, so that the next append carries it. On a busy host, its callers
-//! take longer than that delay to call again, because they wait for the turns of other replicas. A
-//! message for each follower would then make the host busier still.
+//! A leader delays its commit index, so that the next append carries it. On a busy host, its
+//! callers take longer than that delay to call again, because they wait for the host to run other
+//! replicas. A message for each follower would then make the host busier still.
 
 use std::time::Duration;
 

@@ -1,5 +1,5 @@
-//! Rate-limited wake-ups, against a thundering herd: wakes the replicas that the loss or the return
-//! of a host concerns.
+//! Rate-limited wake-ups, against a thundering herd: wakes the sleeping (quiesced) replicas that
+//! the loss or the return of a host concerns.
 //!
 //! If thousands of groups began their elections at once, their messages would queue for longer than
 //! the random delays that keep candidates apart. A replica that gets a message or a caller does not

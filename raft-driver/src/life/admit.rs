@@ -1,11 +1,12 @@
 //! Admission of members: turns a node's request to join or rejoin into a membership change.
 //!
 //! Invariants:
-//! - An empty disk never gets the id of a recorded one.
+//! - An empty disk never gets the id of a disk that the membership has recorded.
 //! - Only a silent member loses its membership or its address. The leader decides that, and calls
 //!   the node back first. A node at another address may be a duplicate, so the member gets time to
 //!   return.
-//! - A voter leaves only for a successor, so no request lowers the number of voters.
+//! - A voter leaves only for a *successor*, the new member that replaces it, so no request lowers
+//!   the number of voters.
 //! - A repeated request changes nothing.
 
 use std::collections::BTreeMap;

@@ -1,10 +1,12 @@
-//! Decides the next step of a start: bootstrap a group, join one, resume, wait or fail.
+//! Decides the next step of a start: bootstrap (*found*) a group, join one, resume, wait or fail.
 //!
 //! Invariants:
 //! - An empty disk takes only an id for which the reply names no disk. The reply may be stale, so
-//!   the disk counts only once it is [recorded](kontiki_core::Raft::counting_recorded_disks).
+//!   the disk counts only once it is [recorded](kontiki_core::Raft::counting_recorded_disks) in the
+//!   membership.
 //! - A node founds a group without evidence only if no group replies to its first RPC, because one
-//!   node has to be the first. Its log is then [provisional](Provisional).
+//!   node has to be the first. Its log is then [provisional](Provisional) until a leader writes to
+//!   it.
 //! - An empty disk takes part in a first election only if its node, or the node that replies, may found a
 //!   group. Otherwise it could replace a lost disk beside a founder that no leader has reached.
 //! - Only a provisional log is deleted, and only when the node can join the group with a new log.

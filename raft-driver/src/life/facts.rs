@@ -1,5 +1,16 @@
 //! The inputs of the bootstrap decision: a node's settings, its disk, and the replies of other
 //! nodes.
+//!
+//! To *found* a group is to bootstrap it. The methods of `Intent` are the rules that match ids with
+//! the settings:
+//!
+//! - **Cluster ids.** A *successor* is a cluster that was restored or recovered from another, and
+//!   has an id derived from the old one. Settings with a cluster id accept that id and its
+//!   successors. Settings without one accept any.
+//! - **Node ids.** A member that has lost its disk returns as its next *generation*: its id plus
+//!   2^32. A node owns a log with its configured id. It also takes a later generation as its own if
+//!   it may rejoin or auto-join, never founds, or if exactly one founder is a generation of its id.
+//!   Otherwise that id may be another node's.
 
 use std::collections::{BTreeMap, BTreeSet};
 

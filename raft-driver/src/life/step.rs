@@ -1,5 +1,9 @@
 //! The outputs of the bootstrap decision: the steps of a start. A field `reply` is an index
 //! into the replies that the node has received.
+//!
+//! A *founder* is one of the members that bootstrap (*found*) a group. A log is *provisional* until
+//! a leader writes to it. A *generation* is one of the ids that a node takes in turn, a new one for
+//! each lost disk.
 
 use kontiki_core::{LogPosition, NodeId};
 

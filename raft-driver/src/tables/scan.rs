@@ -2,8 +2,8 @@
 //! stored rows.
 //!
 //! A scan takes a new view of the store from time to time. That changes no result, because a
-//! checkpoint only stores writes that the scan has in memory, or keeps the old versions for its
-//! pin.
+//! checkpoint only stores writes that the scan has in memory, or keeps the old versions of the rows
+//! for the scan's *pin* (a copy-on-write snapshot).
 
 use std::iter::{self, Peekable};
 use std::ops::{Bound, Range};

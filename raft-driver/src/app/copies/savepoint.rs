@@ -1,14 +1,17 @@
 //! Rollback by checkpoint and redo: undoes a command that has panicked. A panic may leave the state
-//! half changed, and differently on each node, so the state is rebuilt:
+//! half changed, and differently on each node, so the state is rebuilt from a *savepoint*, an
+//! earlier state, by replaying the commands since then (*steps*). The *standby*, a second copy of
+//! the state in this process, can serve as the savepoint:
 //!
 //! ```text
 //!   savepoint (the encoded state, a copy, or the standby) ──▶ steps since then ──▶ state before the panic
 //! ```
 //! Invariants:
-//! - An encoded state becomes the savepoint only after it was decoded and found equal. For a large state,
-//!   another thread does that, and the capture is mostly that of a snapshot.
+//! - An encoded state becomes the savepoint only after it was decoded and found equal. For a large
+//!   state, another thread does that, and the encoding mostly comes from a snapshot.
 //! - A rebuilt state must give the recorded response to each step, and the recorded digest at the
-//!   last check. Otherwise the replica stops, and its log keeps the acknowledged commands.
+//!   last check (a log entry at which replicas compare digests). Otherwise the replica stops, and
+//!   its log keeps the acknowledged commands.
 
 mod copy;
 

@@ -1,5 +1,7 @@
 //! Double buffering of the state: a standby copy replays the commands with a lag, and pauses for
-//! each snapshot or digest, so that the serving copy need not.
+//! each snapshot or digest, so that the serving copy need not. Both copies are in this process. A
+//! *capture* is a snapshot or a digest, and a *check* is a log entry at which every replica
+//! computes a digest.
 //!
 //! ```text
 //!   the copy that serves ──▶ batch │ digest │ batch │ snapshot │ batch ──▶ the standby

@@ -1,4 +1,4 @@
-//! An in-memory redo log: the changes of a state, which a copy of that state can replay.
+//! An in-memory redo log: the changes of a state (*steps*), which a copy of that state can replay.
 //!
 //! Serde keeps data, not behaviour: a decoded arena hands out other slots, and a skipped index is
 //! empty. So each step has the hash of its original response, and a copy that responds differently

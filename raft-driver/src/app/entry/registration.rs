@@ -1,4 +1,6 @@
-//! The control entries that change the registry of groups in the root of the hosts.
+//! The control entries that change the *registry*: the list of a multi-Raft cluster's groups, with
+//! their versions and the directives for placement. The *root*, the group of all hosts, replicates
+//! it.
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};

@@ -1,5 +1,5 @@
-//! The catalog of a multi-Raft cluster, which its root group replicates: the id of every group, the
-//! version of every kind, and the directives for placement.
+//! The catalog of a multi-Raft cluster, which its *root* group (the group of all hosts) replicates:
+//! the id of every group, the version of every kind of group, and the directives for placement.
 //!
 //! An id is registered once, before any host stores its group, so two groups never have one id.
 

@@ -5,8 +5,9 @@
 //!
 //! - A `Reject` of the command. The command is not executed, and a node that finds this entry ahead
 //!   in its log skips the command. The caller is told of the rejection only now.
-//! - A `Report` of a later check. Nodes do not report while they have an undecided panic, so the
-//!   reporter has executed the command, and may have acknowledged it.
+//! - A `Report` of a later check: a member's digest of its state at a later index. Nodes do not
+//!   report while they have an undecided panic, so the reporter has executed the command, and may
+//!   have acknowledged it.
 //!
 //! A node that did the opposite has diverged. A committed `Reject` is in the logs of a majority,
 //! which therefore skips the command in every release.

@@ -1,6 +1,8 @@
 //! Agrees by a unanimous vote to skip a poison command, at the request of an operator.
 //!
-//! A member that survives the command may have acknowledged it. So a skip decides nothing by itself:
+//! A member that survives the command may have acknowledged it. So a skip decides nothing by
+//! itself. A `Report`, a member's digest of a later state, shows that the member has executed the
+//! command:
 //!
 //! ```text
 //!   the command │ … │ vote of 1 │ vote of 2 ┬ vote of 3 │ Reject      no member has executed it

@@ -1,5 +1,5 @@
-//! Applies control entries: those that the engine proposes for bootstrap, upgrades, checks,
-//! rejections and timers.
+//! Applies control entries: those that the engine proposes for bootstrap, upgrades, digest checks,
+//! rejections of commands that panic, and timers.
 
 use kontiki_core::{Entry, Index};
 

@@ -1,5 +1,10 @@
-//! Computes the digest of the state for a consistency check, in the background if a copy of the
-//! state exists.
+//! Computes the digest of the state for a *check*, a log entry at which the replicas compare their
+//! states.
+//!
+//! The digest is computed in the background if there is a *standby* (a second copy of the state in
+//! this process) or a cheap clone. Otherwise it blocks commands. A replica skips a digest if too
+//! many are waiting. If the standby turns out to differ from the serving copy, the replica has
+//! diverged.
 
 use std::mem;
 use std::sync::Arc;

@@ -1,5 +1,8 @@
 //! Decides which control entries a node proposes: for the bootstrap, for the activation of a
 //! version, and for timers. The engine and the simulators share these rules.
+//!
+//! To *activate* a version is to allow the commands that need it. That is proposed only when every
+//! member has reported that it runs this version or a later one.
 
 use std::{io, iter};
 

@@ -2,8 +2,9 @@
 //! [skips](crate::app::group::skips) it at the request of an operator.
 //!
 //! Such a command, for example a huge allocation, runs again at each start. It follows the last
-//! check on which this node has reported, so only the replay of those commands is *watched*: the
-//! index of each is recorded before it runs, and that record survives a crash.
+//! check (an entry at which replicas compare digests) for which this node has reported its digest,
+//! so only the replay of those commands is *watched*: the index of each is recorded before it runs,
+//! and that record survives a crash.
 
 use std::ops::RangeInclusive;
 

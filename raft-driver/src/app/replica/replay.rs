@@ -1,5 +1,6 @@
 //! Verifies the log replay after a restart: it must reproduce the digests that the reports in the
-//! log contain.
+//! log contain. A *check* is an entry at which every replica computes a digest, and a *report* is a
+//! later entry with one member's digest.
 //!
 //! The check of a report is committed, but the report itself need not be. Its commit may wait for a peer
 //! that needs a snapshot of this replica, so the reports count before they are applied.

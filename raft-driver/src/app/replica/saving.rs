@@ -1,8 +1,8 @@
 //! Checkpoints a replica with tables into the [`Database`] of its process.
 //!
-//! A replica takes snapshots like any other until it has its first row. So a release that only
-//! declares tables can still be rolled back. From then on, checkpoints replace snapshots. The
-//! *weight* of a write is its size plus a fixed overhead.
+//! A replica takes snapshots like any other until it has its first row (a key-value pair in a
+//! table). So a release that only declares tables can still be rolled back. From then on,
+//! checkpoints replace snapshots. The *weight* of a write is its size plus a fixed overhead.
 //!
 //! One transaction saves all replicas, so it must not wait for the long read of one.
 

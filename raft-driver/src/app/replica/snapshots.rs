@@ -1,4 +1,9 @@
 //! Takes and restores the snapshots of a replica.
+//!
+//! **A replica takes no snapshot unless its state is known to be the group's**, because the
+//! snapshot replaces the log. So it refuses while its digest is disputed or has diverged, while its
+//! state is incomplete, and until its replay after a restart is verified. An *image* is a snapshot
+//! without the rows of the tables.
 
 use std::io::Read;
 use std::sync::Arc;

@@ -1,5 +1,9 @@
 //! Rebalancing: spreads replicas over the zones, and evens out the numbers of replicas and leaders
 //! per host.
+//!
+//! A replica or a leadership goes only to a host that has at least two fewer, unless a replica
+//! moves to reach a zone with fewer of its group. Groups with a failing replica stay, and so does a
+//! voter that the application has chosen to lead.
 
 use std::collections::BTreeMap;
 

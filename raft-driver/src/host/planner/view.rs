@@ -1,5 +1,5 @@
-//! The cluster topology for placement: the hosts and the groups, as the leader of the root sees
-//! them.
+//! The cluster topology for placement: the hosts and the groups, as the leader of the root (the
+//! group of all hosts) sees them.
 
 use std::collections::BTreeSet;
 use std::fmt;

@@ -1,4 +1,9 @@
 //! Migrates the checkpoint of a replica from an earlier store of the same process.
+//!
+//! The copy takes the received snapshot that the replica's log names, or else the replica's own
+//! checkpoint, and only if the log continues from it. All rows are read once before any is written.
+//! They go into a new *space* (a numbered key range), which counts only once the *head*, the record
+//! that points to it, is written.
 
 use kontiki_core::{Index, ReplicaId};
 

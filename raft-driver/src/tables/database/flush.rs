@@ -1,5 +1,6 @@
 //! The state machine of one checkpoint (flush). Commands and reads continue during all of its
-//! steps.
+//! steps. A checkpoint saves the unsaved writes of the process's replicas in one transaction. It
+//! first *freezes* them: sets them apart from later writes.
 //!
 //! ```text
 //!   Idle ──freeze the writes──▶ Frozen ──write to the store──▶ Written ──tell the replicas──▶ Idle

@@ -1,5 +1,6 @@
-//! The checkpoint record (*head*) of a replica, which points to its saved state. All numbers are
-//! u64 and big-endian.
+//! The checkpoint record (*head*) of a replica, which points to its saved state. The *space* is the
+//! numbered key range with the rows of that state. A *received* state is a snapshot from a peer.
+//! All numbers are u64 and big-endian.
 //!
 //! ```text
 //!   key:   00 │ group │ member                       or, for a received state:   01 │ group │ member │ index

@@ -1,5 +1,6 @@
 //! Snapshot isolation by copy-on-write: keeps the rows of a space at one moment readable during a
-//! long transfer, repair or backup.
+//! long transfer, repair or backup. A *space* is the numbered key range of one replica's state in
+//! the store.
 //!
 //! A view of the store would do that, but the store reuses no page while an older view exists, so
 //! its file would grow with every write. A *pin* holds no view. Instead, a checkpoint copies the
@@ -9,7 +10,8 @@
 //! ```text
 //!   old version:   1 │ row       or 0, for a row that did not exist
 //! ```
-//! No head names the second space, so it is deleted after the pin is dropped, or after a crash.
+//! No checkpoint record (*head*) names the second space, so it is deleted after the pin is dropped,
+//! or after a crash.
 //!
 //! Checkpoints have priority over pins. So a pin is *abandoned* when the disk is about to be full:
 //! it drops its old versions, and its reader gets an error.

@@ -1,12 +1,17 @@
 //! Staging for InstallSnapshot: keeps the states that peers have sent into the store, until a
 //! checkpoint replaces them.
 //!
+//! The rows (key-value pairs) of a received state go into a new *space*, a numbered key range of
+//! the store. A *record* that points to the space then makes the state durable. A *head* is the
+//! same kind of pointer for the replica's own checkpoint. The Raft log *marks* a snapshot by
+//! storing its position.
+//!
 //! ```text
 //!   rows into a new space ──▶ its record ──▶ the log marks the snapshot ──▶ the replica installs it
 //!                             acknowledged                                  its next head replaces the record
 //! ```
-//! The log begins after the marked snapshot. So a start continues from the record that the log has
-//! marked, and deletes all others.
+//! The log begins after the marked snapshot. So a start makes the marked record the replica's head,
+//! if the replica's own checkpoint is older, and deletes all other records.
 
 use std::collections::BTreeMap;
 use std::iter;

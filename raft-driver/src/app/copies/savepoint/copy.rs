@@ -1,4 +1,5 @@
-//! A copy-on-write clone as the savepoint.
+//! A copy-on-write clone as the *savepoint*: the earlier state from which the state is rebuilt
+//! after a command has panicked.
 //!
 //! The clone is useless if it shares mutable data with the state, as the clone of an
 //! `Arc<Mutex<_>>` does. So its hash must stay the same.

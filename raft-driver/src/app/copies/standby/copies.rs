@@ -1,5 +1,14 @@
-//! Runs the jobs of a standby on its copy of the state, and compares that copy with the serving
-//! one.
+//! Runs the jobs of a *standby*: a second copy of the state in this process, which replays the
+//! commands and takes the snapshots and digests (*captures*), so that the serving copy need not
+//! pause.
+//!
+//! After a capture, the two copies exchange their roles, and the copy that has served is compared
+//! with the capture. **A snapshot is withheld until that comparison.** Meanwhile, the state decoded
+//! from it replays the later commands too. The bytes are released only if that state equals the
+//! copy that has served.
+//!
+//! A snapshot that differs is only refused. If the standby itself panics in a job, or responds
+//! differently to a command, the copies count as different permanently.
 
 use std::panic::{self, AssertUnwindSafe};
 

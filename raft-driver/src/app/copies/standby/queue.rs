@@ -1,8 +1,9 @@
-//! The job queue of a standby, and the backpressure that bounds its lag.
+//! The job queue of a standby, and the backpressure that bounds its lag. A *standby* is a second
+//! copy of the state in this process, which replays the commands.
 //!
-//! During a capture, the standby may lag by commands of the state's own size. Afterwards it must
-//! catch up, even with an `apply` that is never idle. So while it lags, each batch waits until the
-//! standby has replayed two.
+//! During a *capture* (a snapshot or a digest), the standby may lag by commands of the state's own
+//! size. Afterwards it must catch up, even with an `apply` that is never idle. So while it lags,
+//! each batch waits until the standby has replayed two.
 
 use std::collections::VecDeque;
 use std::time::Duration;
