@@ -1,11 +1,16 @@
-//! The snapshot store (Raft §7): checksummed snapshot files in the directory of the log. The newest
-//! snapshot mark in the log names the current one.
+//! The snapshot store (Raft §7): checksummed snapshot files in the directory of the log.
+//!
+//! A *snapshot mark* is a record in the log with the position of a snapshot, and the newest mark
+//! names the current snapshot. A snapshot that is damaged or belongs to another cluster is
+//! *quarantined*: renamed, so that it is no longer used. So is a snapshot that a log under repair
+//! may need again.
 //!
 //! ```text
-//!   00000000000003e8-0000000000000002.snap        up to index 1000, term 2 (hexadecimal)
-//!   0000000000000064-0000000000000001.past        replaced, and kept for a replay
-//!   00000000000007d0-0000000000000002.snap.tmp    being built
-//!   00000000000007d0-0000000000000002-5eed.part   being received in transfer 0x5eed
+//!   00000000000003e8-0000000000000002.snap           up to index 1000, term 2 (hexadecimal)
+//!   0000000000000064-0000000000000001.past           replaced, and kept for a replay
+//!   0000000000000064-0000000000000001.snap.damaged   quarantined
+//!   00000000000007d0-0000000000000002.snap.tmp       being built
+//!   00000000000007d0-0000000000000002-5eed.part      being received in transfer 0x5eed
 //!
 //!   0              header.length                              file.length - 24
 //!   +--------------+---------+---------+- -+------------------+---------+

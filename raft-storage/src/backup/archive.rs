@@ -1,7 +1,8 @@
 //! Multi-Raft backups: an *archive* holds the states of the root group and of all other groups of
 //! the hosts, in format 1.
 //!
-//! An archive is a backup file with the snapshot metadata of the root. Its data has this layout:
+//! An archive is a backup file with the snapshot metadata of the root, the group of all hosts. A
+//! *founding* is a group's bootstrap arguments. Its data has this layout:
 //!
 //! ```text
 //!   MAGIC │ format u32 │ the states, the root's first │ cluster id u64 │ a record for each state │

@@ -1,5 +1,8 @@
 //! Fencing after disaster recovery: the cluster id and the first term of a *successor*, a group
 //! that is restored or recovered from a lost one.
+//!
+//! Terms are fencing tokens, so the first term jumps far beyond the last known one, and further the
+//! later the restore happens.
 
 use std::time::Duration;
 

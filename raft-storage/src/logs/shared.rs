@@ -1,9 +1,11 @@
-//! The multi-Raft write-ahead log: all groups of a host share one sequence of segments, and
-//! one sync for each batch. A directory has this format once it has other groups than the root.
+//! The multi-Raft write-ahead log: all groups of a host share one sequence of segments, and one
+//! sync for each batch. A directory has this format once it has other groups than the *root*, the
+//! group of all hosts.
 //!
-//! State and entries are separate. The *state* of a group is small: its vote, the range and the terms of
-//! its log, its memberships and its tombstone. The state is always stored at least twice. *Entries*
-//! are stored once, because other members have them too.
+//! State and entries are separate. The *state* of a group is small: its vote, the range and the
+//! terms of its log, its memberships and its *tombstone* (the id of its last removed replica on
+//! this host). The state is always stored at least twice. *Entries* are stored once, because other
+//! members have them too.
 //!
 //! ```text
 //!   catalog.0  catalog.1      the state of every group at one position in the newest segment

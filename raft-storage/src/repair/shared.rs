@@ -1,11 +1,14 @@
-//! Crash recovery of a shared log: opens it, and repairs it if necessary.
+//! Crash recovery of a shared log, which holds all groups of a host: opens it, and repairs it if
+//! necessary.
 //!
 //! Opening verifies the whole log before it changes anything. It then proceeds in this order:
 //! 1. The last batch is rewritten, a torn tail is zeroed, and both are synced (see `tail.rs`).
 //! 2. If the newest segment is damaged, a new one is added.
-//! 3. The catalog is written, with the state of the repaired replicas. An undo file has their former state.
-//! 4. The live entries of damaged segments are copied, and these segments are quarantined.
-//! 5. Snapshots that no replica has marked are removed.
+//! 3. The catalog (the file with the state of every group) is written, with the state of the
+//!    repaired replicas. An undo file has their former state.
+//! 4. The entries of damaged segments that are still in a log are copied, and these segments are
+//!    quarantined.
+//! 5. Snapshots that no replica names as its current one are removed.
 //!
 //! After an interruption, the next open finds the same damage and continues.
 

@@ -1,10 +1,10 @@
-//! Crash recovery of a single log: verifies it, repairs it if necessary, and prepares it for
-//! writing.
+//! Crash recovery of a single log (the log of one group): verifies it, repairs it if necessary, and
+//! prepares it for writing.
 //!
 //! Opening verifies the whole log before it changes anything. It then proceeds in this order:
 //! 1. The last batch is rewritten, a torn tail is zeroed, and both are synced (see `tail.rs`).
-//! 2. The meta file records that the log is synced. Segments before the base and snapshots that no
-//!    mark names are removed.
+//! 2. The meta file records that the log is synced. Fully compacted segments, and snapshots that
+//!    the log does not name, are removed.
 //!
 //! If the log is damaged, a repair is planned, recorded in the meta file and executed (see
 //! `single/repair.rs`). Afterwards everything is verified again.

@@ -2,8 +2,8 @@
 //!
 //! A repair cannot know whether a read error is permanent. So it overwrites and deletes nothing
 //! that the former log needs, and first writes an undo file. Each later start tries to read the
-//! former log again (`wal/take_back.rs`). The files are deleted once no replica has a repair
-//! target.
+//! former log again (`wal/take_back.rs`). The files are deleted once no replica has a *repair
+//! target*: a former end of its log that it has yet to reach again.
 //!
 //! ```text
 //!   {sequence:016x}-{segment:016x}.undo      a shared log keeps its segments up to that one

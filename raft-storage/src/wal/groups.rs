@@ -1,5 +1,5 @@
-//! The recovered state of the groups of a shared log, besides the root, and the repair of their
-//! snapshots.
+//! The recovered state of the groups of a shared log, besides the root (the group of all hosts),
+//! and the repair of their snapshots.
 
 use kontiki_core::{GroupId, ReplicaId, SavedReplica};
 

@@ -1,4 +1,5 @@
-//! Reads the entries of the root, in whichever format the log has.
+//! Reads the entries of the *root*, in whichever format the log has. The root is a node's only
+//! group, or on a host the group of all hosts.
 
 use std::sync::{Arc, Mutex};
 

@@ -6,7 +6,8 @@
 //! conditions:
 //! - The present log is a prefix of the former one, or ends before its snapshot. So the replica keeps every
 //!   entry that it has acknowledged since the repair, or a committed state that replaces it.
-//! - The former log does not end after the repair target, which the replica claims in elections anyway.
+//! - The former log does not end after the repair target (the end of the log before the damage),
+//!   which the replica claims in elections anyway.
 //! - No leader has overwritten the former log, as after an earlier repair: it is committed, or it ends in the
 //!   term of the target (Raft §5.3, Log Matching).
 

@@ -1,6 +1,6 @@
 //! Garbage collection of a shared log, as in a log-structured file system: copies the live entries
-//! of the emptiest segments to the end of the log, and removes segments that have none. An idle or
-//! stopped group therefore pins no segment.
+//! of the emptiest segments to the end of the log, and removes segments that have none. An entry is
+//! *live* while it is in its replica's log. An idle or stopped group therefore pins no segment.
 //!
 //! The full segments are limited to twice the live bytes plus one segment. Copying starts well
 //! before that, inside batches that are written anyway. Only if a batch leaves the log above the

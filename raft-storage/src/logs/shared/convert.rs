@@ -1,8 +1,9 @@
-//! Converts the log of one group to a shared log, when its first group is written.
+//! Converts the log of one group (the *root*) to a shared log, which holds all groups of a host,
+//! when another group is first written.
 //!
-//! The entries of the root are copied to new segments, and the catalog is written. Format 1 ignores
-//! these files. Then the meta files get the new format, which completes the conversion, and the old
-//! segments are removed.
+//! The entries of the root are copied to new segments, and the catalog (the file with the state of
+//! every group) is written. Format 1, that of a single log, ignores these files. Then the meta
+//! files get the new format, which completes the conversion, and the old segments are removed.
 
 use std::path::Path;
 

@@ -1,5 +1,6 @@
 //! The in-memory index of a shared log: the location of every live entry, in 12 bytes each, and the
-//! live bytes of every segment, for garbage collection.
+//! live bytes of every segment, for garbage collection. An entry is *live* while it is in its
+//! replica's log: not compacted, truncated or removed with the replica.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::RangeInclusive;

@@ -1,4 +1,6 @@
-//! The records in a segment of a shared log.
+//! The records in a segment of a shared log, which holds all groups of a host. A batch is a
+//! sequence of entries, and then one record with *rows*, each of which replaces the state of one
+//! group.
 //!
 //! ```text
 //!   0        4         8         12     16      24       32      40      48

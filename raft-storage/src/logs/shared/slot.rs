@@ -1,4 +1,7 @@
-//! The state of one group in the catalog (its *slot*), and the encoding of that state.
+//! The state of one group in the catalog (its *slot*), and the encoding of that state. The
+//! *catalog* has the state of every group of a shared log, without the entries. A *generation*
+//! counts a group's replicas on this host, the *founding* is the group's bootstrap arguments, and
+//! the *root* is the group of all hosts.
 //!
 //! ```text
 //!    0  tombstone   u64: the removed member of the highest generation, or 0

@@ -1,5 +1,14 @@
-//! Group commit across Raft groups: collects the writes of all replicas in one batch, syncs it, and
-//! then updates the catalog and the index.
+//! Group commit across Raft groups: collects the writes of all replicas of a host in one batch,
+//! with one sync.
+//!
+//! A batch has the new entries, and ends with *rows*: the new state (vote, log range, memberships)
+//! of each group that has changed. **A batch takes effect only once it is durable.** Only then does
+//! the writer update the *catalog*, which has the state of every group, and the *index*, which has
+//! the location of every entry.
+//!
+//! The catalog is written to its files before the first batch of each new segment, so older
+//! segments are needed only for their entries. A removed replica leaves a *tombstone*, and its late
+//! writes are ignored. The *root* is the group of all hosts.
 
 use std::sync::Arc;
 

@@ -1,5 +1,9 @@
 //! Undo support for a shared log: keeps the segments with entries that a repair has removed from a
-//! replica's log, and finds those entries again. `repair/undo.rs` has the design.
+//! replica's log, and finds those entries again.
+//!
+//! A read error may be transient, so a later start may be able to read the *former* log, the log
+//! before the repair. Its segments stay until each repaired replica has reached its *repair
+//! target*, the former end of its log. `repair/undo.rs` has the design.
 
 use std::sync::Arc;
 

@@ -1,9 +1,19 @@
-//! Replays a whole shared log without changing it: first the state of the groups, then their
-//! entries.
+//! Replays a whole *shared log*, which holds all groups of a host, without changing it: first the
+//! state of the groups (votes, log ranges and terms), then their entries.
 //!
-//! The state is the catalog, plus the rows of the later batches. The last batch is *torn* under the
-//! conditions of `single/replay.rs`. Any other incomplete batch is damaged, and needs later rows that
-//! cover it. Without them the newest votes are unknown.
+//! The *catalog* file has the state of every group at one position in the log. Each later batch
+//! ends with *rows*, each of which replaces the state of one group. Rows also repeat (*cover*) the
+//! changes of some earlier batches. An entry counts only if the resulting state has its term at its
+//! index.
+//!
+//! An incomplete batch is one of two things:
+//! - *Torn*, if a sector that it needs is all zeros, and each sector up to the end of the segment
+//!   is zeros or belongs to this batch. It was never acknowledged, and is dropped.
+//!   `single/replay.rs` explains why.
+//! - *Damaged* otherwise. Later rows must cover it, unless the damaged sectors were never used.
+//!   Without such rows the newest votes are unknown, and the replay fails.
+//!
+//! The replay also fails if the log ends before the batch that the meta file records as synced.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};

@@ -2,8 +2,9 @@
 //!
 //! The state of every replica is known, with its newest vote and the end of its log. The replica
 //! keeps its vote and its entries before the first lost one, and the former end becomes its repair
-//! target. The module comment of [`crate::repair`] explains why that is safe. Lost entries that the
-//! snapshot includes are only compacted.
+//! target. Until its log reaches that target again, the replica does not campaign, and votes only
+//! for candidates whose log reaches it. The module comment of [`crate::repair`] explains why that
+//! is safe. Lost entries that the snapshot includes are only compacted.
 
 use std::sync::Arc;
 

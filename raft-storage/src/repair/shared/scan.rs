@@ -1,7 +1,7 @@
 //! Reads all intact records of a segment, also those after damage.
 //!
-//! A payload may look like a record. After damage, the scan therefore resumes only where the tag
-//! of a sector says that a record begins (`sector.rs`).
+//! A payload may look like a record. After damage, the scan therefore resumes only where the *tag*,
+//! a field in the header of each sector, says that a record begins (`sector.rs`).
 
 use crate::disk::DiskError;
 use crate::files::segment::Segment;

@@ -1,5 +1,6 @@
 //! Undo support for a single log: reads the log as it was before a repair, from its quarantined
-//! segments. `repair/undo.rs` has the design.
+//! segments. A read error may be transient, so a later start may find the lost entries there.
+//! `repair/undo.rs` has the design.
 
 use std::collections::BTreeMap;
 

@@ -1,5 +1,9 @@
 //! Finds the end of a damaged log, by reading what follows the damage. A repair needs the newest
 //! term, vote and entry from there; see [`crate::repair`].
+//!
+//! The end comes from the later segments if they are intact, or else from the last complete batch
+//! after the damage in the newest segment. If the end itself is damaged, the newest vote is
+//! unknown, and no end is returned.
 
 use std::path::Path;
 use std::sync::Arc;

@@ -1,5 +1,9 @@
-//! Protocol-aware recovery for a single log that is damaged or whose snapshot is damaged. The
-//! module comment of [`crate::repair`] explains why that is safe.
+//! Protocol-aware recovery for a single log that is damaged or whose snapshot is damaged.
+//!
+//! The node keeps its term and vote, and drops the entries that it cannot trust. The former end of
+//! the log becomes its *repair target*: until the log reaches it again, the node does not campaign,
+//! and votes only for candidates whose log reaches it. The module comment of [`crate::repair`]
+//! explains why that is safe. A *snapshot mark* is the record that names the current snapshot.
 //!
 //! ```text
 //!   plan      Write the repair target and the repair to the meta file.

@@ -12,7 +12,8 @@
 //! 2. From there to the end of the file, each sector is either all zeros, or valid and stamped with
 //!    the number of the next batch.
 //! 3. A sector that the batch needs is all zeros.
-//! 4. The sync mark in the meta file does not cover the batch.
+//! 4. The *sync mark*, the last batch that the meta file records as durable, does not cover the
+//!    batch.
 //!
 //! Everything else is *corruption*:
 //! - a sector that is neither all zeros nor valid;
