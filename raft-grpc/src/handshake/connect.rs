@@ -11,9 +11,10 @@
 //! a new address. The handshake there waits until the peer has read the old stream to its end, because the
 //! peer discards the rest of a stream that is replaced.
 //!
-//! Each lane has its own connection. On a shared connection, a heartbeat could wait behind
-//! megabytes of entries in HTTP/2's flow-control window, in the socket's send buffer, or after a
-//! lost TCP segment. Stream priorities do not help once the bytes are in the kernel.
+//! Each *lane* (control for urgent messages, bulk for entries) has its own connection. On a shared
+//! connection, a heartbeat could wait behind megabytes of entries in HTTP/2's flow-control window,
+//! in the socket's send buffer, or after a lost TCP segment. Stream priorities do not help once the
+//! bytes are in the kernel.
 
 use std::error::Error;
 use std::pin::pin;

@@ -5,8 +5,9 @@
 //! or ticks, whatever the queues and the round trip are. Pings only provoke bytes from a program that
 //! sends no ticks.
 //!
-//! The control lane decides whether a peer lives. While it stays open, the other connections to the
-//! peer may be silent for longer: lost packets stall them, and closing one loses its data in flight.
+//! The control lane, the connection for heartbeats and votes, decides whether a peer lives. While
+//! it stays open, the other connections to the peer may be silent for longer: lost packets stall
+//! them, and closing one loses its data in flight.
 //!
 //! HTTP/2 stops reading while it cannot write. So a write that waits reads ahead, and runs the watchdog.
 

@@ -1,4 +1,5 @@
-//! A pair of values, one for each lane.
+//! A pair of values, one for each *lane*. A peer has two, each with its own connection: *control*
+//! for elections, heartbeats and read rounds, and *bulk* for entries.
 
 use kontiki_core::Lane;
 

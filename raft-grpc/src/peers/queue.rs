@@ -1,6 +1,6 @@
-//! The bounded send queue for one peer and one lane, which batches messages and drops them when it
-//! is full. The queue lives as long as the peer; each connection takes messages from it through its
-//! own [`Outgoing`] stream.
+//! The bounded send queue for one peer and one *lane* (the connection for urgent messages, or the
+//! one for entries), which batches messages and drops them when it is full. The queue lives as long
+//! as the peer; each connection takes messages from it through its own [`Outgoing`] stream.
 //!
 //! ```text
 //!            begin            open              close
@@ -12,8 +12,8 @@
 //! then reject them. A [handover](Queue::hand_over) leads from Open to Opening, and keeps all
 //! messages.
 //!
-//! The messages of a host wait [apart](groups) from the root group's, and are sent when the root group has
-//! none.
+//! The messages of a host wait [apart](groups) from those of the *root* group, whose members are
+//! the hosts, and are sent when the root group has none.
 
 mod groups;
 mod limits;

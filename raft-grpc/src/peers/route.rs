@@ -1,5 +1,6 @@
 //! Chooses the lane on which a message travels, and avoids head-of-line blocking of
-//! acknowledgements.
+//! acknowledgements. A *lane* is one of the two connections to a peer: *control* for elections,
+//! heartbeats and read rounds, and *bulk* for entries.
 //!
 //! **A follower's forwarded writes must not stop the leader's commits.** Its acknowledgements share the bulk
 //! lane with those writes. A link with a wrong MTU blocks that lane at each large write, and lets a few

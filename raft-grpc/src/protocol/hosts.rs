@@ -1,7 +1,7 @@
 //! Encodes and decodes the messages of hosts, and computes their size.
 //!
-//! The hosts are properties of the stream. A message carries only the generations of its members,
-//! so it cannot claim another sender or receiver.
+//! The hosts are properties of the stream. A message carries only the *generations* of its members
+//! (the part of a member id besides its host), so it cannot claim another sender or receiver.
 
 use bytes::Bytes;
 use kontiki_core::{GroupId, HostMessage, NodeId};

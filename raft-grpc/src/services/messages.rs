@@ -3,8 +3,9 @@
 //!
 //! The response stream reads the request stream, so a stream of messages needs no task of its own
 //! and ends with its connection. When an inbound channel is full, reading stops and HTTP/2 flow
-//! control stops the sender. This affects one lane only, because each has its own channel and
-//! connection. A full channel for the other groups of a host never stops reading; see [`Backlog`].
+//! control stops the sender. This affects one *lane* only (urgent messages, or entries), because
+//! each has its own channel and connection. A full channel for the other groups of a host never
+//! stops reading; see [`Backlog`].
 
 mod backlog;
 

@@ -1,5 +1,6 @@
 //! Multi-Raft multiplexing: carries the messages of a *host*, which runs many groups, on the two
-//! lanes of each peer.
+//! *lanes* of each peer: the connections for urgent messages and for entries. The *root* is the
+//! group of all hosts, and *notes* are the messages of the hosts themselves.
 //!
 //! ```text
 //!  send ──────────► root ───┐                      ┌──────────────► Inbound

@@ -1,5 +1,11 @@
-//! Fair queuing for multi-Raft: the waiting messages between two hosts on one lane. *Notes*, the
-//! messages of the hosts themselves, go first. The groups follow in round-robin order.
+//! Fair queuing for multi-Raft: the waiting messages between two hosts on one *lane* (the
+//! connection for urgent messages, or the one for entries). *Notes*, the messages of the hosts
+//! themselves, go first. The groups follow in round-robin order.
+//!
+//! **A new message is dropped unless it leaves as many bytes free as its group has queued
+//! already.** One busy group thus fills only about half of the queue, and Raft tolerates the loss.
+//! An empty queue accepts a message of any size. Notes have a separate queue under the same rule,
+//! and an oversized note is always dropped.
 
 use std::collections::hash_map::Entry;
 use std::collections::{HashMap, VecDeque};

@@ -1,6 +1,6 @@
 //! Avoids head-of-line blocking on a host: buffers the messages of hosted groups while their
-//! channel is full, so that the stream is still read for the root group. The messages are lost with
-//! their stream.
+//! channel is full, so that the stream is still read for the root group (the group of all hosts).
+//! The messages are lost with their stream.
 
 use std::convert::Infallible;
 use std::sync::{Mutex, MutexGuard, PoisonError};
