@@ -1,4 +1,9 @@
 //! The client side of the join RPC: asks the group to add this node, or to keep it.
+//!
+//! A group replaces a member whose disk seems lost by a *successor*: a new member with the next id
+//! of the same node. If the old member runs with its disk after all, it would wait forever to be
+//! replaced. So it asks the leader to cancel the replacement, once per election timeout, until it
+//! has no successor. It does so after its start, and again whenever a successor has joined.
 
 use std::sync::Weak;
 

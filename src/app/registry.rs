@@ -1,5 +1,5 @@
 //! Access to the catalog of a multi-Raft cluster: the *registry* of groups and their versions,
-//! which the root group replicates.
+//! which the root group (the group of all hosts) replicates.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,5 +1,5 @@
 //! A B-tree (redb) with an LSM-style write buffer in front of it. It holds the rows of all key
-//! spaces; a key begins with its space, as a big-endian u64.
+//! spaces; a key begins with its *space*, the number of one replica's state, as a big-endian u64.
 //!
 //! A write to a B-tree rewrites a whole page. Scattered writes are therefore buffered in *sorted
 //! runs*, and reach the main table, the *base*, once they are dense enough to share its pages. In

@@ -1,5 +1,8 @@
 //! Recovery from a lost state: starts a replica of an `App` whose log is compacted, and whose
 //! snapshot or checkpoint is missing.
+//!
+//! The replica refuses calls until it has fetched the state from a peer. If it is the only member,
+//! the start fails.
 
 use std::path::Path;
 

@@ -2,8 +2,9 @@
 //! are the database of the tables, and a directory `machines/{group}-{member}` for each state
 //! machine of the application.
 //!
-//! The files are deleted only after the tombstone of their replica is durable. The directory is
-//! deleted last, so that a start finds every deletion that was interrupted.
+//! The files are deleted only after the *tombstone* of their replica, the record of its removal in
+//! the log, is durable. The directory is deleted last, so that a start finds every deletion that
+//! was interrupted.
 
 mod earlier_groups;
 

@@ -1,5 +1,5 @@
 //! The RPCs between hosts, and the requests of callers. Hosts send them through the transport of
-//! the root group.
+//! the root group, whose members are the hosts.
 //!
 //! They are part of the peer protocol, in bincode. Append variants, and never change one: a host
 //! that cannot decode an RPC replies [`Reply::Refused`], and so, in effect, does a node that is not

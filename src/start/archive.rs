@@ -1,8 +1,8 @@
 //! Disaster recovery: bootstraps a host from a backup of all groups, in a crash-safe way.
 //!
-//! The root's log is created first, and the replicas are added in a second write. Meanwhile a
-//! marker file names the backup, so that an interrupted start is either finished with the same
-//! backup, or refused.
+//! The log of the root (the group of all hosts) is created first, and the replicas are added in a
+//! second write. Meanwhile a marker file names the backup, so that an interrupted start is either
+//! finished with the same backup, or refused.
 
 use std::io;
 use std::path::{Path, PathBuf};

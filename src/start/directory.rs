@@ -1,7 +1,8 @@
 //! The storage side of bootstrap: opens, creates or replaces the log in the data directory.
 //!
-//! With a user's log, the snapshots and tables are in a folder that is named after the incarnation
-//! of that log. No other log uses that name, and the folder shows that the node has had a log.
+//! With a user's log, the snapshots and tables are in a folder that is named after the
+//! *incarnation* (the random disk id) of that log. No other log uses that name, and the folder
+//! shows that the node has had a log.
 
 use std::path::PathBuf;
 

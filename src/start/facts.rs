@@ -1,5 +1,8 @@
 //! Gathers the inputs of the bootstrap decision: facts from the log, and the replies to a discovery
 //! RPC to the other nodes.
+//!
+//! A log is *provisional* if no leader has written to it: it is empty or has only a restored
+//! backup, and has lost no entries. A *mark* is the part of a disk id that discovery replies show.
 
 use kontiki_core::handshake::mark;
 use kontiki_core::{Incarnation, Index};

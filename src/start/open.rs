@@ -2,8 +2,8 @@
 //! its listeners.
 //!
 //! Each step binds the known addresses first, so that a failure leaves the disk unchanged. The node
-//! does not listen during discovery, so that founders which start together do not wait for each
-//! other's replies.
+//! does not listen during discovery, so that *founders* (the first members of a new group) which
+//! start together do not wait for each other's replies.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -1,5 +1,6 @@
 //! The write path of a checkpoint: decides which rows go directly to the base, and which are
-//! buffered in a new sorted run.
+//! buffered in a new sorted run. The *base* is the main B-tree. A *sorted run* is a small table in
+//! front of it, which the *sweep* later merges into the base in key order.
 //!
 //! Buffering helps only for rows that would each rewrite a page of their own. These rows go
 //! directly to the base:

@@ -1,5 +1,9 @@
 //! A write transaction on the base and the sorted runs. It keeps the pieces of each run, and thus
 //! its Bloom filters, consistent with its rows.
+//!
+//! The *base* is the main B-tree, and a *sorted run* is a small table that buffers writes in front
+//! of it. A *piece* is a key range of a run with its own filter. A read prefers the runs, so a key
+//! that is written to the base must be removed from all runs.
 
 use std::ops::{Bound, Range};
 use std::sync::Arc;

@@ -1,5 +1,6 @@
 //! Incremental compaction: chooses the next *slice* to merge. A slice moves the rows in a key range
-//! out of some sorted runs, either into their parent run or into the base.
+//! out of some sorted runs, either into their parent run or into the base. The *base* is the main
+//! B-tree, and a *sorted run* is a small table that buffers writes in front of it.
 //!
 //! The merge into the base, the *sweep*, cycles through the key space. It advances while the runs
 //! are large, so the keys just ahead of it have accumulated twice the average number of rows.

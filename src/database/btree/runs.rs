@@ -1,5 +1,5 @@
 //! The metadata of the sorted runs: their names, which define the tiers of compaction, and their
-//! Bloom filters.
+//! Bloom filters. A *sorted run* is a small table that buffers writes in front of the main B-tree.
 //!
 //! The checkpoints that write a run are numbered. A run covers 1, 6, 36 or 216 consecutive
 //! checkpoints, and begins at a multiple of that number. Its name therefore gives its age, and the

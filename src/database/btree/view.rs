@@ -1,5 +1,8 @@
 //! The read path: a snapshot of the sorted runs and the base, read as one table through a k-way
 //! merge.
+//!
+//! The *base* is the main B-tree, and a *sorted run* is a small table that buffers writes in front
+//! of it. A key has the row of the newest run that contains it, and otherwise that of the base.
 
 use std::cmp::Ordering;
 use std::collections::BinaryHeap;

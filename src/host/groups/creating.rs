@@ -3,8 +3,8 @@
 //!
 //! 1. The founders report whether they have capacity, so that a refused call does not use up the
 //!    id.
-//! 2. The root registers the id. Of several calls with different arguments, only the first
-//!    succeeds.
+//! 2. The root (the group of all hosts) registers the id. Of several calls with different
+//!    arguments, only the first succeeds.
 //! 3. The founders store the group.
 
 use std::collections::BTreeSet;

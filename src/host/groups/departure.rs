@@ -1,5 +1,5 @@
-//! Safe decommissioning: refuses to remove a host from the root while it has replicas, because a
-//! removed host stops permanently.
+//! Safe decommissioning: refuses to remove a host from the root (the group of all hosts) while it
+//! has replicas, because a removed host stops permanently.
 //!
 //! 1. Before a removal, every host asks the leaving host for its replicas. If it has any, the
 //!    removal is refused. If it has none, it promises to accept none while the removal may be in

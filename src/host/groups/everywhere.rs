@@ -1,5 +1,5 @@
 //! A reconciliation loop for groups with a replica on every host: it keeps this host's replica in
-//! the role that the host has in the root.
+//! the role that the host has in the *root*, the group of all hosts.
 //!
 //! The list of these groups is not stored. Every host names them at each start, and then asks their
 //! leaders for the changes that concern it. The host that leads also removes the members on hosts

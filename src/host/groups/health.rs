@@ -1,5 +1,14 @@
 //! A health check for an existing group, so that a repeated creation does not succeed while the
 //! group is down.
+//!
+//! The check asks the reachable hosts in turn: this host, the *founders* (the hosts on which the
+//! group was bootstrapped), then the others. **It passes at the first healthy (*sound*) replica,
+//! and fails only if a replica is down and none is healthy.** A host of an earlier release cannot
+//! tell, and counts as healthy.
+//!
+//! Without a healthy replica, the check repeats while the result is open: a host has not replied, a
+//! replica is *in doubt* (it waits for a repair or the like, and has no leader), or no replica was
+//! found and some host is unreachable.
 
 use kontiki_core::{Founding, GroupId, NodeId, ReplicaId};
 use tokio::time::timeout;

@@ -1,4 +1,7 @@
 //! Group lookup by scatter-gather: finds the members and the leader of a group, from any host.
+//!
+//! Of the replicas that reply, the one with the highest term counts. A tie goes to the leader, and
+//! then to the newest membership.
 
 use futures_util::future::join_all;
 use kontiki_core::{Change, ChangeSet, GroupId, Membership, NodeId};

@@ -1,5 +1,9 @@
-//! Data loss detection: finds the groups that the root has registered, but of which no host has a
-//! replica.
+//! Data loss detection: finds the groups that the *root* (the group of all hosts) has registered,
+//! but of which no host has a replica.
+//!
+//! Only the leader of the root searches, and only while all hosts reply, because a silent host may
+//! have any group. A group that seems missing is searched for again, because it may be new or have
+//! moved.
 
 use std::time::Duration;
 

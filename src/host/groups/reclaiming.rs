@@ -1,8 +1,9 @@
-//! Re-replication after a disk loss: rebuilds the replicas of a host, if there is no placement to
-//! do that.
+//! Re-replication after a disk loss: rebuilds the replicas of a host, if there is no placement (the
+//! automatic rebalancer) to do that.
 //!
-//! The host is a new member of the root, but its groups still list its former id. It polls the
-//! other hosts for their replicas, and asks the leader of each such group to move that member here.
+//! The host is a new member of the root (the group of all hosts), but its groups still list its
+//! former id. It polls the other hosts for their replicas, and asks the leader of each such group
+//! to move that member here.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

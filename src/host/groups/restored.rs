@@ -1,10 +1,10 @@
 //! Rollback protection for a host whose disk was restored from a copy. The host learns from the
-//! root what it may have forgotten: the groups that it has founded (bootstrapped), those that it
-//! has removed, and all that it may have had.
+//! root (the group of all hosts) what it may have forgotten: the groups that it has founded
+//! (bootstrapped), those that it has removed, and all that it may have had.
 //!
 //! Invariant: a replica that this host may have forgotten starts as a restored replica, even after
-//! a restart. The host therefore stores the groups that it may have had, until it knows their
-//! members.
+//! a restart: it takes no part in the group until the other voters have reported their terms and
+//! logs. The host therefore stores the groups that it may have had, until it knows their members.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

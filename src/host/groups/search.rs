@@ -1,5 +1,14 @@
-//! Scatter-gather search for the replicas of a group. The root records only the hosts on which each
-//! group was founded (bootstrapped), not where its replicas are now.
+//! Scatter-gather search for the replicas of a group. The *root*, the group of all hosts, records
+//! only a group's *founding*: its bootstrap arguments, with its first hosts (*founders*). It does
+//! not record where the replicas are now.
+//!
+//! **A group is nowhere only if every host says so in two searches in a row**, because a replica
+//! may move between two replies. If no replica is found and a host does not reply, the result is
+//! undecided.
+//!
+//! A group that is nowhere is *lost* if its founders can no longer bootstrap it: the replica of one
+//! was removed, a majority of them has left the root, or the group came from a backup of all
+//! groups.
 
 use std::time::Duration;
 

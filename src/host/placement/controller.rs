@@ -1,7 +1,9 @@
-//! The reconciliation loop of the rebalancer. It runs on the leader of the root, in rounds:
+//! The reconciliation loop of the rebalancer. It runs on the leader of the root (the group of all
+//! hosts), in rounds:
 //!
 //! 1. All reachable hosts report their replicas (the `Survey` RPC).
-//! 2. A linearizable read shows that this host has led throughout, and yields the directives.
+//! 2. A linearizable read shows that this host has led throughout, and yields the operator's
+//!    directives, such as drain and pin.
 //! 3. The planner returns the *steps*, which are membership changes. The leader of each group
 //!    proposes its own.
 //!

@@ -1,5 +1,5 @@
-//! Split-brain protection at bootstrap: a host may run groups besides the root only once the root
-//! has committed the identity of its disk.
+//! Split-brain protection at bootstrap: a host may run groups besides the root (the group of all
+//! hosts) only once the root has committed the identity of its disk.
 //!
 //! A majority of the root has then agreed on how the cluster was bootstrapped, and knows this host
 //! with this disk. Before that, the host may have restored a backup for the second time, and its

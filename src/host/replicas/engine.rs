@@ -1,4 +1,4 @@
-//! The multi-Raft event loop, for all groups besides the root.
+//! The multi-Raft event loop, for all groups besides the root (the group of all hosts).
 //!
 //! Each iteration, a *turn*, takes the inputs, steps the replicas that are ready, and ends with one
 //! batch of messages and one log write for all of them (group commit). The rules are in

@@ -1,5 +1,5 @@
-//! The settings for bootstrap and membership: how a node founds its group, joins it, and rejoins
-//! it.
+//! The settings for bootstrap and membership: how a node founds (bootstraps) its group, joins it,
+//! and rejoins it.
 
 use std::path::PathBuf;
 use std::time::Duration;
