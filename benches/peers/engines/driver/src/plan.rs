@@ -229,6 +229,7 @@ impl Workload {
         match (setup, system) {
             (_, System::Earlier) => self.variant(System::Execute),
             (_, System::EarlierMany) => self.variant(System::Many),
+            (_, System::EarlierStream) => self.variant(System::Stream),
             (_, System::EarlierTables) => self.variant(System::Tables),
             (_, System::Standby) if setup.has_accounts() => Some("standby"),
             (_, System::Execute | System::Dragonboat | System::Hashicorp)

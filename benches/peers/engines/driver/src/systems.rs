@@ -23,6 +23,8 @@ pub enum System {
     Earlier,
     /// Like many, at that commit
     EarlierMany,
+    /// `stream` of the earlier commit
+    EarlierStream,
     /// Like tables, at that commit
     EarlierTables,
     /// Kontiki with a plain state machine: disk, orders and memory
@@ -57,6 +59,7 @@ impl System {
             Self::EarlierTables => "earlier Tables",
             Self::Earlier => "earlier execute",
             Self::EarlierMany => "earlier execute_many",
+            Self::EarlierStream => "earlier execute_stream",
             Self::Propose => "propose",
             Self::Dragonboat => "dragonboat",
             Self::Hashicorp => "hashicorp/raft",
@@ -79,7 +82,9 @@ impl System {
             | Self::Prefetch
             | Self::Cached
             | Self::Propose => "node-kontiki",
-            Self::Earlier | Self::EarlierMany | Self::EarlierTables => "node-earlier",
+            Self::Earlier | Self::EarlierMany | Self::EarlierStream | Self::EarlierTables => {
+                "node-earlier"
+            }
             Self::Dragonboat => "dragonboat",
             Self::Hashicorp => "hashicorp",
             Self::Jraft => "engines/JRaftNode.class",
@@ -93,7 +98,9 @@ impl System {
         match self {
             Self::Dragonboat | Self::Hashicorp => Language::Go,
             Self::Jraft | Self::Aeron => Language::Java,
-            Self::Earlier | Self::EarlierMany | Self::EarlierTables => Language::EarlierRust,
+            Self::Earlier | Self::EarlierMany | Self::EarlierStream | Self::EarlierTables => {
+                Language::EarlierRust
+            }
             _ => Language::Rust,
         }
     }

@@ -6,17 +6,19 @@ use crate::plan::{Call, PEAK_CALLERS, Setup, Workload};
 use crate::results::{Figure, P50, P99, Results, THROUGHPUT, grouped, number};
 use crate::systems::System;
 use crate::systems::System::{
-    Aeron, Cached, Dragonboat, Earlier, EarlierMany, EarlierTables, Execute, Hashicorp, Jraft,
-    Limit, Many, Openraft, OpenraftLinger, Prefetch, Propose, Standby, Stream, Tables,
+    Aeron, Cached, Dragonboat, Earlier, EarlierMany, EarlierStream, EarlierTables, Execute,
+    Hashicorp, Jraft, Limit, Many, Openraft, OpenraftLinger, Prefetch, Propose, Standby, Stream,
+    Tables,
 };
 
 const CPU: Figure = |sample| sample.cpu_micros;
-const COLUMNS: [System; 13] = [
+const COLUMNS: [System; 14] = [
     Execute,
     Many,
     Stream,
     Earlier,
     EarlierMany,
+    EarlierStream,
     Propose,
     Dragonboat,
     Hashicorp,
@@ -240,6 +242,7 @@ fn title(system: System) -> String {
     match system {
         Earlier => "earlier `execute`".into(),
         EarlierMany => "earlier `execute_many`".into(),
+        EarlierStream => "earlier `execute_stream`".into(),
         EarlierTables => "earlier `Tables`".into(),
         _ if system.is_kontiki() => format!("`{}`", system.name()),
         _ => system.name().into(),
