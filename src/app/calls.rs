@@ -10,10 +10,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use kontiki_core::Index;
-use kontiki_driver::protocol::{
-    Format, FormatNumber, KeyRefusal, Prepared, Response, is_valid_key,
-};
-use kontiki_driver::sessions::client::Commands;
+use kontiki_driver::protocol::{Format, KeyRefusal, Prepared, Response, is_valid_key};
 use kontiki_driver::{App, Rejected};
 use kontiki_platform::Boxed;
 use tokio::task::coop::consume_budget;
@@ -21,7 +18,7 @@ use tokio::time::{Instant, sleep};
 
 use super::service::Serving;
 use crate::error::{ExecuteError, NotExecuted};
-use crate::handle::sessions::Sender;
+use crate::handle::sessions::{Execution, Sender};
 pub(crate) use feed::{execute_many, execute_stream};
 
 /// The pause between two looks at the format of a group.
@@ -72,13 +69,11 @@ pub(crate) trait Destination: Sync {
     fn reject(&self, index: Index, deadline: Instant) -> Boxed<'_, ExecuteError>;
 }
 
-/// A command that has passed its checks, and the format of its group.
-type Checked = (Commands, FormatNumber);
-
-/// The future of a call is small, because the task of each caller is seldom in the CPU's cache.
-enum Preparation<F> {
-    Done(Checked),
-    Waiting(Pin<Box<F>>),
+/// The state of one call. It is small, because the task of each caller is seldom in the CPU's cache.
+enum Progress<'a, F> {
+    /// The command must wait for its checks.
+    Held(Pin<Box<F>>),
+    Sent(Execution<'a>, Format),
 }
 
 /// Executes one command, with a key if there is one.
@@ -90,23 +85,24 @@ pub(crate) fn execute<'a, A: App>(
 ) -> impl Future<Output = Outcome<A>> + use<'a, A> {
     let deadline = to.deadline();
     let checked = if key.is_none() { prepare_at_once::<A>(to, &command, deadline) } else { None };
-    let preparation = match checked {
-        Some(checked) => Preparation::Done(checked),
-        None => Preparation::Waiting(Box::pin(prepare::<A>(to, key, command, deadline))),
+    let mut progress = match checked {
+        Some((execution, format)) => Progress::Sent(execution, format),
+        None => Progress::Held(Box::pin(prepare::<A>(to, key, command, deadline))),
     };
     async move {
-        let (command, format) = match preparation {
-            Preparation::Done(checked) => checked,
-            Preparation::Waiting(preparing) => {
-                // A check may fail at once, and a loop of retries must let other tasks run.
-                consume_budget().await;
-                preparing.await?
+        let panicked = loop {
+            match &mut progress {
+                Progress::Held(preparing) => {
+                    // A check may fail at once, and a loop of retries must let other tasks run.
+                    consume_budget().await;
+                    let (execution, format) = preparing.await?;
+                    progress = Progress::Sent(execution, format);
+                }
+                Progress::Sent(execution, format) => match decode::<A>(*format, execution.await) {
+                    Ok(outcome) => return outcome,
+                    Err(index) => break index,
+                },
             }
-        };
-        let response = to.sender().execute(command, format, deadline).await;
-        let panicked = match decode::<A>(format.values(), response) {
-            Ok(outcome) => return outcome,
-            Err(index) => index,
         };
         Err(to.reject(panicked, deadline).await)
     }
@@ -114,24 +110,24 @@ pub(crate) fn execute<'a, A: App>(
 
 /// Encodes and checks a command, unless it must wait or fails.
 #[inline]
-fn prepare_at_once<A: App>(
-    to: &dyn Destination,
+fn prepare_at_once<'a, A: App>(
+    to: &'a dyn Destination,
     command: &A::Command,
     deadline: Instant,
-) -> Option<Checked> {
+) -> Option<(Execution<'a>, Format)> {
     let group = to.known()?;
     let mut prepared = Prepared::default();
     prepared.encode::<A>(command, group.format.values()).ok()?.ok()?;
     let is_checked = to.check(A::version_of(command), &prepared, group, deadline).is_none();
-    is_checked.then(|| (mem::take(prepared.encoded()), group.format))
+    is_checked.then(|| begin(to, &mut prepared, group, deadline))
 }
 
-async fn prepare<A: App>(
-    to: &dyn Destination,
+async fn prepare<'a, A: App>(
+    to: &'a dyn Destination,
     key: Option<Key<'_>>,
     command: A::Command,
     deadline: Instant,
-) -> Result<Checked, NotExecuted> {
+) -> Result<(Execution<'a>, Format), NotExecuted> {
     let group = match (key, to.known()) {
         (Some(key), _) if !is_valid_key(key.name) => return Err(NotExecuted::InvalidKey),
         (Some(_), _) => wait_for_keys(to, deadline).await?,
@@ -147,7 +143,17 @@ async fn prepare<A: App>(
     if let Some(verdict) = key.and_then(|_| to.admits_key(deadline)) {
         prepared.admit_key(verdict.await);
     }
-    Ok((mem::take(prepared.encoded()), group.format))
+    Ok(begin(to, &mut prepared, group, deadline))
+}
+
+#[inline]
+fn begin<'a>(
+    to: &'a dyn Destination,
+    command: &mut Prepared,
+    Serving { format, .. }: Serving,
+    deadline: Instant,
+) -> (Execution<'a>, Format) {
+    (to.sender().execute(mem::take(command.encoded()), format, deadline), format.values())
 }
 
 /// Returns the facts for a command that needs format 4 if the group has it.

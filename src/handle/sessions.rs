@@ -80,7 +80,7 @@ use crate::handle::Handle;
 pub(crate) use failure::Unanswered;
 use kontiki_driver::sessions::linger::Linger;
 pub(crate) use route::{Proposal, Replies, Route};
-pub(crate) use sender::{Sender, Ticket};
+pub(crate) use sender::{Execution, Sender, Ticket};
 
 /// Executes commands exactly once on a node whose state machine embeds a
 /// [`Sessions`] table.

@@ -157,6 +157,22 @@ impl Linger {
         self.waiting = Size::default();
     }
 
+    /// Ends the linger of whole batches only. The further callers begin the next one, so that the batches of
+    /// callers in a loop keep their size, and overlap.
+    pub(super) fn end_full(&mut self) {
+        let Size { callers, bytes, .. } = self.waiting;
+        self.end();
+        if callers > FULL_CALLERS {
+            let rest = callers % FULL_CALLERS;
+            self.waiting = Size::of_callers(rest, bytes / callers * rest);
+        }
+    }
+
+    /// Returns the number of requests that linger.
+    pub(super) fn len(&self) -> usize {
+        self.waiting.requests
+    }
+
     pub(super) fn on_sent(&mut self, requests: usize) {
         self.in_flight += requests;
         if let Some(host_load) = &self.host_load {

@@ -7,8 +7,9 @@
 use std::future::poll_fn;
 use std::mem;
 use std::ops::ControlFlow::{Break, Continue};
+use std::pin::Pin;
 use std::sync::{Arc, Mutex, MutexGuard};
-use std::task::Poll;
+use std::task::{Context, Poll};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -23,7 +24,7 @@ use kontiki_driver::sessions::client::{Call, Commands, Sequence};
 use kontiki_driver::sessions::linger::Linger;
 use tokio::sync::Notify;
 use tokio::task::yield_now;
-use tokio::time::{Instant, sleep, sleep_until, timeout_at};
+use tokio::time::{Instant, Sleep, sleep, sleep_until};
 
 use super::failure::Unanswered;
 use super::route::{Proposal, Replies, Route};
@@ -59,6 +60,13 @@ pub(crate) struct Ticket<'a> {
     id: Option<CallerId>,
 }
 
+/// A call with one command. It takes the lock twice: to submit the command, and to take its outcome.
+pub(crate) struct Execution<'a> {
+    ticket: Ticket<'a>,
+    unsent: Option<Submission>,
+    timer: Option<Pin<Box<Sleep>>>,
+}
+
 /// The task of a sender. If its runtime drops it, the commands fail, so that callers elsewhere do not hang.
 struct Task {
     sender: Arc<Sender>,
@@ -77,44 +85,19 @@ impl Sender {
         })
     }
 
-    /// Executes one command, and returns its encoded response.
-    pub(crate) async fn execute(
+    /// Returns the future that executes one command, and gives its encoded response.
+    #[inline]
+    pub(crate) fn execute(
         self: &Arc<Self>,
-        mut command: Commands,
+        command: Commands,
         format: FormatNumber,
         deadline: Instant,
-    ) -> Result<Bytes, ExecuteError> {
-        let mut ticket = Ticket { sender: self, id: None };
-        let outcome = poll_fn(|context| {
-            let Some(id) = ticket.id else {
-                let submission = self.submission(mem::take(&mut command), format, deadline);
-                let traced = Traced::queued(1);
-                let mut state = lock(&self.state);
-                let (id, needs_poll) = state.queue.submit(submission, context.waker());
-                ticket.id = Some(id);
-                state.spans.add(id, traced);
-                if needs_poll {
-                    self.request_poll(state);
-                }
-                return Poll::Pending;
-            };
-            let mut state = lock(&self.state);
-            let mut outcome = None;
-            let polled =
-                state.queue.poll_outcomes(id, context.waker(), |only| outcome = Some(only));
-            if polled.is_ready() {
-                ticket.id = None;
-                state.spans.remove(id);
-            }
-            outcome.map_or(Poll::Pending, Poll::Ready)
-        });
-        let outcome = if self.is_on_other_runtime() {
-            let timed = Box::pin(timeout_at(deadline + REPORT_MAX, outcome));
-            timed.await.unwrap_or(Err(Unanswered::Unknown))
-        } else {
-            outcome.await
-        };
-        self.response_in(outcome)
+    ) -> Execution<'_> {
+        Execution {
+            ticket: Ticket { sender: self, id: None },
+            unsent: Some(self.submission(command, format, deadline)),
+            timer: self.timer(deadline),
+        }
     }
 
     /// Executes the command of a state machine with sessions, and returns its response.
@@ -181,8 +164,9 @@ impl Sender {
 
     /// The task keeps the deadlines, unless its runtime is blocked. So a caller elsewhere needs its own timer.
     #[inline]
-    fn is_on_other_runtime(&self) -> bool {
-        tokio::runtime::Handle::try_current().is_ok_and(|own| own.id() != self.route.runtime().id())
+    fn timer(&self, deadline: Instant) -> Option<Pin<Box<Sleep>>> {
+        let own = tokio::runtime::Handle::try_current().ok()?.id();
+        (own != self.route.runtime().id()).then(|| Box::pin(sleep_until(deadline + REPORT_MAX)))
     }
 
     fn now(&self) -> kontiki_core::Instant {
@@ -320,6 +304,38 @@ impl Drop for Sender {
     }
 }
 
+impl Future for Execution<'_> {
+    type Output = Result<Bytes, ExecuteError>;
+
+    #[inline]
+    fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
+        let Self { ticket, unsent, timer } = &mut *self;
+        let sender = ticket.sender;
+        let mut outcome = None;
+        if let Some(submission) = unsent.take() {
+            let traced = Traced::queued(1);
+            let mut state = lock(&sender.state);
+            let (id, needs_poll) = state.queue.submit(submission, context.waker());
+            ticket.id = Some(id);
+            state.spans.add(id, traced);
+            if needs_poll {
+                sender.request_poll(state);
+            }
+        } else if let Some(id) = ticket.id {
+            let State { queue, spans, .. } = &mut *lock(&sender.state);
+            if queue.poll_outcomes(id, context.waker(), |only| outcome = Some(only)).is_ready() {
+                ticket.id = None;
+                spans.remove(id);
+            }
+        }
+        match (outcome, timer) {
+            (Some(outcome), _) => Poll::Ready(sender.response_in(outcome)),
+            (None, Some(timer)) => timer.poll_unpin(context).map(|()| Err(ExecuteError::Unknown)),
+            (None, None) => Poll::Pending,
+        }
+    }
+}
+
 impl Ticket<'_> {
     /// Adds commands to the list or the stream.
     pub(crate) fn extend(&self, commands: Commands, format: FormatNumber, deadline: Instant) {
@@ -345,15 +361,15 @@ impl Ticket<'_> {
         deadline: Instant,
     ) -> bool {
         let Some(id) = self.id else { return false };
-        let receiving = poll_fn(|context| {
-            let queue = &mut lock(&self.sender.state).queue;
-            queue.poll_outcomes(id, context.waker(), |outcome| outcomes.push(outcome))
-        });
-        if self.sender.is_on_other_runtime() {
-            return timeout_at(deadline + REPORT_MAX, receiving).await.is_ok();
-        }
-        receiving.await;
-        true
+        let mut timer = self.sender.timer(deadline);
+        poll_fn(|context| {
+            let take = |outcome| outcomes.push(outcome);
+            if lock(&self.sender.state).queue.poll_outcomes(id, context.waker(), take).is_ready() {
+                return Poll::Ready(true);
+            }
+            timer.as_mut().map_or(Poll::Pending, |timer| timer.poll_unpin(context)).map(|()| false)
+        })
+        .await
     }
 
     /// Cancels the commands that still wait.

@@ -23,6 +23,8 @@ const FRESH_PER_WASTED: usize = 16;
 /// The same for a refused call, which costs the group nothing. With more, the calls that fresh ones displace
 /// would keep the queue in this order after the overload has ended.
 const FRESH_PER_REFUSED: usize = 1;
+/// The largest buffer that an allocator keeps for its thread. Freeing it on another thread costs a lock.
+const SMALL_BYTES: usize = 1024;
 /// The most time that a call loses to the deadline of its batch.
 const DEADLINE_SPREAD_MAX: Duration = Duration::from_millis(10);
 
@@ -37,12 +39,15 @@ pub(super) struct Calls<F> {
     call_timeout: Duration,
 }
 
-enum Slot<F> {
-    Waiting {
-        commands: Commands,
-        format: u8,
-        waker: Waker,
-    },
+struct Slot<F> {
+    state: State<F>,
+    /// After the admission, a small buffer stays here. Its caller frees it, and mostly needs another at once.
+    commands: Commands,
+    format: u8,
+}
+
+enum State<F> {
+    Waiting(Waker),
     Admitted(Waker),
     /// The caller has left, but `waiting` or a batch still names the slot.
     Cancelled,
@@ -67,7 +72,7 @@ impl<F: Failure> Calls<F> {
         // The deadline tells when the call began, which saves a reading of the clock.
         let began = Instant(0) + deadline.since(Instant(0) + self.call_timeout);
         self.linger.on_arrived(began + LINGER_MAX, Size::of_callers(1, commands.size_bytes()));
-        let id = self.slots.insert(Slot::Waiting { commands, format, waker: waker.clone() });
+        let id = self.slots.insert(Slot { state: State::Waiting(waker.clone()), commands, format });
         if self.waiting.back().is_none_or(|(last, _)| *last <= deadline) {
             self.waiting.push_back((deadline, id));
         } else {
@@ -79,28 +84,29 @@ impl<F: Failure> Calls<F> {
 
     #[inline]
     pub(super) fn poll_outcome(&mut self, id: usize, new: &Waker) -> Poll<CommandResult<F>> {
-        if let Slot::Waiting { waker, .. } | Slot::Admitted(waker) = &mut self.slots[id] {
+        if let State::Waiting(waker) | State::Admitted(waker) = &mut self.slots[id].state {
             waker.clone_from(new);
             return Poll::Pending;
         }
-        let Slot::Ended(outcome) = self.remove(id) else { panic!("the call was released") };
+        let State::Ended(outcome) = self.remove(id) else { panic!("the call was released") };
         Poll::Ready(outcome)
     }
 
     pub(super) fn release(&mut self, id: usize, window: &Window) {
-        match mem::replace(&mut self.slots[id], Slot::Cancelled) {
-            Slot::Waiting { .. } => {
+        self.slots[id].commands = Commands::default();
+        match mem::replace(&mut self.slots[id].state, State::Cancelled) {
+            State::Waiting(_) => {
                 self.cancelled += 1;
                 self.remove_cancelled();
             }
-            Slot::Admitted(_) => self.prefer_fresh(FRESH_PER_WASTED, window),
-            Slot::Cancelled | Slot::Ended(_) => drop(self.remove(id)),
+            State::Admitted(_) => self.prefer_fresh(FRESH_PER_WASTED, window),
+            State::Cancelled | State::Ended(_) => drop(self.remove(id)),
         }
     }
 
     /// Returns whether one of these admitted calls still has its caller.
     pub(super) fn any_waits(&self, ids: &[usize]) -> bool {
-        ids.iter().any(|id| !matches!(self.slots[*id], Slot::Cancelled))
+        ids.iter().any(|id| !matches!(self.slots[*id].state, State::Cancelled))
     }
 
     pub(super) fn begin_turn(&mut self) {
@@ -112,9 +118,12 @@ impl<F: Failure> Calls<F> {
         let Some(due_at) = self.linger.deadline().filter(|_| self.linger.is_due(now)) else {
             return Duration::ZERO;
         };
-        let time_left = if self.linger.is_full() { Duration::ZERO } else { due_at.since(now) };
+        if self.linger.is_full() && now < due_at {
+            self.linger.end_full();
+            return Duration::ZERO;
+        }
         self.linger.end();
-        time_left
+        due_at.since(now)
     }
 
     /// Returns whether the queue should let callers run, and then look at the linger again.
@@ -131,12 +140,12 @@ impl<F: Failure> Calls<F> {
     }
 
     pub(super) fn has_due(&self) -> bool {
-        !self.waiting.is_empty() && self.linger.is_empty()
+        self.waiting.len() > self.linger.len()
     }
 
     /// Admits between one and `room` calls, and returns their commands and their slots.
     pub(super) fn take(&mut self, room: usize) -> (Submission, Vec<usize>) {
-        let count = room.min(self.waiting.len()).min(RESPONSES_MAX as usize);
+        let count = room.min(self.waiting.len() - self.linger.len()).min(RESPONSES_MAX as usize);
         let is_fresh = self.fresh > 0;
         let mut ids = Vec::with_capacity(count);
         let mut batch: Option<(Submission, Instant)> = None;
@@ -144,9 +153,7 @@ impl<F: Failure> Calls<F> {
             && let Some(&(deadline, id)) =
                 if is_fresh { self.waiting.back() } else { self.waiting.front() }
         {
-            let Slot::Waiting { commands, format, waker } = &mut self.slots[id] else {
-                unreachable!("no cancelled call is at an end")
-            };
+            let Slot { state, commands, format } = &mut self.slots[id];
             match &mut batch {
                 None => {
                     let commands = mem::take(commands);
@@ -164,11 +171,18 @@ impl<F: Failure> Calls<F> {
                     if ids.len() == 1 {
                         batch.commands.reserve((count * commands.size_bytes()).min(FULL_BYTES));
                     }
-                    batch.commands.append(commands);
+                    if commands.size_bytes() <= SMALL_BYTES {
+                        batch.commands.append(commands);
+                    } else {
+                        batch.commands.append(&mut mem::take(commands));
+                    }
                     batch.deadline = batch.deadline.min(deadline);
                 }
             }
-            self.slots[id] = Slot::Admitted(mem::replace(waker, Waker::noop().clone()));
+            let State::Waiting(waker) = mem::replace(state, State::Cancelled) else {
+                unreachable!("no cancelled call is at an end")
+            };
+            *state = State::Admitted(waker);
             ids.push(id);
             _ = if is_fresh { self.waiting.pop_back() } else { self.waiting.pop_front() };
             self.remove_cancelled();
@@ -224,9 +238,9 @@ impl<F: Failure> Calls<F> {
 
     #[inline]
     fn end(&mut self, id: usize, outcome: CommandResult<F>, wakers: &mut Vec<Waker>) {
-        match mem::replace(&mut self.slots[id], Slot::Ended(outcome)) {
-            Slot::Waiting { waker, .. } | Slot::Admitted(waker) => wakers.push(waker),
-            Slot::Cancelled | Slot::Ended(_) => drop(self.remove(id)),
+        match mem::replace(&mut self.slots[id].state, State::Ended(outcome)) {
+            State::Waiting(waker) | State::Admitted(waker) => wakers.push(waker),
+            State::Cancelled | State::Ended(_) => drop(self.remove(id)),
         }
     }
 
@@ -239,7 +253,7 @@ impl<F: Failure> Calls<F> {
         }
         let len = waiting.len();
         let mut remove = |(_, id): &mut (Instant, usize)| {
-            let is_cancelled = matches!(slots[*id], Slot::Cancelled);
+            let is_cancelled = matches!(slots[*id].state, State::Cancelled);
             if is_cancelled {
                 slots.remove(*id);
             }
@@ -254,11 +268,11 @@ impl<F: Failure> Calls<F> {
     }
 
     #[inline]
-    fn remove(&mut self, id: usize) -> Slot<F> {
+    fn remove(&mut self, id: usize) -> State<F> {
         let slot = self.slots.remove(id);
         if self.slots.is_empty() {
             self.slots = Slab::new(); // Most sessions of a host stay idle.
         }
-        slot
+        slot.state
     }
 }
