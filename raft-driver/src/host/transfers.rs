@@ -91,7 +91,8 @@ impl<T> Receiving<T> {
     /// Takes a permit for an offer, or returns `None` if the host is busy.
     ///
     /// Returns the transfers that end for it: stalled ones, one of the same group from no later
-    /// term, or else the less active one of another host that has both permits.
+    /// term, or else the less active one of a host that has both permits. If that is the offering
+    /// host, it has cancelled a transfer, because no host sends three at once.
     pub fn admit(
         &mut self,
         now: Instant,
@@ -110,7 +111,7 @@ impl<T> Receiving<T> {
         let mut ended: Vec<_> = self.0.extract_if(.., |it| is_preempted(it)).collect();
         if self.0.len() == TRANSFERS_MAX {
             let holder = self.0[0].host;
-            if holder == host || self.0.iter().any(|it| it.host != holder) {
+            if self.0.iter().any(|it| it.host != holder) {
                 return None;
             }
             self.0.sort_by_key(|it| it.active_at);
@@ -193,7 +194,6 @@ mod tests {
         let places = &mut Receiving::default();
         assert_eq!(offer(places, at(0), 1, 10, 1), Some(vec![]));
         assert_eq!(offer(places, at(0), 1, 11, 1), Some(vec![]));
-        assert_eq!(offer(places, at(0), 1, 12, 1), None);
         assert_eq!(places.on_chunk(at(1), host(1), 10), Some(&10));
         assert_eq!(offer(places, at(1), 2, 20, 1), Some(vec![11]));
         assert_eq!(places.on_chunk(at(1), host(1), 11), None);
@@ -201,6 +201,14 @@ mod tests {
         assert_eq!(offer(places, at(1), 3, 30, 1), None);
         places.release(host(2), 20);
         assert_eq!(offer(places, at(1), 3, 30, 1), Some(vec![]));
+    }
+
+    #[test]
+    fn two_cancelled_transfers_do_not_hold_up_the_next_one_of_their_sender() {
+        let places = &mut Receiving::default();
+        assert_eq!(offer(places, at(0), 1, 10, 1), Some(vec![]));
+        assert_eq!(offer(places, at(1), 1, 11, 1), Some(vec![]));
+        assert_eq!(offer(places, at(2), 1, 12, 1), Some(vec![10]));
     }
 
     #[test]
