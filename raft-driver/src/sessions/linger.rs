@@ -1,9 +1,12 @@
-//! Group commit: decides how long a batch lingers for further requests. It is not a stable API.
+//! Group commit, like Nagle's algorithm: decides when the next batch leaves. It is not a stable API.
 //!
-//! A batch costs every node a sync or a message, however small it is. So while many callers are in
-//! flight, the next batch forms from what arrives. The callers that were just answered may join it: its
-//! owner yields to them until as many requests have arrived, or a turn brings none. It sleeps only for
-//! callers [across a network](Callers::Remote), which no yield brings back.
+//! A batch costs every node a sync or a message, however small it is. So it lingers while an earlier one is
+//! unanswered and eight requests are in flight, in all groups of a host. It always leaves when it is full, or
+//! after [`LINGER_MAX`].
+//!
+//! Callers that were just answered often call again. So the task that sends the batches yields until they
+//! are back, or until a *turn*, one pass of its loop, brings no request. No yield brings back callers
+//! [across a network](Callers::Remote), so the batch waits for three quarters of those.
 //!
 //! A session follows this rule for its commands, and a replica for its reads and for the proposals of
 //! all sources. A batch takes the rest of its [`LINGER_MAX`] along, so it does not wait twice.
