@@ -1,5 +1,8 @@
 //! Request forwarding for membership changes and leadership transfers: a follower sends the request
 //! to the leader, and the leader reports the outcome back.
+//!
+//! The follower sends a request once, and reports its outcome as unknown if no reply arrives in
+//! time. The leader ignores duplicates, and requests of nodes that are not members.
 use crate::node::Node;
 use crate::{
     ChangeSet, Effect, Index, Message, NodeId, Outcome, Refusal, RequestId, Requests, Term,

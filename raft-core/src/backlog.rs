@@ -6,7 +6,8 @@
 //!
 //! The lag is measured in rounds, like the catch-up of a learner (thesis §4.2.1). A round ends when
 //! the state machine has applied the entries that were waiting at its start. A node is behind once
-//! a round exceeds [`lag_limit`], and during the round after that one.
+//! a round exceeds [`lag_limit`], and during the round after that one, unless no entry is left to
+//! apply.
 
 use core::time::Duration;
 

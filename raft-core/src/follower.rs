@@ -1,5 +1,9 @@
 //! The follower role: handles AppendEntries, heartbeats and InstallSnapshot (Raft §5.3, §7), and
 //! forwards proposals and ReadIndex requests to the leader.
+//!
+//! The follower acknowledges entries only once they are durable, and commits only entries that are
+//! known to match the leader's log. A heartbeat whose commit index is beyond the end of the log
+//! shows that this node has lost acknowledged entries, so the follower asks for them again.
 
 use alloc::boxed::Box;
 

@@ -1,9 +1,13 @@
 //! The rules by which a transport admits a peer. It is not a stable API.
 //!
-//! Raft assumes that a member keeps its votes and entries (Raft §5.2). A member that returns with an
-//! empty disk could vote twice in one term, and so could a node of another group with the same id. So
-//! each disk has a random [`Incarnation`], which the leader records in the membership, and each
-//! handshake compares the disks that its two sides know.
+//! Raft assumes that a member keeps its votes and entries (Raft §5.2). A member that returns with
+//! an empty disk could vote twice in one term, and so could a node of another group with the same
+//! id. So each disk has a random [`Incarnation`], which the leader records in the membership, and
+//! each handshake compares the disks that its two sides know.
+//!
+//! **A disk is trusted on first use.** Another disk under the same id is rejected, unless the group
+//! has recorded the new disk and the first one was only seen. Two nodes that are both recorded, but
+//! know nothing of each other's disk, belong to different groups.
 //!
 //! [`decide`] serves the gRPC handshake and the greeting on a transport of the user's. Each of them
 //! gathers the [`Facts`] from its own wire format, and has its own message for each [`Verdict`].

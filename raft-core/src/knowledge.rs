@@ -1,5 +1,6 @@
 //! Durable metadata beside the hard state: facts about the group's history that the log does not
-//! show.
+//! show, such as a committed entry that this node lacks, and the leaders of recent terms. Two
+//! different leaders of one term prove that two histories have diverged.
 //!
 //! They protect the group from a disk that was rolled back to an older copy; `raft/reports.rs` has
 //! the rules. One further field keeps a lease promise across a restart; see `lease.rs`.

@@ -2,6 +2,10 @@
 //! entries are in storage, which the core never reads itself; it requests them with
 //! [`Effect::Load`].
 //!
+//! A leader's entries truncate the log only at the first conflict (Raft §5.3). A truncation also
+//! limits the writes in flight, so that their completion cannot mark newer entries as durable. Only
+//! durable entries are evicted from the cache.
+//!
 //! ```text
 //!        base                    recent                    durable        last
 //!   ──────┼────────────────────────┼──────────────────────────┼─────────────┤

@@ -1,7 +1,9 @@
 //! The state that a node has in every role: term, vote, log, commit index, and unsent messages.
 //!
 //! Everything that an event changes goes to storage in one atomic write at the end of the event
-//! ([`Node::end_event`]), so that term, vote and entries change together.
+//! ([`Node::end_event`]), so that term, vote and entries change together. A new commit index alone
+//! causes no write. A committed entry is applied only once it is durable on this node, as is the
+//! current term.
 
 mod disks;
 mod history;

@@ -1,5 +1,9 @@
 //! Adaptive timeouts: measures the write latency of a disk (its *pace*), so that the timeouts that
 //! depend on the disk grow with it.
+//!
+//! The usual latency is the shorter of the last two measurements, so that a single stall lengthens
+//! no timeout, and at most ten election timeouts. A step of a leadership transfer or a membership
+//! change may take six such writes, and at least an election timeout.
 
 use core::time::Duration;
 

@@ -1,8 +1,10 @@
 //! An adaptive failure detector: decides when a silent leader counts as lost.
 //!
-//! A leader sends heartbeats at a fixed interval, so each follower learns how long the pauses between
-//! its messages are on this link. A pause that is several times longer means that the leader or the
-//! connection has failed. Waiting for a whole election timeout would only cost time.
+//! A leader sends heartbeats at a fixed interval, so each follower learns how long the pauses
+//! between its messages are on this link. A pause that is several times longer means that the
+//! leader or the connection has failed. Waiting for a whole election timeout would only cost time.
+//! The allowed pause is between a half and a whole election timeout. Without PreVote it is a whole
+//! one, because a false alarm would depose the leader.
 //!
 //! If a lost leader is heard again soon, the alarm was false. Its pause then counts like any other,
 //! so that the next one of that length causes no election.

@@ -10,6 +10,10 @@
 //!   │   ▼ entries compacted    ▼
 //!   └ Snapshot ◀───────────────┘      no entries until the snapshot has arrived
 //! ```
+//!
+//! The leader also judges a peer here: it is *live* if it was heard recently, and *healthy* if its
+//! log is recent too. A learner catches up in rounds (thesis §4.2.1). After a snapshot, the leader
+//! keeps the entries that the peer needs for as long as each round is shorter than the one before.
 
 use alloc::collections::VecDeque;
 use core::time::Duration;

@@ -9,6 +9,10 @@
 //!                        ▼ timeout    ▼ timeout
 //!                     unknown      unknown
 //! ```
+//!
+//! The term of the entry that is committed at a proposal's index decides: the proposal is committed
+//! if that is the term in which it was appended, and superseded otherwise (Raft §5.3, Log
+//! Matching). If a snapshot has replaced the entry first, the outcome may be unknown.
 
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;

@@ -1,4 +1,6 @@
 //! [`Raft`], the entry point of the core: dispatches each event to the current role.
+//!
+//! After a storage failure, the node refuses all requests and no longer takes part in the protocol.
 
 mod receive;
 mod reports;

@@ -6,6 +6,9 @@
 //! soon as that index is applied.
 //!
 //! A round serves only the reads that arrived before it began. One round is in flight at a time.
+//!
+//! A follower asks the leader for the read index, likewise with one request in flight. It repeats
+//! the request until the leader replies, and refuses the reads after a timeout.
 
 use alloc::vec::Vec;
 use core::time::Duration;

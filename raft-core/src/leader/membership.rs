@@ -20,7 +20,8 @@
 //!   previous configuration again, and the group continues with the old voters.
 //!
 //! One case remains: a majority of the new voters fails within these round trips, either after the
-//! joint phase is committed or together with its leader. The group then waits for them.
+//! joint phase is committed or together with its leader. The group then waits for them. A *forced*
+//! change skips both rules.
 
 use alloc::sync::Arc;
 

@@ -4,6 +4,10 @@
 //! target first checks with a [straw poll](crate::straw_poll), a PreVote round, that it reaches a
 //! quorum, and writes continue meanwhile. A target that does not reply in time is skipped for a
 //! while, in favour of the next best voter.
+//!
+//! The leader polls only a voter that keeps up with the log, and whose disk and state machine are
+//! not much slower. It does not poll just after an election, or during a joint phase or another
+//! transfer.
 
 use super::Leader;
 use crate::node::Node;

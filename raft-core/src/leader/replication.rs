@@ -1,5 +1,9 @@
 //! Log replication to one peer: pipelined AppendEntries within the peer's flow-control window
 //! (Raft §5.3), commit notices, and InstallSnapshot if the log was compacted too far (Raft §7).
+//!
+//! Until the logs are known to agree, the leader *probes*: it sends one small append at a time, and
+//! each rejection moves it back to the last position at which they may agree. If a peer rejects a
+//! probe at an index that it had acknowledged, it has lost entries, and receives them again.
 
 use crate::node::Node;
 use crate::progress::{Progress, ProgressState};

@@ -1,6 +1,11 @@
 //! Leadership transfer (thesis §3.10): the leader stops accepting proposals, brings the target's
 //! log up to date, and sends it TimeoutNow, so that it campaigns at once. If this takes longer than
-//! an election timeout, or several writes on slow disks, the leader resumes its work.
+//! an election timeout, or several writes on slow disks, the leader resumes its work, or steps down
+//! if it is no longer a voter.
+//!
+//! The target must be a live voter that keeps up with the log. If the caller names none, the leader
+//! prefers a voter that has not just failed a straw poll (see `priority.rs`), then one that does
+//! not decline, then the highest priority, then the longest log.
 //!
 //! A follower whose state machine is [behind](crate::backlog) declines in advance, by sending
 //! TimeoutNow to its leader. It then gets the leadership only if there is no better voter.

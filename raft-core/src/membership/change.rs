@@ -1,5 +1,10 @@
 //! Membership changes: validates a set of changes, and computes the resulting configuration. The
 //! leader decides when a change may be made; see `leader/membership.rs`.
+//!
+//! A set is applied in order, and is refused as a whole if one change is invalid or no voter would
+//! remain. A new voter starts as a learner (thesis §4.2.1). A voter that is removed or demoted
+//! leaves in a joint phase at once. If the same set adds voters, it *retires* instead: it keeps
+//! voting until its replacement is promoted; see `successors.rs`.
 
 use alloc::borrow::ToOwned;
 use alloc::string::String;

@@ -1,8 +1,8 @@
 //! Voter replacement: pairs each retiring voter with the learner that replaces it, its *successor*.
 //! The voter leaves in the joint phase that promotes the learner.
 //!
-//! **Each retiring voter has its own successor**, so replacements do not wait for each other, and the
-//! removal of a successor keeps its voter. The successor is
+//! **Each retiring voter has its own successor**, so the removal of a successor keeps its voter.
+//! The successor is
 //!
 //! 1. the learner that is a later generation of the voter's id (the same node with a new disk), or
 //!    else
@@ -11,6 +11,11 @@
 //!
 //! A snapshot does not keep the entries of the second rule. The third rule leads to the same voters in
 //! the end, but they may leave in another order.
+//!
+//! Replacements that different entries announced do not wait for each other. Those of one entry
+//! happen together: under the second rule, a learner waits until the other learners of its entry
+//! have caught up, except for those that have never connected. Voters without a successor leave
+//! with the last promotion.
 
 use alloc::vec::Vec;
 

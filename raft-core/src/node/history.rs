@@ -1,5 +1,10 @@
 //! Log compaction and snapshot installation (Raft §7), and the configuration changes that follow
 //! from appending or truncating entries (Raft §6).
+//!
+//! Compaction removes the entries that a durable snapshot covers, except for those that
+//! `retention.rs` keeps or that a peer needs to catch up. A snapshot from the leader replaces the
+//! whole log. A configuration takes effect when it is appended, and loses its effect if it is
+//! truncated.
 
 use alloc::boxed::Box;
 use alloc::sync::Arc;

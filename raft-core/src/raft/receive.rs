@@ -1,5 +1,10 @@
 //! Receives Raft RPCs: applies the term rules (Raft §5.1) and leader stickiness (thesis §4.2.3),
 //! then passes the message to the current role.
+//!
+//! A newer term makes the node a follower, except in a pre-vote or its granted reply (thesis §9.6).
+//! While the node hears from a leader or has promised it a lease, it ignores vote requests, unless
+//! a leadership transfer caused them. A message of an older term is rejected, but still completes a
+//! forwarded request. A term that is implausibly far ahead is ignored.
 
 use super::{Raft, Role};
 use crate::admin::Caller;

@@ -1,4 +1,7 @@
 //! Transitions between the roles (Raft §5.2, figure 4).
+//!
+//! With PreVote, a campaign begins as a pre-candidate (thesis §9.6). A candidate that times out and
+//! becomes a pre-candidate again keeps its votes, so late votes can still elect it.
 
 use alloc::boxed::Box;
 

@@ -3,6 +3,11 @@
 //! The hosts of the nodes exchange heartbeats instead, once for all of their groups. A host
 //! [vouches](Raft::vouch) for the peers on a live host: the node then counts them as heard.
 //!
+//! A node may sleep only if its writes are durable, its committed entries are applied, and no
+//! request is pending. A follower also needs a live leader and a log that is wholly committed. A
+//! node without a leader sleeps only while no quorum is live. `leader/quiet.rs` has the conditions
+//! for a leader.
+//!
 //! **Safety does not depend on the host.** Sleep delays timers, and vouching makes a node refuse
 //! votes; Raft tolerates both. Neither changes a term, a commit index or a read round. Neither
 //! touches a lease, which expires during sleep, so that the next read takes a round of heartbeats.

@@ -1,4 +1,8 @@
 //! The receiving side of InstallSnapshot, for one replica. Its methods write to the disk.
+//!
+//! One transfer is open at a time. A new offer replaces it, unless the offer is from an older term,
+//! or from another node in the same term. An offer of the same transfer resumes it. A chunk is
+//! written only at the next offset, and the snapshot is made durable after the last chunk.
 
 use alloc::boxed::Box;
 use alloc::string::{String, ToString};

@@ -1,4 +1,9 @@
 //! The sending side of InstallSnapshot. Its times count from the beginning of the transfer.
+//!
+//! After a lost connection, the sender repeats its offer, and resumes at the offset that the
+//! receiver reports. It gives up if the receiver refuses, fails three times without progress, or is
+//! lost after a timeout without progress. A busy receiver restarts that timeout for a file, but not
+//! for a *stream*: a snapshot that is encoded while it is sent.
 
 use alloc::string::{String, ToString};
 use alloc::sync::Arc;
