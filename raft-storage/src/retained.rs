@@ -1,8 +1,11 @@
 //! Read-only access for debugging tools: reads the entries and the snapshots that a data directory
 //! or a backup retains.
 //!
-//! The reader takes no lock and writes nothing, so a node may run meanwhile. The files stay open, so their
-//! entries stay readable after that node has compacted them.
+//! The reader takes no lock and writes nothing, so a node may run meanwhile. The files stay open,
+//! so their entries stay readable after that node has compacted them.
+//!
+//! A write in progress can look like damage, so a damaged log is read several times. If the damage
+//! stays, the entries before it are returned together with the damage.
 
 use std::collections::BTreeMap;
 use std::io::ErrorKind;

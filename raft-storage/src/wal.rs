@@ -1,5 +1,9 @@
 //! [`Wal`], the public handle of the write-ahead log. It passes each call to the writer of the
-//! log's format: [`SingleLog`] or [`SharedLog`].
+//! log's format: [`SingleLog`] or [`SharedLog`]. A log begins with a single group, and is converted
+//! to a shared log when another group is first written.
+//!
+//! After the first failed write, the log refuses all further writes, because a second sync could
+//! succeed although the data is lost.
 
 pub(crate) mod create;
 pub(crate) mod groups;

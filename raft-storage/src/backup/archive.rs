@@ -2,7 +2,7 @@
 //! the hosts, in format 1.
 //!
 //! An archive is a backup file with the snapshot metadata of the root, the group of all hosts. A
-//! *founding* is a group's bootstrap arguments. Its data has this layout:
+//! *founding* is a group's bootstrap arguments. The data of the file has this layout:
 //!
 //! ```text
 //!   MAGIC │ format u32 │ the states, the root's first │ cluster id u64 │ a record for each state │
@@ -10,6 +10,8 @@
 //!
 //!   a record: group, term, index, length of the state, its CRC-32C, length of the founding, length
 //!   of the members, all u64 │ the founding, empty for the root │ the members
+//! ```
+//!
 //! Numbers are little-endian. An `App` of an earlier release reads the magic as a later format of
 //! its own state.
 

@@ -1,6 +1,11 @@
 //! Disaster recovery: creates a new cluster from the log of one member after a majority of the old
 //! cluster is permanently lost. This is a manual, offline operation. Committed entries that this
 //! member lacks are lost.
+//!
+//! The recovery first changes the cluster id, so that no old member can reach the new cluster. It
+//! then appends a configuration with this node as the only voter, in a much higher term. That
+//! commits all of its entries, even those that were not committed. A log that is damaged, is under
+//! repair, or has several groups is refused.
 
 use std::io;
 use std::path::Path;

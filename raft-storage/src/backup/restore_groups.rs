@@ -3,7 +3,8 @@
 //!
 //! The founders compute the same members for each group without communicating. A voter stays on its
 //! host if that host is a founder, and otherwise goes to the founder with the fewest replicas so
-//! far.
+//! far. A group has at most one voter on each founder, and loses its learners. One atomic write
+//! creates all replicas of a founder, so an interrupted restore can be repeated.
 
 use std::collections::BTreeMap;
 use std::path::Path;

@@ -3,8 +3,8 @@
 //!
 //! A bad sector fails with `EIO`, and so does a wrong checksum in btrfs or ZFS. Every file format
 //! has checksums of its own, and a repair for bytes that fail them, so the same repair then covers
-//! an unreadable page. An outage of the whole disk arrives here as another error
-//! (`files/outage.rs`).
+//! an unreadable page. A page counts as unreadable only if it fails again when it is read alone. An
+//! outage of the whole disk arrives here as another error (`files/outage.rs`).
 
 use std::io;
 use std::iter::successors;

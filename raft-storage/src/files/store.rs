@@ -1,5 +1,9 @@
 //! The open directory of a log of either format: its lock, its meta files, and the newest segment,
 //! to which each batch is appended with one write and one sync.
+//!
+//! After each batch, and before each write of the meta files, the store checks that the segment's
+//! path still leads to the open file. A write to a log that was removed or replaced therefore
+//! fails, and is never acknowledged.
 
 use std::io;
 use std::path::{Path, PathBuf};

@@ -2,6 +2,10 @@
 //!
 //! The data of all sectors forms one stream of frames. Stream offsets count only that data, file
 //! offsets also count the sector headers.
+//!
+//! Reading stops at a sector of zeros (a *hole*), which may be a torn write, or at damage: a wrong
+//! checksum, or a sector of another batch than the required one. The caller decides what a hole
+//! means.
 
 use kontiki_core::run;
 

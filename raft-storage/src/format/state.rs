@@ -1,6 +1,9 @@
 //! The logical state of a log after each batch: its terms, hard state, snapshot and memberships.
 //! The writer and replay apply the same steps: the writer panics on an invalid step, replay reports
 //! it as corruption.
+//!
+//! A step is invalid if it leaves a gap, lowers a term, changes the vote within a term, truncates
+//! an entry that the snapshot covers, or moves the snapshot or the start of the log back.
 
 mod encoding;
 

@@ -1,5 +1,9 @@
 //! The write-ahead log of a single group: appends batches, rotates segments, and removes the
 //! segments that compaction has emptied.
+//!
+//! Readers see a batch only once it is synced. A batch never spans two segments. The meta file
+//! records the new start of the log before a segment is removed, and no segment is removed while a
+//! repair is being executed.
 
 mod batch;
 pub(crate) mod map;

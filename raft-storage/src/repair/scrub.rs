@@ -1,6 +1,9 @@
 //! Scrubbing: verifies old segments and the newest snapshot in small steps, so that damage is found
 //! while other members still have the data. It reads the device, because the page cache may hide
 //! damage until the next reboot.
+//!
+//! The scrubber skips the segment that is being written. It only reports damage: the next opening
+//! of the log repairs a segment, and a damaged snapshot needs a new one.
 
 mod snapshots;
 

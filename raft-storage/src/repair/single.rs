@@ -7,7 +7,8 @@
 //!    the log does not name, are removed.
 //!
 //! If the log is damaged, a repair is planned, recorded in the meta file and executed (see
-//! `single/repair.rs`). Afterwards everything is verified again.
+//! `single/repair.rs`). Afterwards everything is verified again. If damage remains, the disk is
+//! unreliable, and opening fails.
 
 pub(crate) mod former;
 mod log_end;

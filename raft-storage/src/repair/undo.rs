@@ -5,6 +5,9 @@
 //! former log again (`wal/take_back.rs`). The files are deleted once no replica has a *repair
 //! target*: a former end of its log that it has yet to reach again.
 //!
+//! Only a repair after a read error or a lost snapshot gets an undo file, because wrong bytes in a
+//! segment stay wrong.
+//!
 //! ```text
 //!   {sequence:016x}-{segment:016x}.undo      a shared log keeps its segments up to that one
 //!

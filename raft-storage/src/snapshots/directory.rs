@@ -1,4 +1,7 @@
 //! A directory of snapshot files, and the state by which its writers exclude each other.
+//!
+//! A file that is being built is never removed. Each incoming transfer gets a new generation, which
+//! aborts the earlier ones. A snapshot of another cluster is refused.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};

@@ -1,4 +1,9 @@
-//! Writes a snapshot block by block to a temporary file, and publishes it.
+//! Writes a snapshot block by block to a temporary file, and publishes it atomically: syncs the
+//! file, renames it, and syncs the directory.
+//!
+//! A received snapshot is published only if it has the offered length and checksum, and no newer
+//! transfer has begun. An interrupted transfer keeps its file, and resumes after the last valid
+//! block. Any other unfinished file is removed, as is one whose sync has failed.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;

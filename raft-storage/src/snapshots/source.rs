@@ -1,4 +1,7 @@
 //! Reads a snapshot and verifies it block by block.
+//!
+//! Opening verifies only the header, the trailer and the length. A read verifies the checksum of
+//! each block before it returns any of its data.
 
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};

@@ -3,7 +3,8 @@
 //!
 //! A log is created in this order, each step durable before the next: the directory, the first
 //! segment, the copies of the meta file. The log exists once one valid copy does. After an earlier
-//! crash the log can be created again in the same directory.
+//! crash the log can be created again in the same directory. Files without a valid copy still count
+//! as a log if they contain a batch, because the node may have voted.
 //!
 //! A log is deleted atomically, by creating a marker file. The next creation removes the log's
 //! files, and the marker last.

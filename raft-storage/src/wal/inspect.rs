@@ -1,5 +1,9 @@
 //! Inspects a log without opening it. Takes no lock and writes nothing, so it also works while
 //! another process has the log open.
+//!
+//! It replays the log as opening would, and reports it as clean, torn or corrupt. An active writer
+//! can make a log look damaged, so any other result than clean is reported only after several
+//! attempts.
 
 mod files;
 pub(crate) mod report;

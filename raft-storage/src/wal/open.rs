@@ -1,4 +1,7 @@
 //! Opens a log: locks its directory, checks its owner, and lets the repair layer replay it.
+//!
+//! A damaged log is repaired only if its newest term and vote are known. Afterwards, earlier
+//! repairs are undone if the entries that they removed have become readable again (`take_back.rs`).
 
 use std::path::Path;
 use std::sync::Arc;

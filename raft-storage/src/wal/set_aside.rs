@@ -2,6 +2,9 @@
 //!
 //! A marker file retires the log atomically. The next creation moves the log's files, and removes
 //! the marker last.
+//!
+//! The logs that earlier members have left there are deleted, unless they may hold replicas of
+//! other groups, which may be the last copies.
 
 use std::path::Path;
 

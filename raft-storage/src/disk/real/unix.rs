@@ -1,4 +1,8 @@
 //! The file operations that are specific to Unix.
+//!
+//! Only the owner may access new files. A large file is freed in steps, so that it does not delay
+//! the syncs of the log; the shared lock of a reader prevents that. On Linux, reads that look for
+//! damage bypass the page cache.
 
 use std::fs::{self, DirBuilder, File, OpenOptions, TryLockError};
 use std::io;

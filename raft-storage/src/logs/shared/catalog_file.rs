@@ -1,6 +1,8 @@
 //! The checkpoint of a shared log: two copies of the *catalog* file, which has the state of every
 //! group (one *row* each) without its entries. They are written when a segment is added, and when
-//! the log is opened or closed. Each is replaced by a rename, so a power cut damages neither.
+//! the log is opened or closed. Each is replaced by a rename, so a power cut damages neither. The
+//! valid copy with the higher generation is used. Without a valid copy the votes are unknown, and
+//! the log cannot be opened.
 //!
 //! ```text
 //!    0  preamble, magic "KONTCATA"      48  length of the segment   u64, in sectors

@@ -7,7 +7,8 @@
 //! limit, as after a large compaction, the copies get batches of their own.
 //!
 //! A segment is removed after the copies are synced. If it reappears after a power cut, its entries
-//! are duplicates.
+//! are duplicates. While a repair is incomplete, the segments that are needed to undo it stay on
+//! the disk.
 
 use std::path::PathBuf;
 

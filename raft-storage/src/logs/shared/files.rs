@@ -1,5 +1,8 @@
 //! Concurrent access to a shared log: the handles with which other threads read the entries of a
 //! group, and read and write its snapshots.
+//!
+//! A handle belongs to one replica, and never reaches a later replica of the same group. Reads see
+//! only durable entries, and verify their checksums. A removed replica gets no new snapshot.
 
 use std::cmp::Reverse;
 use std::panic::AssertUnwindSafe;

@@ -14,6 +14,9 @@
 //!
 //! Most writes only append entries of the last term and advance the commit index. They leave the
 //! encoding unchanged, and a [`Slot`] keeps the last index and the commit index beside it.
+//!
+//! A tombstone covers its generation and all earlier ones. A replica keeps the furthest of its
+//! *repair targets*, the ends that its log had before damage, until the log reaches it.
 
 use std::sync::Arc;
 

@@ -1,5 +1,9 @@
 //! Group commit: encodes the writes that are persisted together as one batch of whole sectors,
 //! ready for a single write and sync.
+//!
+//! A *commit* frame ends the batch, and replay ignores a batch without one, so the writes are
+//! atomic. Only the last hard state is written. A write that does not fit the log panics before
+//! anything reaches the disk.
 
 use std::sync::Arc;
 

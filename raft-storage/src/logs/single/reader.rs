@@ -1,5 +1,6 @@
 //! Reads entries concurrently with the writer. A reader takes a lock only to look up where entries
-//! are, and sees only durable batches.
+//! are, and sees only durable batches. It verifies the checksums of the entries that it returns. A
+//! read ends early if the log is truncated meanwhile, so it never mixes two versions of the log.
 
 use std::sync::Mutex;
 

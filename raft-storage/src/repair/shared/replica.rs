@@ -5,6 +5,9 @@
 //! target. Until its log reaches that target again, the replica does not campaign, and votes only
 //! for candidates whose log reaches it. The module comment of [`crate::repair`] explains why that
 //! is safe. Lost entries that the snapshot includes are only compacted.
+//!
+//! A replica whose snapshot is unusable continues from a newer valid snapshot, or else with an
+//! empty log.
 
 use std::sync::Arc;
 

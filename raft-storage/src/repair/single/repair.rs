@@ -5,6 +5,9 @@
 //! and votes only for candidates whose log reaches it. The module comment of [`crate::repair`]
 //! explains why that is safe. A *snapshot mark* is the record that names the current snapshot.
 //!
+//! The log is truncated if its intact part continues from a usable snapshot, or never needed one.
+//! Otherwise it restarts. If the newest vote is unknown, there is no repair, and opening fails.
+//!
 //! ```text
 //!   plan      Write the repair target and the repair to the meta file.
 //!   execute   Truncate: quarantine the later segments and the contents of the damaged one;
