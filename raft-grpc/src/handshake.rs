@@ -12,6 +12,9 @@
 //! | [`moved`] | where is a member that is not at its address? |
 //! | [`discovery`] | which group runs at an address? |
 //! | [`connect`] | when do we open, and reopen, our streams to a peer? |
+//!
+//! A response is accepted only from the expected node of this cluster, with the known disk and a
+//! supported protocol revision.
 
 mod admission;
 mod confirm;

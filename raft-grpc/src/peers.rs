@@ -1,5 +1,9 @@
 //! The other nodes: the state of each [`Peer`] with its queues, and the [`PeerTable`] that lists them. This
 //! layer opens no connection.
+//!
+//! A peer is either a *member* that the engine has named, or an *unknown member* that has connected
+//! by itself. The number of unknown members is limited. A message to a node that is not in the
+//! table is dropped.
 
 pub(crate) mod calls;
 pub(crate) mod event;

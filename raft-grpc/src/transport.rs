@@ -1,4 +1,8 @@
 //! [`GrpcTransport`], the engine's handle to the transport.
+//!
+//! Sending never blocks: a message is queued for its peer, or dropped. The peers follow the newest
+//! membership in the log, committed or not. A removed node is rejected only once its removal is
+//! committed, because it then stops for good.
 
 mod hosts;
 pub(crate) mod joining;

@@ -5,8 +5,13 @@
 //!   secret ── HKDF-SHA256 ──▶ Ed25519 keys ──▶ an authority, which signs one certificate for each of:
 //!                                              members, callers, operators
 //! ```
-//! Only members know the secret. Callers and operators get a *token*: their key, their certificate, and the
-//! certificate of the authority. A token cannot sign, so its holder cannot pose as a member.
+//!
+//! Only members know the secret. Callers and operators get a *token*: their key, their
+//! certificate, and the certificate of the authority. A token cannot sign, so its holder cannot
+//! pose as a member.
+//!
+//! For a rotation, the text has several secrets, one in each line: the first is presented, and all
+//! are accepted. A secret that is short or simple is rejected.
 //!
 //! The keys and the names are part of the peer protocol. Never change how they are derived.
 

@@ -9,6 +9,9 @@
 //!
 //! In both cases the handshake must be [confirmed](super::confirm) first. Until then, this node
 //! records none of the caller's claims and opens no stream to it.
+//!
+//! A node is rejected if it belongs to another group, was removed, has a certificate for another
+//! node, has another disk than the known one, or is a second process with the same identity.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;

@@ -1,5 +1,6 @@
 //! Cluster discovery: a node that wants to join asks seed addresses for the cluster id and the
-//! membership.
+//! membership. `discover` takes the first answer. `find_groups` asks all addresses at once and
+//! keeps the newest answer of each group; groups differ in their cluster ids, or share no disk.
 //!
 //! Any caller gets the ids and addresses of the members. These are not enough to impersonate a
 //! member; see [`confirm`](super::confirm).

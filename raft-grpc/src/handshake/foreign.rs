@@ -4,7 +4,10 @@
 //! The identity of a group is the set of its disks, and [`decide`] has the rules.
 //!
 //! A foreign node is refused and reported. Its claims have no effect: a rejection that stops a node
-//! for good must come from a disk that the node knows.
+//! for good must come from a disk that the node knows. If the disk of the sender cannot be checked,
+//! the rejection counts once most of the other members have sent one, or if the sender's release
+//! cannot show its disk. A node that has no evidence of a group yet trusts every rejection, because
+//! it must not bootstrap a second group.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Mutex, MutexGuard, PoisonError};

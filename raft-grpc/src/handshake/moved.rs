@@ -4,6 +4,10 @@
 //! a new address in two ways: it probes its [seeds](crate::Config::seeds), and every member names
 //! its address in each handshake. The second way also serves a node that was down while all the
 //! members that it knows were replaced.
+//!
+//! An announced address is tried only if the caller knows this node's disk id, and has the disk id
+//! that this node expects. If this node knows no disk of the caller, it tries the address only
+//! while it cannot reach a majority of the voters.
 
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};

@@ -1,4 +1,7 @@
 //! The sockets and tasks of the transport, on a real or a simulated machine.
+//!
+//! If a DNS name may stand for any member, each retry begins with the next of its addresses
+//! (round-robin DNS), so that one silent member cannot block all attempts.
 
 use std::io;
 use std::net::SocketAddr;

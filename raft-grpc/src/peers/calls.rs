@@ -4,6 +4,9 @@
 //! A call takes no HTTP/2 stream of its own, so it is cheap, and may wait for long without delaying others.
 //! But messages travel whole and in order, so a large call or answer delays those behind it. Peers have
 //! call streams, and so have *callers*: processes that are no members.
+//!
+//! A call is sent at most once and has no timeout. Dropping its future cancels it. Its error tells
+//! whether it may have been delivered.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};

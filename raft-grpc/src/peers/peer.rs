@@ -1,4 +1,14 @@
-//! The state of one other node: its queues, its streams and its identity.
+//! The connection state of one other node: decides which disk and which addresses belong to it, and
+//! holds its queues and streams.
+//!
+//! - **The disk id (*incarnation*) is trusted on first use.** A handshake with another one is
+//!   rejected, because that node lacks the votes and entries of the first. Only a disk id that the
+//!   group has recorded replaces it, which closes all streams.
+//! - The peer is *connected* while the streams to it on both *lanes* are open: control for urgent
+//!   messages, and bulk for entries.
+//! - The configured addresses are tried first, then the one at which the peer was last reached. If
+//!   no node runs at the latter any more, the peer is reported as gone, so that a leader is
+//!   replaced at once.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 

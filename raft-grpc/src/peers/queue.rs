@@ -6,11 +6,12 @@
 //!            begin            open              close
 //!   Closed ─────────► Opening ─────────► Open ─────────► Closed
 //! ```
-//! Without an open connection, the queue keeps only recent messages. A vote request to a peer that
-//! has just started is therefore not lost, and the peer is not flooded with outdated messages. If
-//! any were dropped, large appends are dropped too: they would occupy the link, and the peer would
-//! then reject them. A [handover](Queue::hand_over) leads from Open to Opening, and keeps all
-//! messages.
+//!
+//! Without an open connection, the queue keeps only recent messages. A vote request to a peer
+//! that has just started is therefore not lost, and the peer is not flooded with outdated messages.
+//! The loss of an open connection drops all queued messages. If any messages were dropped or may be
+//! lost, large appends are dropped too: they would occupy the link, and the peer would then reject
+//! them. A [handover](Queue::hand_over) leads from Open to Opening, and keeps all messages.
 //!
 //! The messages of a host wait [apart](groups) from those of the *root* group, whose members are
 //! the hosts, and are sent when the root group has none.

@@ -1,4 +1,6 @@
 //! The progress and the cancellation of the outgoing snapshot transfer to one peer.
+//!
+//! A peer has at most one transfer: a new one ends the previous one.
 
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};

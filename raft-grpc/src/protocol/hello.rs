@@ -1,5 +1,8 @@
 //! The handshake message: both sides of a stream identify themselves with a [`Hello`] in the gRPC
 //! metadata.
+//!
+//! A `Hello` is valid only if it has this protocol version and cluster id, and names the node that
+//! receives it. `handshake/admission.rs` checks the sender.
 
 use bytes::Bytes;
 use kontiki_core::{Incarnation, Lane, NodeId, Revision, handshake};

@@ -1,4 +1,7 @@
 //! Computes the size of messages, and splits appends and proposals that are too large.
+//!
+//! The size is an upper bound of the size on the wire. A message is split between entries, never
+//! within one, and each part is a valid message that continues the previous one.
 
 use std::ops::Range;
 

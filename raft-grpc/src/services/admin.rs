@@ -1,8 +1,11 @@
 //! The admin service of the peer port, through which the command line operates a node.
 //!
-//! The service is off until the engine turns it on. It checks the caller,
-//! validates the request, and passes it to the [`Operated`] node. A request has at most 64 KiB, and
-//! at most 32 connections of operators are open.
+//! The service is off until the engine turns it on. It checks the caller, validates the request,
+//! and passes it to the [`Operated`] node. A request has at most 64 KiB, and at most 32 connections
+//! of operators are open.
+//!
+//! The caller needs a certificate of the nodes' authority, unless the node admits anyone who can
+//! connect.
 
 mod backup;
 

@@ -1,10 +1,13 @@
 //! RPCs to peers, here named *calls*, and *questions* in the public API. A request and its reply
-//! are bytes that the transport does not interpret.
+//! are bytes that the transport does not interpret. A request is sent at most once, and has no
+//! timeout.
 //!
-//! The calls of one lane to a peer share a [call stream](crate::peers::calls), which is opened for the first of
-//! them. The bulk lane is for calls that may be many or large, so that they delay no others. Each stream has a
-//! connection without Raft messages, so a call never delays a heartbeat or an entry. It follows the control
-//! stream, which has found the right address, and which is reopened when the peer restarts or moves.
+//! Calls have two *lanes*, control and bulk, as Raft messages do. The calls of one lane to a peer
+//! share a [call stream](crate::peers::calls), which is opened for the first of them. The bulk lane
+//! is for calls that may be many or large, so that they delay no others. Each stream has a
+//! connection without Raft messages, so a call never delays a heartbeat or an entry. It follows the
+//! control stream, which has found the right address, and which is reopened when the peer restarts
+//! or moves.
 //!
 //! Peers of earlier releases have no call streams, and get [one request for each call](unary).
 

@@ -1,4 +1,8 @@
 //! The service for nodes that want to join, and for confirming handshakes. It needs no handshake itself.
+//!
+//! Any client that can connect may ask for the members, or for a confirmation. A request to join
+//! must name this cluster. If the group has a certificate authority, it also needs a certificate
+//! that is valid for the node's id or address. The engine then decides on it.
 
 use std::fmt;
 use std::sync::{Arc, OnceLock};

@@ -8,7 +8,7 @@
 //!
 //! A caller that has missed the replacement of all members knows none of the new disks. It accepts
 //! a cluster that has removed all the members that it knows, if an authority or a cluster id shows
-//! that the two are related.
+//! that the two are related, and no majority of the known voters is still connected.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};

@@ -1,4 +1,7 @@
 //! [`PeerPort`]: the services of a node inside the gRPC server of its program.
+//!
+//! If the node has a certificate authority, it verifies the certificate of each request itself.
+//! While no node runs behind the port, every request is rejected as stopped.
 
 use std::convert::Infallible;
 use std::future::ready;

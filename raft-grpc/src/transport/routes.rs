@@ -1,5 +1,9 @@
 //! The request router: passes each request to the service that its path names, if the client's
 //! certificate allows that service.
+//!
+//! The certificate of a *caller* (a client of the application) allows only its calls, and that of
+//! an operator allows the admin service but no peer service. Any client may send keepalives.
+//! Requests that need no handshake have smaller size limits.
 
 use std::convert::Infallible;
 use std::future::ready;

@@ -1,4 +1,6 @@
-//! The HTTP/2 server of the peer port: serves each connection in a task of its own.
+//! The HTTP/2 server of the peer port: serves each connection in a task of its own. A node with
+//! certificates requires TLS, unless the listener accepts plaintext too; the first byte then tells
+//! the two apart. A shutdown closes the streams of the peers, and waits for the other requests.
 //!
 //! This module uses hyper directly, because tonic's server spawns its tasks without the platform
 //! layer, and chooses between events at random.

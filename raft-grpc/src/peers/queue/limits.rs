@@ -1,4 +1,5 @@
-//! The limits of a queue, and the counts of its messages.
+//! The limits of a send queue, and the counts of its messages. A message above the size limit of
+//! gRPC is counted and dropped instead of sent.
 
 use std::collections::VecDeque;
 use std::ops::Add;

@@ -1,5 +1,9 @@
 //! RPC multiplexing, server side: admits call streams, and handles their calls with admission
-//! control on their number, rate and size.
+//! control on their number, rate and size. A call beyond the number or the rate is refused as busy,
+//! not queued.
+//!
+//! A peer must pass the handshake, and its stream ends once it is no longer admitted. A *caller*, a
+//! process outside the group, may present no other certificate than that of a caller.
 //!
 //! One task polls all calls of a stream, so that those which arrive together reach the engine together.
 //! The task never waits for the connection, because a call may hold a lock that other streams need.

@@ -1,6 +1,9 @@
 //! The receiving side of InstallSnapshot: passes the offer and the chunks of a connection to the
 //! [`Receiver`], and sends its acknowledgements (*receipts*) back. A newer transfer replaces the
 //! current one.
+//!
+//! Each chunk must match its checksum. A complete snapshot is reported to the engine before its
+//! last receipt is sent. After a lost connection, the sender may resume the transfer.
 
 use std::convert::Infallible;
 use std::sync::atomic::Ordering::Relaxed;

@@ -1,5 +1,9 @@
 //! The sending side of InstallSnapshot: connects the [`Sender`] of a snapshot to its peer, and
 //! resumes with backoff after each failure. There is one transfer to each peer.
+//!
+//! The transfer ends if it makes no progress for the stall timeout, if the snapshot cannot be read
+//! or published, or if the peer rejects it for good, for example because of a newer leader. A new
+//! transfer to the same peer replaces it.
 
 use std::pin::{Pin, pin};
 use std::sync::Arc;
