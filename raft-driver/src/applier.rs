@@ -1,6 +1,10 @@
 //! The apply loop: applies committed entries to the state machine, in order. Restoring and
 //! capturing the state use the same queue, so that they are ordered with the entries.
 //!
+//! No entry is applied twice, or after a gap: entries that the state already has are skipped, and a
+//! batch ends where a snapshot has replaced the log. Their callers get no response. A panic of the
+//! state machine counts as its failure, and a state whose change has failed is never captured.
+//!
 //! This module starts no threads. Its caller decides where the work is done.
 
 use std::any::Any;

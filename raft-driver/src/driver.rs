@@ -10,6 +10,11 @@
 //!   done ──────┤                    ├─▶ snapshots  (files, transport)
 //!   timer ─────┘                    └─▶ results    (callers)
 //! ```
+//!
+//! Each caller is answered exactly once: a proposal after its entry is applied, and a read after
+//! its index is. A request waits for the next leader only if it was certainly not executed. An
+//! unknown outcome is reported, and never retried here. Admission control bounds the number of
+//! pending requests, and the apply thread gets at most two batches at a time.
 
 mod observer;
 mod pending;

@@ -19,6 +19,9 @@
 //! ```
 //! The root group, whose members are the hosts, is not among the replicas. It never sleeps.
 //!
+//! While too many bytes wait for the disk, the host drops messages that carry entries. While its
+//! log is stuck, it sends only `TimeoutNow`, so that all of its groups elect other leaders.
+//!
 //! | Rule | File |
 //! |---|---|
 //! | When a replica is created, and when it is removed | `host/lifecycle.rs` |

@@ -5,6 +5,10 @@
 //! again gets its first response and is not executed again. The table is part of the replicated
 //! state, so it outlives every leader.
 //!
+//! The guarantee ends with the session. A session expires when it is unused for its lifetime, by
+//! the replicated clock, and a full table evicts the least recently used one. Its commands are then
+//! refused. A response is kept until the caller declares that it no longer waits for that number.
+//!
 //! ```text
 //!   caller ──▶ [session 7, number 3, command] ──▶ log ──▶ Sessions::apply ──▶ new: execute it
 //!     ▲   retries until there is an answer                      │

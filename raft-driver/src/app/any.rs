@@ -3,6 +3,10 @@
 //!
 //! A replica and the engine around it are compiled once, for `dyn AnyApp`. The functions in this file, and the
 //! serde code that they call, are compiled again for each `App`.
+//!
+//! The trait also executes a command, and records a hash of its response. A command that cannot be
+//! decoded without a loss leaves the state unchanged. A copy of the state that replays the command
+//! must get the same hash.
 
 use std::any::{Any, type_name};
 use std::io::{Read, Write};

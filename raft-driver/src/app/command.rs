@@ -1,4 +1,12 @@
 //! Encodes and decodes commands and responses, with a round-trip check that no data is lost.
+//!
+//! A command that would come back changed is refused before it is proposed. A response that would
+//! come back changed is replaced by an error, because its command has already taken effect.
+//!
+//! From format 2 on, a *label* precedes each command: its encoding, the version of its proposer,
+//! and its *shape*, a hash of the fields that hold data. Serde ignores unknown fields, so a replica
+//! checks that it has decoded all data of a MessagePack command, unless the command comes from an
+//! earlier version.
 
 mod sample;
 

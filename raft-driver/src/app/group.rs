@@ -9,6 +9,15 @@
 //! ```
 //! A founded (bootstrapped) group has [format](super::entry::format) 2 or a later one.
 //!
+//! The format only rises. This file also splits the initial state into entries, and keeps two
+//! records:
+//!
+//! - For each *shape* of a command (a hash of the fields that hold data), the lowest version that
+//!   has proposed it. An earlier release learns from that whether it understands all commands so
+//!   far.
+//! - The replicated clock and the time of day at the last *check*, an entry at which replicas
+//!   compare digests. The first check after a restore advances the clock by the time since then.
+//!
 //! | module | job |
 //! |---|---|
 //! | `comparison` | compares the digests of the replicas through the log |

@@ -1,6 +1,11 @@
 //! The apply loop of one replica of an [`App`](super::App). It also tells the engine which entries
 //! to propose next.
 //!
+//! Before it applies a batch, the replica looks ahead in it for `Reject` entries, and does not
+//! execute the commands that they name. Consecutive commands of one session are applied together,
+//! as a *run*. An entry is skipped if a state that was fetched from a peer already has its effect,
+//! and an entry of an unknown format stops the replica.
+//!
 //! | module | job |
 //! |---|---|
 //! | `runner` | implements `StateMachine`, and shares the replica with readers |

@@ -10,6 +10,11 @@
 //!
 //! A snapshot replaces the log, so its last byte is returned only after [`Image::read`] has read
 //! all of it, and has found the state that was written. That takes the memory of a second state.
+//!
+//! A release refuses a snapshot if it is below the group's active version, or lacks a field that
+//! holds data there. It may drop such a field only if it is later than the writer, or if it is
+//! earlier and understands all commands so far. An earlier release also refuses a snapshot whose
+//! writer has removed one of its fields.
 
 mod capture;
 mod stream;

@@ -1,10 +1,12 @@
 //! Timestamps a proposal with the leader's clock.
 //!
-//! In every release, a state machine takes the largest time in its entries so far. So the leader needs to
-//! rewrite only the first entry of a proposal, and those whose caller has overestimated the time.
+//! In every release, a state machine takes the largest time in its entries so far. So the leader
+//! needs to rewrite only the first entry of a proposal, and those whose caller has overestimated
+//! the time. A *tick*, an entry that only advances the clock, is never set back.
 //!
-//! A state machine may have commands of its own beside those of sessions, if it can tell them apart. So the
-//! leader changes only bytes that a session could have sent.
+//! A state machine may have commands of its own beside those of sessions, if it can tell them
+//! apart. So the leader changes only bytes that a session could have sent, with a time that is at
+//! most a year ahead.
 
 use bytes::Bytes;
 use kontiki_core::{Entries, Entry, Payload};

@@ -1,5 +1,8 @@
 //! Linearizable reads by ReadIndex or by lease (thesis §6.4). A read waits for the leader's
 //! confirmation, and then until its index is applied.
+//!
+//! If the node loses its leader before it has committed that index, the read is retried, or refused
+//! at its deadline. Otherwise it would wait forever on a node that is removed or partitioned.
 
 use kontiki_core::{Event, Index, Instant, Refusal, Requests};
 

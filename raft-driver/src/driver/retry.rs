@@ -1,4 +1,15 @@
 //! Retries requests that were refused or superseded because the leader changed.
+//!
+//! Only a request that was certainly not executed is retried, and only until its deadline:
+//!
+//! - A proposal, if another leader's entry has replaced it, during a leadership transfer, or if it
+//!   has missed the leader and this node forwards proposals.
+//! - A read, if it has missed the leader.
+//! - A membership change or a transfer, after the same refusals as a proposal, or while the leader
+//!   is not ready for it.
+//!
+//! Any other refusal goes to the caller at once. Retries wait for a reachable leader, with a
+//! backoff.
 
 use kontiki_core::{
     ChangeError, Entries, Instant, Refusal, RequestId, Requests, RoleKind, TransferError,

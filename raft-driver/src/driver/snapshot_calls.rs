@@ -1,5 +1,10 @@
 //! Snapshots on request: tracks the callers that wait for one, and starts the snapshots that are
 //! due after a step.
+//!
+//! A caller that needs any snapshot shares the one in progress, and is answered only once the log
+//! has durably recorded it. A caller that needs a file, as for a backup, waits for a state that is
+//! captured after its call. A failed snapshot fails all calls that still wait for one. An *extra*
+//! snapshot does not shorten the history that the log keeps.
 
 use std::mem;
 use std::time::Duration;

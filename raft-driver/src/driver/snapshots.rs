@@ -8,9 +8,13 @@
 //!       └──────── built, or failed ─────── Building   (a separate thread)
 //! ```
 //!
-//! For a durable state machine, the log is compacted without a snapshot file, and a peer gets the state as
-//! a stream. A file is built only for a backup or for a peer that takes no stream, and is removed when no
-//! peer has needed it for a while.
+//! A snapshot is due after a number of applied entries or bytes. For a state in memory, it also
+//! waits until the log is as large as the last file, or as slow to replay (thesis §5.1.2). Older
+//! files are removed only once the log has durably recorded the new snapshot.
+//!
+//! For a durable state machine, the log is compacted without a snapshot file, and a peer gets the
+//! state as a stream. A file is built only for a backup or for a peer that takes no stream, and is
+//! removed when no peer has needed it for a while.
 //!
 //! An *extra* snapshot serves a backup or a change of an `App`, and must not shorten the history.
 //! It removes no entry for its age, and none after the last regular snapshot. The policy does not

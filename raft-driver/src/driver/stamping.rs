@@ -1,5 +1,9 @@
 //! Timestamps proposals with the [leader's clock](crate::clock), and holds them while a new leader
 //! has no time yet.
+//!
+//! A new leader has no time until it has read the clock of the previous term, or has given up on
+//! that. Forwarded proposals wait meanwhile in a bounded queue, and further ones are dropped. A
+//! forwarded admin request waits behind them, so that it does not overtake them.
 
 use std::time::Duration;
 

@@ -2,7 +2,9 @@
 //!
 //! **Creation.** Votes and appends create nothing. A host replies to them with `Absent`, and the
 //! sender replies with an *invitation* if its committed configuration names the member. A member
-//! that this disk neither has nor has removed never existed on it, so it has no vote to forget.
+//! that this disk neither has nor has removed never existed on it, so it has no vote to forget. A
+//! disk that was restored from a copy is the exception: each replica that it may have had is marked
+//! as restored, and first waits for its other voters.
 //!
 //! **Removal.** A replica is removed when a committed configuration says so, its own or a peer's,
 //! or when the application does. A *tombstone* in the log keeps its *generation*, the part of a

@@ -3,6 +3,9 @@
 //!
 //! A move is one set of changes: it adds a member on the target host, and removes the old one. The
 //! new member never reuses a removed id: it gets the next *generation*, a counter within the id.
+//!
+//! A group moves one voter at a time, unless the new member is on the same host. Repeating a
+//! pending move changes nothing, and the opposite move cancels it.
 
 use kontiki_core::{Change, Member, MemberState, Membership, NewMember, NodeId};
 

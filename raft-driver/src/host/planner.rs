@@ -11,6 +11,10 @@
 //! 5. A replica moves to a host with at least two fewer, unless that undoes rule 4.
 //! 6. A group prefers a leader on a host that leads at least two groups fewer.
 //!
+//! A group gets one step at a time, and the moves in flight are limited; rule 6 waits until there
+//! are none. A repair, a drain or a new voter prefers a host on which the group has not failed
+//! lately, then the zone with the fewest of the group, then the fewest replicas.
+//!
 //! **Safety.** A voter leaves only in the change that promotes the learner that replaces it. Except
 //! for repairs, a replica moves only while all others of its group work, and never to a host on
 //! which another replica is down. Rules 4 to 6 need a [calm](View::is_calm) view.

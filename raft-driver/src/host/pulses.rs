@@ -3,7 +3,9 @@
 //!
 //! Each host sends every other one one heartbeat, a *pulse*, per heartbeat interval. A peer is live
 //! while its pulses arrive and echo recent ones of this host, which proves that both directions
-//! work. The timeout is the same that a follower uses for its leader.
+//! work. The timeout is the same that a follower uses for its leader. Time in which this host
+//! itself was paused does not count against a peer. A lost peer returns only by echoing a pulse
+//! that was sent after its loss.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -1,9 +1,10 @@
 //! Forced log compaction: keeps the shared log of a host within [its
 //! limit](super::HostLimits::log_bytes).
 //!
-//! The largest replicas compact their logs, until half of the limit is left. The root (the group of
-//! all hosts) counts like any other, so that small groups do not take snapshots for entries that
-//! are not theirs.
+//! Above the limit, the largest running replicas compact their logs: enough of them to leave half
+//! of the limit, but at most eight in a heartbeat interval. The root (the group of all hosts)
+//! counts like any other, so that small groups do not take snapshots for entries that are not
+//! theirs.
 
 use kontiki_core::{GroupId, Instant, ReplicaId};
 

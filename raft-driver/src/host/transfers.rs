@@ -4,6 +4,10 @@
 //! No peer can keep the others from both permits, so a slow host delays only its own snapshots. A
 //! transfer that finds no permit waits without a timeout: a long queue delays every group and fails
 //! none.
+//!
+//! Senders serve their peers in round-robin order. A receiver makes space for an offer by ending
+//! stalled transfers, one of the same group from no later term, or the less active one of another
+//! host that has both permits. Otherwise it is busy, and the sender repeats the offer.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;

@@ -1,5 +1,12 @@
-//! One scheduling turn of a replica: delivers its mailbox, collects its writes and messages, and
-//! quiesces it if it is idle.
+//! One scheduling *turn* of a replica on a host with many groups: delivers its mailbox, collects
+//! its writes and messages, and quiesces it if it is idle.
+//!
+//! A replica *sleeps* (is quiesced) if it has no task left, and its driver is quiet with respect to
+//! the members on live hosts. It then frees its cached entries, and needs no election or heartbeat
+//! timer.
+//!
+//! *Pulses*, the heartbeats between hosts, count as contact with the members on those hosts. The
+//! exception is a leader that is awake: it must hear from its followers themselves, or step down.
 
 use std::cmp::Reverse;
 use std::mem;

@@ -1,12 +1,15 @@
 //! Rate-limited wake-ups, against a thundering herd: wakes the sleeping (quiesced) replicas that
-//! the loss or the return of a host concerns.
+//! the loss or the return of a host concerns. A loss wakes the followers of that host, and the
+//! leaders that it leaves without a quorum. A return wakes the replicas that fell asleep while a
+//! member was missing.
 //!
 //! If thousands of groups began their elections at once, their messages would queue for longer than
 //! the random delays that keep candidates apart. A replica that gets a message or a caller does not
 //! wait in the queue.
 //!
-//! The queue also waits until the replicas that it has woken sleep again. Otherwise a slow host would
-//! repeat its unanswered votes and heartbeats, and become slower still.
+//! The queue also waits until the replicas that it has woken sleep again, but only a few heartbeat
+//! intervals for each. Otherwise a slow host would repeat its unanswered votes and heartbeats, and
+//! become slower still.
 
 use std::collections::VecDeque;
 use std::mem::discriminant;

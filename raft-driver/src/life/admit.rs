@@ -8,6 +8,11 @@
 //! - A voter leaves only for a *successor*, the new member that replaces it, so no request lowers
 //!   the number of voters.
 //! - A repeated request changes nothing.
+//!
+//! A node that replaces a member must answer at the member's stored address. It may bring another
+//! address only if anyone may join, or if rejoins are allowed and it has the member's certificate.
+//! A voter that returns with its recorded disk may do so too, unless its certificate names another
+//! host.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

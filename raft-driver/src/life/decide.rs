@@ -4,12 +4,18 @@
 //! - An empty disk takes only an id for which the reply names no disk. The reply may be stale, so
 //!   the disk counts only once it is [recorded](kontiki_core::Raft::counting_recorded_disks) in the
 //!   membership.
-//! - A node founds a group without evidence only if no group replies to its first RPC, because one
-//!   node has to be the first. Its log is then [provisional](Provisional) until a leader writes to
-//!   it.
+//! - A node founds a group without evidence only if no group that has had a leader replies to its
+//!   first RPC, because one node has to be the first. A group that its settings give up does not
+//!   count. The node's log is then [provisional](Provisional) until a leader writes to it.
 //! - An empty disk takes part in a first election only if its node, or the node that replies, may found a
 //!   group. Otherwise it could replace a lost disk beside a founder that no leader has reached.
 //! - Only a provisional log is deleted, and only when the node can join the group with a new log.
+//!
+//! The disk decides first. With an empty one, the node asks its peers, and then founds or joins.
+//! With a log, it resumes, unless all groups that reply *supersede* the log: they will never count
+//! it. The log of a removed member is then set aside. Among several groups, the node prefers one
+//! that has had a leader and expects it, then one that it can ask to take it back, and then one
+//! that expects it but has had no leader.
 
 use kontiki_core::{Index, LogPosition, NodeId};
 

@@ -8,8 +8,11 @@
 //!         └──────────────── some commands are still open ──────────────┘
 //! ```
 //! A call has a batch of commands, which take a range of numbers. A new leader may keep only the
-//! beginning of their entries, so each command ends by itself. A retry repeats the entries of the open
-//! commands with the same session and numbers, so the table executes each once.
+//! beginning of their entries, so each command ends by itself. A retry repeats the entries of the
+//! open commands with the same session and numbers, so the session table executes each once. If the
+//! session expires, the open commands begin again in a new one, except those that may have been
+//! executed: their outcome is unknown. A call waits for its numbers until the table can keep the
+//! responses to all commands in flight.
 //!
 //! The commands of a list or a stream keep their order, because each names the open command before it.
 

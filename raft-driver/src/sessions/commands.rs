@@ -4,7 +4,9 @@
 //!   length u32 │ label length u8 │ label │ room for the head of a frame │ command │ length u32 │ …
 //!                                └───────────────── one entry ───────────────────┘
 //! ```
-//! The heads are written when the commands get their numbers. This layout never leaves the process.
+//! A *label* describes the command of an `App`. A *head* has the session, the number and the time
+//! of a command. The heads are written in place when the commands get their numbers, and the buffer
+//! is copied only if an earlier attempt still shares it. This layout never leaves the process.
 
 use std::convert::Infallible;
 use std::mem;

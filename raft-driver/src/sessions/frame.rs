@@ -1,4 +1,4 @@
-//! The commands of a state machine with sessions.
+//! The wire format of the log entries (*frames*) of a state machine with sessions (thesis §6.3).
 //!
 //! ```text
 //!   kind u8 │ clock ms u64 │ 1 Open: lifetime ms u64
@@ -10,6 +10,10 @@
 //! ```
 //! The frames of a batch differ only in the number, so the log stores the rest once.
 //! Kind 4 is read only for an `App`, because other state machines may use that byte themselves.
+//!
+//! The *head* of an `Execute` frame is everything before its command. The caller no longer waits
+//! for the numbers below `answered`. `follows` is the distance back to the number that must be
+//! executed first, or zero.
 
 use std::num::NonZeroU32;
 

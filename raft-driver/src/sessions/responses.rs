@@ -1,5 +1,9 @@
-//! The responses that a session keeps. Those of one run share a buffer. Runs mostly arrive in order and
-//! leave in order, so a queue is faster than a tree. It is serialized as a map from numbers to responses.
+//! The response cache of a session, from which a retry gets its first response. It is serialized as
+//! a map from command numbers to responses.
+//!
+//! The responses of a *run*, consecutive commands that were applied together, share a buffer. Runs
+//! mostly arrive in order and leave in order, so a queue is faster than a tree. A response is never
+//! replaced, and responses are removed only from the lowest number up.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::RangeInclusive;

@@ -1,9 +1,13 @@
 //! The rule that executes a numbered command once, and not before the command that it must follow.
 //!
-//! The commands of a batch follow each other in the log, and their heads differ only in the number. So
-//! their session is looked up once for such a *run*, and keeps their responses together. Each entry is
-//! still complete by itself: a new leader, a snapshot or a crash may cut a run anywhere, and the rest is
-//! another run.
+//! The first of these cases decides: the session has expired; the caller no longer waits for the
+//! number; the number has a response, which is repeated; the command that it must follow has none;
+//! the session can keep no more responses. Only otherwise is the command executed.
+//!
+//! The commands of a batch follow each other in the log, and their *heads* (session, number, time
+//! and order) differ only in the number. So their session is looked up once for such a *run*, and
+//! keeps their responses together. Each entry is still complete by itself: a new leader, a snapshot
+//! or a crash may cut a run anywhere, and the rest is another run.
 
 use std::collections::BTreeSet;
 

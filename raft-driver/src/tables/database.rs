@@ -6,7 +6,9 @@
 //! snapshot gets a new space, and counts once its head is written.
 //!
 //! An *image* is the encoded in-memory part of a state. The *weight* of a write is its size plus a
-//! fixed overhead.
+//! fixed overhead. A large image is saved less often: only once enough rounds have passed, or its
+//! writes weigh as much. Unsaved weight causes backpressure: commands first wait for the checkpoint
+//! in progress, and then write one themselves.
 //!
 //! The engine calls [`save`](Database::save) and [`collect`](Database::collect) on other threads.
 

@@ -1,4 +1,5 @@
-//! Read-ahead: reads the rows that the next commands will need, in parallel.
+//! Read-ahead: reads the rows that the next commands will need, in parallel. The calling thread
+//! begins alone, and adds helper threads only after slow reads.
 //!
 //! Invariant: a prefetch only fills caches. It discards each row and each error, so it changes no result.
 //! All of its reads end before it returns, so no helper keeps the store open.

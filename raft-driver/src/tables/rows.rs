@@ -7,6 +7,10 @@
 //! A read takes the first of the three layers that has its key. A write leaves the second layer
 //! only after the store has it, so a checkpoint changes no result. The lock of the replica orders
 //! reads and writes.
+//!
+//! An undo writes the old rows back as new writes, because the store may already have the newer
+//! ones. A command that writes too much panics, and is rejected. A failed read is instead recorded
+//! permanently and stops the replica, even if the application catches the unwinding.
 
 use std::collections::BTreeMap;
 use std::ops::Range;

@@ -5,6 +5,10 @@
 //! ```
 //! The records with an empty key contain the *image*: the snapshot of the state in memory. The rows
 //! follow by ascending key. The image has their sum, so a missing row is noticed.
+//!
+//! The sender reads from a copy-on-write snapshot of the rows (a *pin*), and checks the sum too. A
+//! wrong sum or a failed read stops its replica, unless the pin was only abandoned for lack of disk
+//! space.
 
 use std::io::{self, BufRead, BufReader, Cursor, Read};
 use std::mem;

@@ -1,4 +1,8 @@
 //! Converts the events and effects of the core to trace records.
+//!
+//! Each step of the core becomes its event, and then its effects in a fixed order: role and
+//! members, writes, the new commit index, and all others. A timer without an effect is omitted.
+//! Entries are recorded only by their position and a checksum.
 
 use std::fmt;
 use std::sync::Arc;

@@ -7,9 +7,12 @@
 //! `false`, `""`, `None`, no elements) add nothing, so a sum of zero means that the field holds no
 //! data.
 //!
-//! The sums do not show which parts of a set belong to one element. So a digest also has a hash
-//! of the *whole* value, which takes each element as a unit. A new field changes that hash, so its
-//! id is derived from the structure of the value: it is compared only with one of the same structure.
+//! A digest keeps a limited number of fields, those with the lowest ids, so that all replicas keep
+//! the same.
+//!
+//! The sums do not show which parts of a set belong to one element. So a digest also has a hash of
+//! the *whole* value, which takes each element as a unit. A new field changes that hash, so its id
+//! is derived from the structure of the value: it is compared only with one of the same structure.
 //!
 //! The id of a sum also includes the rules by which it was made, so sums of different rules are
 //! never compared. Digests are stored in logs and snapshots. Any change of the hashes is a new

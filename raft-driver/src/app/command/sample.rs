@@ -2,6 +2,9 @@
 //!
 //! The engine asks the members whether they can decode a command. Sending a sample avoids sending
 //! the whole command twice.
+//!
+//! The sample is used only if it still decodes, and has data in every field in which the command
+//! has.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,8 @@
-//! The idempotency key in the entry of a command.
+//! The idempotency key in the entry of a command, with a *fingerprint* (hashes of the command) that
+//! tells a retry from another command with the same key.
+//!
+//! The entry also carries the retention, and the proposer's decision whether the table of keys has
+//! space. So all replicas decide alike, whatever their own settings are.
 
 use bytes::Buf;
 use serde::{Deserialize, Serialize};

@@ -15,6 +15,10 @@
 //!
 //! A later agreement does not end a divergence: after the same mistake in all nodes, they would
 //! agree with each other, but not with the state that was acknowledged.
+//!
+//! A voter that has not reported yet counts itself as agreeing. Two operator actions override the
+//! table. After a `Force` entry, every replica except the named one has diverged. While the group
+//! has not decided on a command that this replica has skipped, a sound replica counts as disputed.
 
 use std::collections::VecDeque;
 use std::fmt;

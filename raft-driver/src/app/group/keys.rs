@@ -1,5 +1,6 @@
 //! Idempotency keys: the table of recent keys, from which a retry by any process gets the first
-//! response.
+//! response. Another command with a known key is refused; hashes of the commands tell the two
+//! apart.
 //!
 //! Invariants:
 //! - A key is forgotten only when its time has passed. A full table refuses new keys instead.

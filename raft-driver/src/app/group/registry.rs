@@ -2,6 +2,12 @@
 //! the id of every group, the version of every kind of group, and the directives for placement.
 //!
 //! An id is registered once, before any host stores its group, so two groups never have one id.
+//!
+//! The first registration wins, and only a removal changes it. A removed id is never used again.
+//!
+//! The groups and the directives count only under the cluster id that has registered them. A record
+//! under another id clears them, except that the restore of all groups carries the groups over to
+//! the new id.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem;

@@ -1,5 +1,9 @@
 //! Bootstraps (*founds*) a group: replicates its initial state through the log, in chunks.
 //!
+//! The chunks of one leader form an *attempt*. A first chunk discards the attempt before it, and a
+//! chunk that does not continue the current attempt is ignored. The first complete attempt founds
+//! the group, and its state replaces that of each replica.
+//!
 //! A replica that was started with the same state keeps its own, with the fields that serde skips.
 
 use std::io::Cursor;

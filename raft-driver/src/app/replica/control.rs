@@ -1,5 +1,15 @@
 //! Applies control entries: those that the engine proposes for bootstrap, upgrades, digest checks,
 //! rejections of commands that panic, and timers.
+//!
+//! The phase of the group decides whether an entry takes effect; any other entry is ignored:
+//!
+//! - A new group takes only the chunks of its initial state.
+//! - A group in format 1 takes checks, reports, `Force` and its conversion.
+//! - A founded (bootstrapped) group takes all entries except those chunks and the conversion.
+//!
+//! A *check* makes every replica compute its digests, and a *report* carries those of one member.
+//! The replica has diverged if it has executed a command that the group rejects, or has skipped one
+//! that a reporter has executed.
 
 use kontiki_core::{Entry, Index};
 

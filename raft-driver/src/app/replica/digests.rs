@@ -3,8 +3,9 @@
 //!
 //! The digest is computed in the background if there is a *standby* (a second copy of the state in
 //! this process) or a cheap clone. Otherwise it blocks commands. A replica skips a digest if too
-//! many are waiting. If the standby turns out to differ from the serving copy, the replica has
-//! diverged.
+//! many are waiting. It also skips an old check: the log ahead has reports on a later one, and no
+//! member's newest report is on this one. If the standby turns out to differ from the serving copy,
+//! the replica has diverged.
 
 use std::mem;
 use std::sync::Arc;

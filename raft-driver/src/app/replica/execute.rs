@@ -1,5 +1,14 @@
-//! Executes a command or a timer atomically: if it panics, the state is rolled back, and the
-//! command is rejected.
+//! Executes a command or a timer atomically: if it panics, the state is rolled back to a
+//! checkpoint, and the commands since then are replayed.
+//!
+//! A command with a known idempotency key gets its stored response. A command that the log rejects
+//! later, or that an operator skips, is not run. Any other gets two attempts, because a panic that
+//! does not repeat has a local cause. After the second panic, this replica rejects the command, or
+//! drops the timer; the group then decides through the log.
+//!
+//! A local fault is never a rejection, because other replicas may execute the command. So the
+//! replica stops if its tables fail, if the rollback fails, or if it cannot decode a command that a
+//! member has proposed.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::panic::{self, AssertUnwindSafe};

@@ -1,4 +1,8 @@
 //! Offline log replay: applies a log outside of a node, and returns each command that takes effect.
+//!
+//! Commands that are repeated, refused or rejected are left out. The replay computes every digest,
+//! and compares it with those that the nodes have reported in the log. It cannot fetch a state, so
+//! it keeps its own even if an operator has forced that of a node.
 
 use std::slice;
 use std::time::Duration;

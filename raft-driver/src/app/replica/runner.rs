@@ -1,5 +1,9 @@
 //! The [`StateMachine`] adapter of an [`App`], and the read-write lock through which readers see
 //! its state.
+//!
+//! The engine's own thread must not wait for a reader. So it applies a quick batch only if the lock
+//! is free, and *reserves* the replica until then, which makes `try_look` fail. Each change
+//! notifies the engine when it unlocks, so that those readers retry.
 
 use std::fmt;
 use std::io::Read;

@@ -5,6 +5,11 @@
 //! checkpoints replace snapshots. The *weight* of a write is its size plus a fixed overhead.
 //!
 //! One transaction saves all replicas, so it must not wait for the long read of one.
+//!
+//! A checkpoint replaces the log, so a state is saved only while it is complete, and no comparison
+//! of digests disputes it. A replay after a restart must also be verified first, unless 256 MiB of
+//! weight is unsaved. At 1 GiB, the replica stops. After an error or a panic, the tables are
+//! neither read nor saved again.
 
 use std::io::Read;
 use std::mem;

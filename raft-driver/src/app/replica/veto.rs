@@ -1,8 +1,11 @@
 //! The veto round for a poison command: the other replicas are asked before a command that has
 //! panicked is [rejected](crate::app::group::rejections).
 //!
-//! **A replica that has executed the command vetoes its rejection**, because it may have acknowledged results
-//! that depend on it. A replica that has not reached the command consents, and then skips it.
+//! **A replica that has executed the command vetoes its rejection**, because it may have
+//! acknowledged results that depend on it. The veto ends when the log has decided on the command,
+//! or when the replica has diverged. If two replicas each execute a command on which the other
+//! panics, the earlier command wins. A replica that has not reached the command consents, and then
+//! skips it.
 
 use bytes::{Buf, Bytes};
 use kontiki_core::Index;

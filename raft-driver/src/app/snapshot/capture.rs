@@ -1,5 +1,9 @@
 //! Serializes a state as a snapshot, and verifies by a round trip that a restart would get the same
 //! state.
+//!
+//! The check decodes the bytes as a restart would, and compares the hashes of the two states.
+//! `encode` builds the bytes in memory, and leaves the check to its caller. `stream` encodes and
+//! checks a copy of the state on other threads, and fails before its last bytes if the check does.
 
 use std::io::{Read, Write};
 use std::panic::{self, AssertUnwindSafe};

@@ -1,4 +1,8 @@
 //! A bounded pipe between serde, which writes bytes, and the reader of a snapshot.
+//!
+//! The producer starts on another thread at the first read. The reader sees the end only if the
+//! producer has succeeded, so a truncated snapshot is always an error. `later` defers a producer in
+//! the same way, but runs it on the reader's thread.
 
 use std::io::{self, BufWriter, Cursor, Read, Write};
 use std::sync::Arc;

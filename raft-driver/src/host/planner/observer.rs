@@ -3,6 +3,12 @@
 //!
 //! Silence counts only while no answering host hears the silent one, and more than half of the hosts
 //! are up. The observer remembers only times, so a new one merely waits longer.
+//!
+//! A host is *gone* after `gone_after` of such silence, or once it has left the *root*, the group
+//! of all hosts. A voter is *broken* if its own host answers for that long without reporting it as
+//! sound or starting; its leader's word does not suffice. A new member is *stuck* after failing for
+//! ten election timeouts, and its group then avoids that host for a while. The replica with the
+//! highest term, preferably the leader, supplies the members of a group.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem;

@@ -1,5 +1,12 @@
-//! The status report of placement: describes a view and its plan for the application and its
-//! operators.
+//! The status report of placement: describes the planner's view of the cluster, and its next steps,
+//! for the application and its operators. The *root* is the group of all hosts.
+//!
+//! Moves are not recorded anywhere, so the report derives them from the members of each group, and
+//! infers their reasons in this order: repair, drain, zones, request, and then balance or growth.
+//!
+//! A host is *drained* only when it has no replica, no group that has left it has a voter down, and
+//! no change of the root is due. A silent host is never drained. The obstacle of a host is a pause,
+//! or a reason for an operator to act that is given only when none of its groups can proceed.
 
 use std::collections::BTreeSet;
 use std::fmt;

@@ -1,5 +1,9 @@
 //! The cluster topology for placement: the hosts and the groups, as the leader of the root (the
 //! group of all hosts) sees them.
+//!
+//! The methods are the planner's conditions. A host takes replicas only if it is up, has capacity,
+//! and is not being drained. A group is changed only if it has a leader and is not pinned. A failed
+//! replica counts against its host only if its group has a leader.
 
 use std::collections::BTreeSet;
 use std::fmt;

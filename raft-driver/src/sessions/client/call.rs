@@ -1,4 +1,13 @@
-//! A call from its first attempt to its end, and the rule for what each of its callers is told.
+//! The retry state machine of a *call*: a batch of commands in a session, or one other entry. Each
+//! command ends by itself, with a response or a failure.
+//!
+//! **A failure means that the command was not executed and never will be, unless it is `Unknown`.**
+//! After an attempt with an unknown outcome, a command is *in doubt*. It is retried with the same
+//! session and number, and ends as `Unknown` if its time runs out, its session expires, or no retry
+//! can help. A later refusal does not remove the doubt.
+//!
+//! In a *list*, no command may be executed after one that ends as `Unknown`. In a *stream*, none
+//! may be executed after any failure.
 
 use std::mem;
 use std::ops::ControlFlow::{self, Break, Continue};

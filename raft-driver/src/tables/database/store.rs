@@ -1,4 +1,8 @@
-//! The storage engine interface for rows, and the numbered key spaces within a store.
+//! The storage engine interface for rows, and the numbered key spaces within a store. A *space*
+//! holds the rows (key-value pairs) of one state.
+//!
+//! Each write is atomic and durable, and a view is a snapshot that later writes do not change.
+//! Spaces are reference-counted: dropping the last reference queues the rows for deletion.
 
 use std::ops::Range;
 use std::sync::Arc;

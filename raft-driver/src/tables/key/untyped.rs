@@ -1,4 +1,8 @@
 //! Decodes a key by the [number of its type](Key::TYPE).
+//!
+//! Dumps use this, because they lack the Rust types. The number of a tuple is a hash of those of
+//! its parts, so a brute-force search finds up to four parts. Nested tuples and arrays above 64
+//! bytes are not decoded.
 
 use std::ops::RangeInclusive;
 

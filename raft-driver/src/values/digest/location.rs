@@ -1,4 +1,8 @@
 //! The path of a part within a value, and the hashes of paths.
+//!
+//! Each path has two hashes. The one without keys and indexes identifies a *field*, such as
+//! `accounts.*.balance`, for which a digest keeps one sum. The one with them is mixed into each
+//! value, so that the sum changes if values swap their keys.
 
 use xxhash_rust::xxh3::xxh3_64;
 

@@ -1,5 +1,10 @@
 //! The compound serializers of the digest: they hash the parts of a sequence, a map, a tuple or a
 //! struct.
+//!
+//! Each part is hashed with a label, and the results are added, so the order of the visits does not
+//! count. The label is the name of a field, the key of an entry, or the position in a tuple or a
+//! list. The elements of a set, or of a sequence that is not known to be a list, all have the same
+//! label.
 
 use std::any::type_name;
 

@@ -1,5 +1,11 @@
-//! The serde `Serializer` of the digest. It encodes one part of a value, adds its aspects to their
-//! sums, and hashes it as a whole.
+//! The serde `Serializer` of the digest, a structural hash by which replicas are compared. It
+//! hashes one part of a value as a whole, and may also encode it as MessagePack.
+//!
+//! It also adds each *aspect* of the part, such as its scalar value, its presence or its variant,
+//! to the sum that the digest keeps for that aspect and path. An empty value adds zero, so that a
+//! release may add a field. An integer adds the same whatever its width, and all NaNs are equal.
+//! The widths and the names of types go into a separate hash, which only the round-trip check
+//! compares.
 
 use std::any::type_name;
 

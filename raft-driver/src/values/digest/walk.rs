@@ -1,6 +1,11 @@
 //! A single traversal of a value, which hashes it and may also encode it.
 //!
 //! The hashes do not depend on whether the walk encodes, and the bytes are those of a plain encoding.
+//!
+//! A walk always computes a `Summary`: the hashes that tell two values of one release apart. With a
+//! digester, it also adds each part to the sum of its *field*, a path without keys and indexes. The
+//! parts of a map's key get no fields: their sum identifies the entry. A value that is nested too
+//! deeply is an error, not a stack overflow.
 
 use std::any::type_name;
 

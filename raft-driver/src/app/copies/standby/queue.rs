@@ -2,8 +2,9 @@
 //! copy of the state in this process, which replays the commands.
 //!
 //! During a *capture* (a snapshot or a digest), the standby may lag by commands of the state's own
-//! size. Afterwards it must catch up, even with an `apply` that is never idle. So while it lags,
-//! each batch waits until the standby has replayed two.
+//! size. Afterwards it must catch up, even with an `apply` that is never idle. So while it lags by
+//! more than 20 ms, each batch waits until the standby has replayed about two. If too many digests
+//! are queued, the newest is dropped for the next one.
 
 use std::collections::VecDeque;
 use std::time::Duration;
