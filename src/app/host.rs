@@ -2,9 +2,10 @@
 //! [`TokioHost`] also gives the replica its threads and its clock.
 //!
 //! A task only *tries* the lock. If that fails, it registers and sleeps. The thread that releases
-//! the lock wakes the registered tasks and waits a moment for them, so that a busy state machine
-//! cannot starve them. That is one *round*. No task holds anything while it sleeps, so a task that
-//! is not polled delays no other.
+//! the lock wakes the registered tasks and waits up to 2 ms for them, so that a busy state machine
+//! cannot starve them. (A tokio task does not wait, because the readers may need its thread.) That
+//! is one *round*. No task holds anything while it sleeps, so a task that is not polled delays no
+//! other.
 
 use std::io;
 use std::sync::atomic::Ordering::{Relaxed, Release};

@@ -1,5 +1,9 @@
 //! A type fingerprint of an `App`. It detects a remote caller that uses another `App` than its
 //! group, even if the two run different releases.
+//!
+//! Within one version, the full Rust type must match. Across versions, only the serde name must
+//! match, so that a later release can move the type. `is_named_like` always compares only that
+//! name, for callers that are other programs.
 
 use std::any::type_name;
 

@@ -6,8 +6,10 @@
 //! computes the digest of its state, and a *report* is an entry with that digest.
 //!
 //! A group of a host runs its duties only while it has any (quiescence). So an idle replica takes
-//! little memory, and a restart proposes nothing: the replica is compared with its group before its
-//! first call. The futures that an idle replica does not await are boxed to save memory too.
+//! little memory. A restart with the same version proposes nothing: the replica is compared with
+//! its group only when its first call arrives. After a restart with another version, the replica
+//! announces itself at once, so that the group cannot activate a version that it no longer runs.
+//! The futures that an idle replica does not await are boxed to save memory too.
 
 mod checkpoint;
 mod poison;

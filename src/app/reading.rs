@@ -2,7 +2,13 @@
 //! state.
 //!
 //! A read first waits until its index is applied. It then waits until the replica [is
-//! sound](is_sound), so that it never shows a state which the group may still replace.
+//! sound](is_sound), which means that its digest is not in dispute, and that the group has decided
+//! every panic up to that index. So the read does not show a state which the group may still
+//! replace.
+//!
+//! A stale read is weaker: it waits neither for those decisions, nor for the first comparison of
+//! digests after a start. A lease read whose lease has expired meanwhile is repeated as a
+//! linearizable read.
 
 use std::fmt;
 use std::marker::PhantomData;

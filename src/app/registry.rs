@@ -1,5 +1,8 @@
 //! Access to the catalog of a multi-Raft cluster: the *registry* of groups and their versions,
 //! which the root group (the group of all hosts) replicates.
+//!
+//! Lookups read this host's copy, which may be behind. A registration is proposed again until that
+//! copy shows a result.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -2,8 +2,12 @@
 //! unless another member has executed it.
 //!
 //! The replica polls all members by RPC, and then proposes a `Reject` entry for each command
-//! without a veto. A member that does not reply has no veto, because a healthy majority must not
-//! wait for it.
+//! without a veto. A veto also protects all later commands of the poll. A member that does not
+//! reply has no veto, because a healthy majority must not wait for it. But its earlier veto holds
+//! for a while, because a member cannot reply while it computes its digest.
+//!
+//! A polled member first tries to execute the commands. If it lags, it promises to skip them
+//! instead.
 
 use std::time::Duration;
 

@@ -1,4 +1,13 @@
-//! Proposes the entries of a session in another process.
+//! Request forwarding, on the receiving side: a replica proposes the entries of a client session in
+//! another process. It proposes them once, and the sender retries.
+//!
+//! The sender may run another release, and a command that the replicas cannot read would stop all
+//! of them. So the replica refuses a sender with another `App`, and checks each command like one of
+//! its own. It proposes the entries of another host as they are, apart from the admission of their
+//! keys. It trusts a caller that is no member less, and rewrites its entries with the replica's own
+//! time and randomness.
+//!
+//! A replica that has diverged withholds its responses, and reports an unknown outcome.
 
 use std::any::{Any, TypeId};
 use std::time::Duration;

@@ -1,5 +1,14 @@
 //! Version negotiation for rolling upgrades: chooses the version and the format with which a group
 //! is founded (bootstrapped), and activates a later version once all members run it.
+//!
+//! A group is founded in the oldest format that its members report. A group of a host takes the
+//! format of the root (the group of all hosts) instead. Hosts also create groups during a rolling
+//! upgrade, so such a group begins with the lowest of these versions: the leader's, that of each
+//! member that replies, and the one that the root has registered for its kind. Any other group
+//! begins with the version of its leader.
+//!
+//! An activation cannot be undone. It is refused unless every member has reported that version or a
+//! later one.
 
 use std::time::Duration;
 

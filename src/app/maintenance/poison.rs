@@ -2,8 +2,9 @@
 //! commands that an operator skips.
 //!
 //! The group decides through the log, so that all replicas do the same. A panic is rejected unless
-//! a member [vetoes](crate::app::rejecting) that, because it has executed the command. A skip needs
-//! the vote of every member.
+//! a member [vetoes](crate::app::rejecting) that, because it has executed the command. The node
+//! that has the command's caller usually proposes that rejection, so this module is the fallback. A
+//! skip needs the vote of every member.
 
 use bytes::Bytes;
 use kontiki_core::{Index, NodeId};

@@ -1,9 +1,17 @@
 //! State transfer for a diverged replica: it fetches a snapshot from a healthy (*sound*) member,
 //! and replaces its own state.
 //!
-//! The replica stops applying entries, and asks one member after the other. The chunks arrive in
-//! the replies to RPCs, and a thread decodes them meanwhile. [`source`](super::source) is the
-//! sending side.
+//! A diverged leader first tries to transfer its leadership. The `Remedy` of the divergence then
+//! decides when the replica fetches:
+//! - `Repair` (its digest differs): at once, but no sooner than ten minutes after the last `Repair`
+//!   or `Adopt`, because the cause may persist.
+//! - `Adopt` (the group has decided for another outcome) and `Rebuild` (its state is lost): at
+//!   once.
+//! - `Release` (this release executes old entries differently): never, because no state would help.
+//!
+//! The replica stops applying entries, and asks one member after the other for a state that
+//! includes all entries which it has applied. The chunks arrive in the replies to RPCs, and a
+//! thread decodes them meanwhile. [`source`](super::source) is the sending side.
 
 use std::io::{self, Read};
 use std::sync::mpsc;
