@@ -3,9 +3,9 @@
 //! The file is created with its first row. A fault stops the whole node or host, because all of its
 //! replicas share the file.
 //!
-//! A damaged file is renamed at once, so the next start finds it missing. One mechanism thus
-//! rebuilds a damaged, a missing and an outdated file. `set_aside.rs` recovers the states that are
-//! still readable from the renamed file.
+//! A damaged file is renamed at once, so the next start finds it missing. Other faults, such as a
+//! failed write, leave the file in place. One mechanism thus rebuilds a damaged, a missing and an
+//! outdated file. `set_aside.rs` recovers the states that are still readable from the renamed file.
 
 use std::ops::Range;
 use std::path::{Path, PathBuf};

@@ -2,8 +2,19 @@
 //! out of some sorted runs, either into their parent run or into the base. The *base* is the main
 //! B-tree, and a *sorted run* is a small table that buffers writes in front of it.
 //!
-//! The merge into the base, the *sweep*, cycles through the key space. It advances while the runs
-//! are large, so the keys just ahead of it have accumulated twice the average number of rows.
+//! The runs form tiers (tiered compaction). A checkpoint writes at most one run, and six
+//! consecutive runs of a tier merge into one *parent* in the next, so a run covers 1, 6, 36 or 216
+//! checkpoints. The next slice is the first of these that applies:
+//! 1. The smallest parent whose checkpoints have all happened takes rows from its children, unless
+//!    the runs have more than a third as many rows as the base.
+//! 2. A range in which a scan has skipped many tombstones goes into the base, unless the merges are
+//!    overdue.
+//! 3. The *sweep* moves the next rows of all runs into the base, if the runs have more than a fifth
+//!    as many rows as the base, or one of them is old.
+//!
+//! The sweep cycles through the key space, so the keys just ahead of it have accumulated twice the
+//! average number of rows. The merges are *overdue* above that third, or at 32 runs. Checkpoints
+//! then wait for them (a write stall).
 
 use std::ops::Range;
 

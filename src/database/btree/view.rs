@@ -3,6 +3,10 @@
 //!
 //! The *base* is the main B-tree, and a *sorted run* is a small table that buffers writes in front
 //! of it. A key has the row of the newest run that contains it, and otherwise that of the base.
+//!
+//! An empty row is a *tombstone*, which hides the older rows of its key. Reads also leave two hints
+//! for the writer: a range in which a scan has skipped many tombstones, which a merge then removes,
+//! and whether a large row was looked up, which a checkpoint may be about to replace.
 
 use std::cmp::Ordering;
 use std::collections::BinaryHeap;

@@ -1,4 +1,12 @@
 //! The cache of page checksums, and the offsets of pages and checksums in the file.
+//!
+//! The file alternates between one page of checksums (*sums*) and an *extent* of 1,023 pages. The
+//! sums of an extent are loaded at its first use, and written back at the next sync, stamped with
+//! the *generation*, which counts the writes of the file's header.
+//!
+//! A page that contradicts its sum is damage. So are sums that are more than one generation ahead
+//! of the header with which the file was opened. Only pages that were read or written since then
+//! can be scrubbed, because a free page may contradict its sum after a crash.
 
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
