@@ -3,7 +3,8 @@
 //!
 //! Each iteration waits for an input or a timer, passes the inputs to the Raft driver, and
 //! distributes the resulting writes, messages and tasks. The loop never waits for a disk: other
-//! threads do that, and report their [completions](completion).
+//! threads do that, and report their [completions](completion). Only a log or a task of the state
+//! machine that declares itself quick runs in the loop.
 //!
 //! A node is an engine with one replica, the *root*. A [host](crate::Host) has other groups besides
 //! it. The root comes first in every turn, and has its own threads and budgets, so that the other

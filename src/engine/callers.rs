@@ -1,5 +1,8 @@
 //! Completes pending requests: each [`Caller`] waits for one result of the driver, which this
 //! module converts to the public error type of its call.
+//!
+//! A proposal or a membership change is reported as refused only if the driver's result proves that
+//! it had no effect. Any other failure becomes `Unknown`.
 
 use kontiki_core::{Refusal, TransferError};
 use kontiki_driver::{NoSnapshot, RequestResult};

@@ -1,7 +1,7 @@
 //! The histogram of commit latency: the time from appending entries on the leader to their commit.
 //!
-//! The entries of one turn of the engine count as one batch, and the times are those of the turns.
-//! The measurement therefore reads no clock and has no cost per entry.
+//! The entries of one *turn* (one pass of the event loop) count as one batch, and the times are
+//! those of the turns. The measurement therefore reads no clock and has no cost per entry.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex};

@@ -2,8 +2,13 @@
 //! replies. Handles and sessions use it. It does not keep the node running.
 //!
 //! A request takes a permit (backpressure), goes into the replica's mailbox, and is answered on a
-//! oneshot channel within the call timeout. The link also holds the watch channels with the
-//! replica's status, from which it explains a timeout.
+//! oneshot channel within the call timeout. Requests for a snapshot or for a repair have no
+//! timeout. A stale read has none either, and sends no request: it only waits for the applied
+//! index. The link also holds the watch channels with the replica's status, from which it explains
+//! a timeout.
+//!
+//! A request that got no permit in time was not sent, and so has no effect. The outcome of a
+//! proposal or a membership change that was sent and not answered is unknown.
 
 use std::fmt;
 use std::ops::Deref;

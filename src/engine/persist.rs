@@ -1,7 +1,8 @@
 //! Group commit on the storage thread: all writes that arrive during one sync are made durable by
 //! the next sync.
 //!
-//! The groups of a host share that sync. After the first error, the log takes no further write.
+//! The groups of a host share that sync. A log that declares itself quick has no thread, and is
+//! written in the event loop. After the first error, the log takes no further write.
 
 use std::convert::Infallible;
 use std::mem;

@@ -1,5 +1,10 @@
-//! Proposes a run of commands with one request, within the budget of pending bytes, and returns their
-//! results together.
+//! Batched proposals with backpressure: proposes a *run* (commands that are to become consecutive
+//! entries) with one request, and returns their results together.
+//!
+//! A run first reserves its size in the budget of pending bytes, and the engine keeps that
+//! reservation until every command has a result. A run that is larger than the whole budget passes
+//! alone. If the deadline passes before the run is sent, its commands are refused as overloaded. If
+//! it passes afterwards, their outcomes are unknown.
 
 use std::time::Duration;
 

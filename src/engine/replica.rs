@@ -1,9 +1,9 @@
 //! A replica: one member of one Raft group, with its driver, its state machine and its pending
 //! callers.
 //!
-//! The [engine](crate::engine) gives it a turn in three steps, and takes its writes and messages:
-//! [`handle_mail`](Replica::handle_mail), [`perform_tasks`](Replica::perform_tasks) and
-//! [`dispatch`](Replica::dispatch).
+//! The [engine](crate::engine) gives it a *turn*, one pass over its waiting inputs (its *mail*), in
+//! three steps, and takes its writes and messages: [`handle_mail`](Replica::handle_mail),
+//! [`perform_tasks`](Replica::perform_tasks) and [`dispatch`](Replica::dispatch).
 //!
 //! Invariant: no input is newer than the time of its turn. So the engine [takes the mail](Replica::take_mail)
 //! before it reads the clock. Otherwise a pause of its thread would backdate commands, and shorten their leases.

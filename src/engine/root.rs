@@ -1,6 +1,10 @@
-//! One turn of the root replica: passes it the received messages, then sends its messages and
-//! queues its writes. The root is the only replica of a node, or the group of all hosts. It uses
-//! the transport and the log directly.
+//! One *turn* (one pass of the event loop) of the root replica: passes it the received messages,
+//! then sends its messages and queues its writes. The root is the only replica of a node, or the
+//! group of all hosts. It uses the transport and the log directly.
+//!
+//! Messages leave before entries are applied, because other nodes wait for them. For rollback
+//! protection, a disk that was restored from a copy stays marked as restored until the other groups
+//! of the host no longer need that mark, even if the root has recovered earlier.
 
 use std::sync::Arc;
 

@@ -1,5 +1,9 @@
 //! Handles completions: turns the results of worker threads and the events of the transport into
 //! inputs of the driver.
+//!
+//! A failure of the log or of the state machine stops the replica (fail-stop), and it acknowledges
+//! nothing further. A failed snapshot is only reported. Damage that is found in the background
+//! begins an orderly shutdown, in which a leader first transfers its leadership.
 
 use kontiki_core::{Instant, PeerReport};
 use kontiki_driver::{BuildFailed, Input, TaskError, TaskOutput};

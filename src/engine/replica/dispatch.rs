@@ -1,6 +1,9 @@
-//! Performs the driver's outputs of one turn, like a `Ready` loop: reads entries for peers,
-//! announces membership changes, starts snapshot jobs, publishes the status and completes calls.
-//! The engine has taken the writes and the messages before.
+//! Performs the driver's outputs of one *turn* (one pass of the event loop), like a `Ready` loop:
+//! reads entries for peers, announces membership changes, starts snapshot jobs, publishes the
+//! status and completes calls. The engine has taken the writes and the messages before.
+//!
+//! The status is published before the calls complete, so that a caller sees the leader to which its
+//! result refers.
 
 use std::sync::Arc;
 

@@ -2,6 +2,11 @@
 //!
 //! Proposals and linearizable reads linger, so that concurrent ones form one batch. All other
 //! requests go to the driver at once.
+//!
+//! Proposals are refused as overloaded while too many entries of the host wait for the disk. A
+//! *run* (a batch of commands) from another process is also refused while too many such commands
+//! are pending, or while `apply` is far behind, unless no other such run is pending. During a
+//! shutdown, all new calls are refused.
 
 use std::mem;
 

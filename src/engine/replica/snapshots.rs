@@ -1,5 +1,10 @@
 //! Snapshot I/O of a replica: writes snapshot files, sends them to lagging peers (InstallSnapshot),
 //! and removes old ones. Other threads do the work, and report completions.
+//!
+//! A peer gets the newest file, or a stream of the state if the driver has chosen that. A newer
+//! transfer to the same peer replaces the earlier one, whose outcome is then ignored. A file that
+//! cannot be read counts as damaged only if it is still the newest one, and the replica then takes
+//! another snapshot.
 
 use std::panic::{self, AssertUnwindSafe};
 use std::sync::Arc;

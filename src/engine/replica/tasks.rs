@@ -1,5 +1,10 @@
-//! The apply loop: runs the tasks of a state machine (apply, capture, install) in order. Quick
-//! tasks run on the engine's thread, and others on the thread pool.
+//! The apply loop: runs the tasks of a state machine (apply, capture, install) in order. A quick
+//! task runs on the engine's thread if no earlier task is still in the thread pool. Other tasks run
+//! on that pool.
+//!
+//! The groups of a host share a pool with several threads, so each has only one task there at a
+//! time, and installs a snapshot on a separate thread. After a task has failed, the pool runs no
+//! further task of that replica.
 
 use std::collections::VecDeque;
 use std::convert::Infallible;
