@@ -1,5 +1,9 @@
 //! This host's view of the cluster: the root group, which is the metadata group that lists the
 //! hosts and registers the groups, and the RPC client for other hosts.
+//!
+//! Lookups read this host's copy of the root, which may be behind. `newest_record` first makes a
+//! linearizable read, and so needs a majority of the root. An RPC to this host is handled without
+//! the transport. RPCs have no timeout of their own.
 
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;

@@ -2,9 +2,13 @@
 //! are the database of the tables, and a directory `machines/{group}-{member}` for each state
 //! machine of the application.
 //!
-//! The files are deleted only after the *tombstone* of their replica, the record of its removal in
-//! the log, is durable. The directory is deleted last, so that a start finds every deletion that
-//! was interrupted.
+//! The files of a removed replica are deleted only after the *tombstone* of their replica, the
+//! record of its removal in the log, is durable. The directory is deleted last, so that a start
+//! finds every deletion that was interrupted.
+//!
+//! The one deletion without a tombstone is a rebuild: an operator creates the file `REBUILD` in the
+//! directory of a state machine, and the next start discards that directory if the group has
+//! another voter.
 
 mod earlier_groups;
 

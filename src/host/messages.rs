@@ -4,6 +4,9 @@
 //! They are part of the peer protocol, in bincode. Append variants, and never change one: a host
 //! that cannot decode an RPC replies [`Reply::Refused`], and so, in effect, does a node that is not
 //! a host. The transport limits their size.
+//!
+//! Each RPC travels on one of two *lanes*, which do not wait for each other. Proposals, queries and
+//! backups use the bulk lane, so that they cannot delay the other RPCs on the control lane.
 
 mod bodies;
 pub(super) mod run;

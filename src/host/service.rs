@@ -1,4 +1,8 @@
 //! The RPC server of a host: assembles its parts, and dispatches each RPC to its handler.
+//!
+//! An RPC for a replica is accepted only if it comes from the host of its sender, and names exactly
+//! the member that runs here, in a group with the same *fingerprint* (a hash of the arguments with
+//! which the group was created).
 
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;

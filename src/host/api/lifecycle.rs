@@ -1,4 +1,9 @@
 //! The lifecycle of a host: idempotent bootstrap of its groups at each start, and decommissioning.
+//!
+//! `ensure` retries without a timeout until a new group exists. It does not let a group that was
+//! registered earlier block the start: it succeeds if that group is down or lost, and continues a
+//! creation that times out in the background. `leave` first gives up this host's replicas, and only
+//! then removes the host from the root (the group of all hosts).
 
 use std::sync::Arc;
 

@@ -2,7 +2,12 @@
 //! leads, and pauses new commands (a *hold*).
 //!
 //! The captured states and the hold each last as long as an RPC of the coordinator is pending. If
-//! the coordinator fails, they end with its connection.
+//! the coordinator fails, they end with its connection. A hold also ends after half the call
+//! timeout.
+//!
+//! A leader captures its state only if it has applied its whole log. The *mark* of that state is
+//! the leader's term and last index. The leader later confirms the mark with a majority
+//! (ReadIndex), in the same term.
 
 use std::collections::BTreeMap;
 use std::future::pending;

@@ -1,5 +1,9 @@
 //! Helpers to restore one group from its backup, and to salvage one: log replay turns the files of
 //! a single replica into a backup.
+//!
+//! The replay begins after the newest snapshot or checkpoint, and executes all durable entries,
+//! even uncommitted ones. It ignores a log that contradicts the snapshot. The replica may still run
+//! and compact its log meanwhile, and the caller must then repeat the replay.
 
 use std::error::Error;
 use std::io::Read;

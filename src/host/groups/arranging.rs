@@ -1,5 +1,9 @@
 //! Request forwarding for replica moves and leader preferences (*arrangements*): runs them on this
 //! host, or on any other host that has a replica of the group.
+//!
+//! This host runs an arrangement if it has a replica. Otherwise it asks the reachable hosts in
+//! turn, and repeats that for as long as one is busy or its connection fails. A retry is safe,
+//! because arrangements are idempotent.
 
 use std::sync::Arc;
 

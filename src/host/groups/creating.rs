@@ -6,6 +6,12 @@
 //! 2. The root (the group of all hosts) registers the id. Of several calls with different
 //!    arguments, only the first succeeds.
 //! 3. The founders store the group.
+//!
+//! Steps 1 and 3 each need a majority of the founders, in which a founder that has left the root
+//! counts too. A repeated call does not bootstrap a group again once its replicas have moved or
+//! were removed: it searches all hosts, and reports that the group exists, is lost or was removed.
+//!
+//! A removal is recorded in the root before this host deletes its replica.
 
 use std::collections::BTreeSet;
 

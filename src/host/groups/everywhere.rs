@@ -5,9 +5,9 @@
 //! leaders for the changes that concern it. The host that leads also removes the members on hosts
 //! that have left the root.
 //!
-//! Invariant: a host becomes a voter in the same change in which a former voter of the root loses
-//! its vote. If it were added beside a dead voter, the quorum would grow, and its next failure
-//! would stop the group.
+//! Invariant: if the group has a voter whose host no longer votes in the root, a host becomes a
+//! voter in the same change in which that one loses its vote. If it were added beside a dead voter,
+//! the quorum would grow, and its next failure would stop the group.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};

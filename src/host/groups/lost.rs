@@ -1,9 +1,12 @@
 //! Data loss detection: finds the groups that the *root* (the group of all hosts) has registered,
 //! but of which no host has a replica.
 //!
-//! Only the leader of the root searches, and only while all hosts reply, because a silent host may
-//! have any group. A group that seems missing is searched for again, because it may be new or have
-//! moved.
+//! Only the leader of the root searches for lost groups, and only while all hosts reply, because a
+//! silent host may have any group. A group that seems missing is searched for again, because it may
+//! be new or have moved.
+//!
+//! `first_lacking` serves the check before a host is removed. Any host may call it, and it counts a
+//! silent host as having no replica.
 
 use std::time::Duration;
 

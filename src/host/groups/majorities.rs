@@ -3,6 +3,11 @@
 //! Invariant: every group keeps a reachable majority. A group without one blocks the removal even
 //! if its reachable replicas do not list the host, because the group may have moved there without
 //! their knowledge.
+//!
+//! Only healthy replicas count for that majority. There are two exceptions. A group that the
+//! application has removed, and that has no healthy replica left, blocks nothing. And if the silent
+//! host still waits for its promotion in the root (the group of all hosts), only groups that list
+//! it can block its removal.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,5 +1,10 @@
 //! Replica migration: moves a replica to another host by a membership change. Each call derives the
 //! progress of the move from the group's membership, so it is idempotent.
+//!
+//! The change is a compare-and-swap on the membership. The call then waits until the old member has
+//! left and the new one has a replica. If the target host turns out to be full or leaving, or to
+//! have removed the group, the call cancels the move. With placement (the automatic rebalancer),
+//! the call first pins the group, so that placement does not undo the move.
 
 use kontiki_core::{Change, ChangeError, ChangeSet, GroupId, MemberState, Membership, NodeId};
 use kontiki_driver::host::placement::{

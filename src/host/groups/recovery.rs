@@ -2,8 +2,10 @@
 //! (rollback protection), and replicas that were being removed when their host stopped.
 //!
 //! Such a replica may know only an outdated membership, because its group may have grown or moved
-//! since. Its host therefore asks all other hosts for their members of the group. If no voter is
-//! left that could bring the replica up to date, the replica is marked as down.
+//! since. Its host therefore asks all other hosts for their members of the group, while the replica
+//! knows no leader. Every host must reply, and two rounds must agree, because a replica may move
+//! between two replies. If no voter is left that could bring the replica up to date, the replica is
+//! marked as down. An operator can let a restored sole voter continue with `accept_loss`.
 
 use std::sync::Arc;
 

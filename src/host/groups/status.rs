@@ -1,4 +1,9 @@
 //! Status reports on the replicas of a host, for its application, its metrics and the command line.
+//!
+//! A member's host counts as *missing* if it is not live, or if the leader is awake and does not
+//! hear from that member. A replica that knows neither members nor a leader is shown to operators
+//! as failed. Placement (the automatic rebalancer) does not see that failure, because the leader
+//! may only be restarting.
 
 use kontiki_core::{GroupId, NodeId};
 use kontiki_driver::host::ReplicaState;

@@ -10,6 +10,9 @@
 //! A step is a compare-and-swap on the configuration that the planner has seen, so a late step
 //! changes nothing. Each group completes its move by itself, and a new leader of the root finds the
 //! move in its first round.
+//!
+//! A round updates the status, but sends no step, while placement is paused, or unless more than
+//! half of the hosts are up: a partition may then have distorted its view.
 
 use std::collections::BTreeMap;
 use std::mem;

@@ -1,4 +1,9 @@
 //! Initial placement: chooses the hosts of a group that is created without a list of hosts.
+//!
+//! The first call that registers the id in the root (the group of all hosts) decides, and all other
+//! calls adopt its hosts. The candidates are the hosts that are not leaving. Draining hosts are
+//! candidates only if too few others remain. Shortly after its start, a host waits until all others
+//! are live, so that the first groups do not all go to the hosts that start first.
 
 use kontiki_core::{Founding, GroupId, NodeId};
 use kontiki_driver::host::planner::{Candidate, first_hosts};

@@ -1,4 +1,13 @@
-//! Takes the entries of a [`Remote`](super::Remote) to a replica, through one host after the other.
+//! Failover with hedged requests: takes the entries of a [`Remote`](super::Remote) to a replica,
+//! through one host after the other.
+//!
+//! A *round* tries the reachable hosts in order, and passes an entry on if a host has no replica,
+//! or one that cannot serve. If a host is late, the round keeps waiting for it, and another round
+//! tries the other hosts. The first answer counts. The session in the group recognises the copies
+//! of an entry, so a command is executed at most once.
+//!
+//! An entry is reported as not executed only if no copy of it may have been taken. Otherwise its
+//! outcome is unknown.
 
 use std::future::poll_fn;
 use std::pin::Pin;

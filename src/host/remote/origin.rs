@@ -1,4 +1,10 @@
-//! The process in which a [`Remote`](super::Remote) lives, and its way to the replicas.
+//! The process in which a [`Remote`](super::Remote) lives, and its way to the replicas. That
+//! process is either a host, which uses its own connections and its copy of the root (the group of
+//! all hosts), or a caller *outside* the cluster, which has a transport of its own.
+//!
+//! The *format* of the root says which kinds of entries and requests all hosts can read. A caller
+//! outside polls a random node for it until it is the newest one. It assumes format 3 until the
+//! first reply, and never lowers the format that it has learnt.
 
 use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;

@@ -1,5 +1,9 @@
 //! Remote reads with failover: tries a query on one replica after another, with a timeout that
 //! doubles in each round, until one answers.
+//!
+//! A replica's refusal ends the query only after the round, because another replica may know the
+//! query during an upgrade. A waiting query is a long poll without a timeout: it is repeated until
+//! it has an answer, also through an outage of its group.
 
 use std::time::Duration;
 

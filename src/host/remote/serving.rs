@@ -1,4 +1,11 @@
 //! Answers the requests of a [`Remote`](super::Remote), on a host or on a single node.
+//!
+//! The replica on this node handles the request, and its reply names the leader. A replica that
+//! knows no leader refuses all but stale queries at once, because a request that waited would keep
+//! its part of the connection from other groups. The caller then tries another host.
+//!
+//! A caller that finds no replica asks for the reason. A registered group is reported as removed or
+//! lost only if every host says that it has no replica.
 
 use std::future::ready;
 use std::sync::{Arc, OnceLock, Weak};

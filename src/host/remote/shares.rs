@@ -1,7 +1,9 @@
-//! Shares the connection to each host among the groups that call it.
+//! Fair queueing: shares the connection to each host among the groups that call it. Waiting groups
+//! are served round-robin, and the calls of one group keep their order.
 //!
-//! A call counts as its size. A group may hold three times as many bytes as remain free. So a single group
-//! gets three quarters, and groups whose calls hang always leave some bytes to others.
+//! A call counts as its size, and at least as 8 KiB. A group may hold three times as many bytes as
+//! remain free. So a single group gets three quarters, and groups whose calls hang always leave
+//! some bytes to others.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Mutex};

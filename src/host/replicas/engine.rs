@@ -3,6 +3,11 @@
 //! Each iteration, a *turn*, takes the inputs, steps the replicas that are ready, and ends with one
 //! batch of messages and one log write for all of them (group commit). The rules are in
 //! `kontiki_driver::host`; this module connects them to the log, the transport and the threads.
+//!
+//! No replica starts until the root has committed the identity of this disk. Replicas start and
+//! stop on other threads, one at a time in each group: a successor starts only after its
+//! predecessor's jobs have ended and its predecessor's files are deleted. That deletion waits until
+//! the removal is durable. A replica that fails stops alone, and the other groups continue.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::convert::Infallible;

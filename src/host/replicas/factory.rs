@@ -1,5 +1,10 @@
 //! The state machine factory: calls the application's function to start the `App` or the state
 //! machine of a replica.
+//!
+//! An error or a panic of that function fails only this replica. If the log no longer has the
+//! entries that the state lacks, and no snapshot fills the gap, an `App` must get its state from
+//! another member, and a custom state machine fails to start. A restore also calls the function, in
+//! a *trial* that only checks that the `App` can read the backup.
 
 use std::any::Any;
 use std::fmt;

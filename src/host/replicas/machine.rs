@@ -1,5 +1,9 @@
 //! Runs a custom replicated state machine in a group of a host, with client sessions and version
 //! gating for rolling upgrades.
+//!
+//! A command is proposed only if the group has activated the version that it needs. An activation
+//! asks every member for its version by RPC, and is refused if one runs an earlier version or does
+//! not reply.
 
 use std::any::{Any, TypeId, type_name};
 use std::fmt;

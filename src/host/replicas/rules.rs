@@ -1,5 +1,6 @@
 //! Validates the membership changes of a host's groups: each member is on a known host, and no host
-//! has two.
+//! has two. Only additions are checked. They become conditional on the membership that was checked
+//! (compare-and-swap), so that two concurrent changes cannot break the rule.
 
 use std::sync::{Arc, Weak};
 

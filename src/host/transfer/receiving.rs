@@ -1,5 +1,10 @@
 //! The receiving side of InstallSnapshot: passes the offers and chunks of other hosts to the
 //! [`Receiver`] of each replica. The host's [slots](transfers) limit the concurrent transfers.
+//!
+//! An offer from an earlier term is refused, and one that gets no slot is answered as busy. Chunks
+//! may arrive in any order, and each waits for those before it. The replica learns of a snapshot
+//! only once that is durable. The partial data of a *stream*, a state that is sent while it is
+//! read, is deleted once the transfer has stalled.
 
 use std::sync::{Arc, Mutex, Weak};
 

@@ -1,5 +1,9 @@
 //! The sending side of InstallSnapshot: connects the [`Sender`] of a group's snapshot to the RPCs
 //! and the rate limit of its host.
+//!
+//! The transfer begins with an offer, whose reply says at which offset to continue. The chunks
+//! follow in a sliding window, or one at a time for a peer of an earlier release. The `Sender`
+//! decides after each reply, and after each lost one, whether to continue, offer again or give up.
 
 use std::error::Error;
 use std::sync::Arc;
