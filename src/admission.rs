@@ -1,8 +1,13 @@
 //! Automatic membership changes: a member's handler for the join and rejoin requests of other
 //! nodes, and the failure detector on which it relies.
 //!
-//! The pure function [`admit`] decides. This module gathers its inputs, calls the node back to
-//! verify its address, and proposes the changes.
+//! The pure function [`admit`] decides. This module gathers its inputs, calls the node back if the
+//! decision needs its address verified, and proposes the changes.
+//!
+//! Each member measures for how long the others have had no connection to it. Time without a leader
+//! does not count. The measurement also starts again while a skipped command is undecided, or an
+//! `App` replays its log: a silent member may have executed such a command, so no timer may remove
+//! it.
 
 pub(crate) mod asking;
 mod wire;

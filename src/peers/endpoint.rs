@@ -4,6 +4,9 @@
 //! **A message counts only if it comes from this cluster, and from the disk that the group has recorded
 //! for its sender.** The built-in transport checks that in its handshake. Any other transport carries a
 //! [greeting](super::greeting) instead, and can deliver nothing without one.
+//!
+//! Every delivery checks the greeting again. Messages reach the node through two queues (*lanes*),
+//! so that entries cannot delay elections and heartbeats. Messages that do not fit are dropped.
 
 use std::collections::BTreeMap;
 use std::fmt;

@@ -1,4 +1,8 @@
 //! The adapter that implements [`Peers`] for the built-in gRPC transport.
+//!
+//! A new member replays memberships from before its own while it catches up. The adapter takes only
+//! addresses from those, and neither disk ids nor removals, because they could make the node refuse
+//! a present member.
 
 use std::sync::Arc;
 

@@ -10,6 +10,10 @@
 //! ```
 //! The limits and the errors are the same for every transport, which only carries
 //! [bytes](super::wire).
+//!
+//! A request is sent at most once. The limits on size and concurrency apply to the RPCs of the
+//! application and of replicas. A host has limits of its own, and the RPCs for the clock and for
+//! rollback protection take no permit.
 
 use std::fmt;
 use std::pin::Pin;

@@ -1,5 +1,9 @@
 //! Tracks the leader's outgoing snapshot transfers (InstallSnapshot), one for each peer, and their
 //! progress.
+//!
+//! A new transfer to a peer replaces the earlier one, whose late results are recognised by their id
+//! and ignored. Failures in a row deserve a warning at the fourth, the eighth, the sixteenth, and
+//! so on.
 
 use std::collections::BTreeMap;
 use std::error::Error;
