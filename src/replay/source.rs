@@ -1,4 +1,12 @@
 //! Chooses the snapshots and checkpoints from which a replay can begin.
+//!
+//! A replay begins with the first of these that applies:
+//! 1. the backup that the caller has named, which the log must continue;
+//! 2. the newest snapshot, if the log continues it;
+//! 3. the bootstrap of the group, if the log is complete;
+//! 4. the newer one of the snapshot and the checkpoint of the tables.
+//!
+//! Without a backup, the replay can also go back to the earlier states that the log continues.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;

@@ -1,7 +1,11 @@
 //! Handles address changes: keeps a running node reachable at its address in the membership.
 //!
-//! A node that has moved updates that address. A node that does not listen at that address yet
-//! binds it.
+//! A node that has moved updates that address, but only once the new address is proven to lead to
+//! it: a peer has called it there, or, if no peer would, the node has reached itself there. A
+//! stored address that still leads to the node stays, unless it is a wildcard, or the node has
+//! bound it only for the move.
+//!
+//! A node that no peer has connected to binds the stored address, if that does not lead to it yet.
 
 use std::sync::Weak;
 use std::time::Duration;

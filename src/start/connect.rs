@@ -1,4 +1,8 @@
 //! Starts the gRPC transport of a node, and forwards its events to the engine.
+//!
+//! The transport learns the membership from the log before its first handshake. A peer's refusal
+//! stops the node if it says that the node was removed, is no member, or has another disk than the
+//! recorded one. Other refusals are only logged.
 
 use std::collections::BTreeMap;
 

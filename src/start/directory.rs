@@ -3,6 +3,10 @@
 //! With a user's log, the snapshots and tables are in a folder that is named after the
 //! *incarnation* (the random disk id) of that log. No other log uses that name, and the folder
 //! shows that the node has had a log.
+//!
+//! The start is refused if the directory belongs to the other kind of log (built-in, or the
+//! user's). An empty log of the user's beside such a folder counts as lost, and must not bootstrap
+//! a group.
 
 use std::path::PathBuf;
 

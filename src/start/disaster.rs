@@ -1,5 +1,9 @@
 //! Disaster recovery: starts a new group after the loss of an old one, either from a backup, or
 //! from one surviving directory (a forced new cluster).
+//!
+//! The first term of the new group is derived from the time of day, so that its fencing tokens
+//! exceed those of the old group. A recovery applies only to a log of the lost cluster id, so it
+//! happens once, even if the setting stays.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;

@@ -1,4 +1,12 @@
 //! Chooses and binds the addresses on which a node listens.
+//!
+//! The addresses of `Builder::listen` are bound as they are. Without them, a node has up to two
+//! addresses: one in its settings, and one that is *stored* in the membership. It prefers one, and
+//! binds the other if that fails.
+//! - With a log, it prefers the settings, unless they only repeat the address with which the node
+//!   was founded (bootstrapped).
+//! - Without a log, it prefers the stored address. If `Builder::address` differs from that, the
+//!   node binds both, because the members trust a new address only from a disk that they know.
 
 use core::net::SocketAddr;
 use std::collections::BTreeMap;

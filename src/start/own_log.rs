@@ -8,6 +8,9 @@
 //!   0        1         9      17     25
 //!   | format | cluster | node | disk | founders ...        little-endian
 //! ```
+//!
+//! The adapter does not take the log on trust. It refuses a new log that forgets the data for
+//! rollback protection, or that does not read back what it was created with.
 
 use std::fmt;
 use std::sync::{Arc, Mutex, PoisonError};

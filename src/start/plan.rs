@@ -1,5 +1,9 @@
 //! Validates the settings once, before the disk is touched, and turns them into a [`Plan`] with the
 //! configurations of the core, the log and the transport.
+//!
+//! One verdict is deferred: errors in the settings for a new group, such as an invalid list of
+//! members, count only if the directory turns out to be empty. A node with a log takes only
+//! addresses from that list.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

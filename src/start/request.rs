@@ -1,5 +1,10 @@
 //! The joining node's side of the join RPC: asks a group to add or replace this node, and handles
 //! the call back with which the leader verifies its address.
+//!
+//! The node listens before it asks, so that a node which cannot listen never becomes a member. It
+//! asks the members in turn, and follows a redirect to the leader. If the call back to the address
+//! in its settings fails, it offers the address that the group has stored. A granted request does
+//! not admit the node yet: the start continues only once a member's discovery reply lists it.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -1,5 +1,10 @@
 //! Starts the built-in gRPC transport, and the services that only it has: admin, external callers,
 //! join requests and multi-Raft hosts.
+//!
+//! For a host, this module also checks the snapshots of its other groups. A replica whose log
+//! begins after a damaged snapshot discards that log, and gets the state from the other members. If
+//! the snapshot is only missing, the state may be in other files, so the log is discarded only at
+//! the operator's request.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
