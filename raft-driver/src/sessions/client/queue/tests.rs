@@ -142,6 +142,21 @@ fn the_executed_part_of_a_batch_is_delivered_before_the_rest_is_retried() {
 }
 
 #[test]
+fn commands_keep_their_room_in_the_window_until_their_reply_although_their_caller_has_left() {
+    let mut group = Group::default();
+    let mut queue = opened(&mut group);
+    let list = queue.open_sequence(Sequence::List, NoAnswer::Overloaded);
+    queue.extend(list, submission(1..=1000, 4, Instant(0)));
+    let attempt = settle(&mut queue, Instant(0)).0.attempts.remove(0);
+    queue.release(list);
+    queue.submit(submission([1001], 4, Instant(0)), Waker::noop());
+    assert!(settle(&mut queue, Instant(0)).0.attempts.is_empty());
+    group.serve(&mut queue, Instant(0), &attempt);
+    let attempts = settle(&mut queue, Instant(0)).0.attempts;
+    assert_eq!(Vec::from_iter(attempts.iter().map(|it| number_in(&it.entries[0]))), [1001]);
+}
+
+#[test]
 fn an_idle_session_closes_only_if_it_has_large_responses_and_the_group_can_close_it() {
     for (bytes, can_close, closes) in [
         (KEPT_BYTES_MAX, true, true),

@@ -169,12 +169,14 @@ pub(super) async fn overload(episode: &Episode) {
         let is_member = members.iter().any(|member| member.machine.id() == machine.id());
         episode.facts().has_one_proposer = is_member;
     }
+    // Only quick commands let a window reach its largest size.
+    let time = episode.pick([SECOND / 2000, SECOND / 10_000]);
     // Each may have a session of its own, and all must fit into a shrunk table.
     for _ in 0..6 {
         let cluster = episode.cluster.clone();
         let via = via.clone();
         episode.begin(async move {
-            let commands = vec![Command::Compute(SECOND / 2000); 1000];
+            let commands = vec![Command::Compute(time); 1000];
             let outcomes = cluster.execute_all(via, group, Method::List, commands).await;
             let failure = outcomes.into_iter().find_map(Result::err);
             assert_eq!(failure, None, "a command fails although its timeout suffices");
