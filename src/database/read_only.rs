@@ -1,4 +1,5 @@
-//! Read-only access to a database file, without its lock.
+//! Read-only access to a database file, without its lock. redb writes even when it opens and closes
+//! a file, so a copy-on-write overlay keeps those writes in memory, and the file never changes.
 //!
 //! If a node writes the file meanwhile, the checksums and generations of the pages turn that into
 //! an error. Such an error counts as damage only if the header of the file is unchanged.

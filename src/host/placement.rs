@@ -1,5 +1,9 @@
 //! The rebalancer: chooses the hosts of groups, replaces lost replicas, and balances the hosts. Its
-//! rules are in `kontiki_driver::host::planner`.
+//! rules are in `kontiki_driver::host::planner`. It runs in *rounds* on the leader of the *root*, the
+//! group of all hosts.
+//!
+//! This file has the operator's calls. They record a *directive*, such as draining a host, in the root,
+//! or ask its leader for the status of a round.
 
 mod controller;
 mod new_groups;

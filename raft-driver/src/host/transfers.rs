@@ -58,7 +58,7 @@ impl<T> Sending<T> {
 
     /// Frees the permit of a host.
     pub fn release(&mut self, host: NodeId) {
-        assert!(self.permitted.remove(&host), "a place is released once");
+        assert!(self.permitted.remove(&host), "a permit is released once");
         if self.waiting[&host].is_empty() {
             self.waiting.remove(&host);
         } else {

@@ -9,17 +9,17 @@
 //! 1. **Waiting.** `execute` encodes its command, and [submits](Queue::submit) it. It has no number yet, so it
 //!    is certainly not executed if its caller leaves. It is refused once its deadline is nearer than the time
 //!    that a full window takes. Single [`calls`] linger for up to 2 ms, to share a batch. They go in order,
-//!    but under a lasting overload the newest go first.
+//!    but each call that is lost to an overload lets some of the newest go first.
 //! 2. **Admission.** The [`window`] limits the commands in flight, so that they wait about 50 ms for `apply`.
-//!    It begins small, as in TCP's slow start, and holds one command from a timeout until the next answer.
+//!    It begins small, as in TCP's slow start, and shrinks to one command after a timeout.
 //!    While it has room, the sources take turns to fill a batch. The single calls together are one source,
 //!    and each list or stream is [another](sequences).
 //! 3. **Attempts.** A [`batch`] takes a range of numbers, and keeps them for every attempt, so the session
 //!    table executes each command once. The first batch opens the session, as does the next one after it has
 //!    expired. In a list or a stream, each command names the one before it, and the table enforces that order.
-//! 4. **Retries.** An attempt fails if the leader changes, or if a replica sheds the load of other processes.
-//!    A batch then sends its open commands again while any of them has a caller, a list or a stream from
-//!    its first gap on. While all attempts fail, only one batch retries in each pause.
+//! 4. **Retries.** An attempt can fail, as when the leader changes or a replica sheds load. Unless the failure
+//!    is final, the batch sends its open commands again while any of them has a caller. A list or a stream
+//!    resumes at its first gap. While all attempts fail, only one batch retries in each pause.
 //! 5. **Outcomes.** By its deadline, each command is *executed*, *not executed*, or *unknown* if the log may
 //!    hold it. The queue keeps that outcome until its caller takes it, and hands out the caller's waker.
 //!

@@ -1,9 +1,10 @@
-//! A single traversal of a value, which hashes it and may also encode it.
+//! One serde traversal that hashes a value, so that replicas can be compared, and may also encode it.
 //!
 //! The hashes do not depend on whether the walk encodes, and the bytes are those of a plain encoding.
 //!
-//! A walk always computes a `Summary`: the hashes that tell two values of one release apart. With a
-//! digester, it also adds each part to the sum of its *field*, a path without keys and indexes. The
+//! A walk always computes a `Summary`, whose hashes are comparable only within one release. With a
+//! `Digester`, it also adds the hash of each part to the sum of its *field*, a path such as
+//! `accounts.*.balance`. Sums ignore the order of a map, and let a release add empty fields. The
 //! parts of a map's key get no fields: their sum identifies the entry. A value that is nested too
 //! deeply is an error, not a stack overflow.
 

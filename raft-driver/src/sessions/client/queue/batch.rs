@@ -1,4 +1,8 @@
-//! A batch from its admission to its last outcome. Its [`Call`] decides what each caller is told.
+//! The retry state machine of one batch of commands: it is unsent or sent in turn, until it has ended.
+//!
+//! Its [`Call`] holds the commands, their numbers and their outcomes across attempts. One attempt is in flight
+//! at a time. The batches of a list or a stream are pipelined: one is sent only if all earlier ones have ended,
+//! or are in flight in order and in the same session.
 
 use std::ops::ControlFlow::{Break, Continue};
 use std::time::Duration;
