@@ -80,9 +80,11 @@ impl Connection {
         let free = BYTES_MAX.get().saturating_sub(self.total);
         let fits = |group: &GroupId| {
             let held = self.held.get(group).copied().unwrap_or(0);
+            let first = &self.waiting[group][0];
             // A very large call may exceed the free bytes. Otherwise it would wait for an idle connection.
-            let needed = self.waiting[group][0].bytes.min(BYTES_MAX.get() / HELD_PER_FREE);
-            held + needed <= HELD_PER_FREE * free.saturating_sub(needed)
+            let needed = first.bytes.min(BYTES_MAX.get() / HELD_PER_FREE);
+            // A call that was given up takes no bytes, and must not hold up the later ones.
+            first.caller.is_closed() || held + needed <= HELD_PER_FREE * free.saturating_sub(needed)
         };
         let at = self.turns.iter().position(fits)?;
         let group = self.turns.remove(at)?;
