@@ -116,10 +116,12 @@ impl Window {
 
     /// Returns the time that a command needs if it fills the window. A new call always has a third more.
     pub(super) fn time_needed(&self) -> Duration {
-        // One slow batch says nothing about the commands after it.
+        // One slow batch or round trip says nothing about the commands after it.
         let cost = self.last_costs[0].min(self.last_costs[1]);
         let applying = Duration::from_secs_f64(MARGIN * self.size() as f64 * cost);
-        (applying + self.wait_max()).min(self.call_timeout / 4 * 3)
+        let round_trip = self.round_trips[0].map_or(Duration::ZERO, |_| self.round_trip());
+        let margin = (APPLY_WAIT + self.apply_floor).min(self.call_timeout / WAITS_PER_TIMEOUT);
+        (applying + round_trip.mul_f64(MARGIN) + margin).min(self.call_timeout / 4 * 3)
     }
 
     pub(super) fn on_admitted(&mut self, batch: Size) {
