@@ -1,5 +1,5 @@
 //! Runtime checks of Raft's safety properties (Raft, figure 3) and of the node's own invariants.
-//! They cover the state after each event, and the step from the previous state.
+//! The checks cover the state after each event, and the step from the previous state.
 //!
 //! [`Config::check_invariants`](crate::Config::check_invariants) enables the checks: by default in
 //! debug builds, and in simulations.

@@ -102,7 +102,7 @@ pub(crate) struct Node {
     /// True if the messages of other groups may be queued before those of this node.
     pub(crate) shares_links: bool,
     pub(crate) lease_promises: Untracked<LeasePromises>,
-    /// Whether storage has failed, or the log contradicts a leader's. No vote or acknowledgement is
+    /// True if storage has failed, or the log contradicts a leader's. No vote or acknowledgement is
     /// sent afterwards.
     pub(crate) failed: bool,
     /// A random number, drawn at each start, that tells this process from the node's earlier ones.

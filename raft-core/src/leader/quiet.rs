@@ -1,7 +1,7 @@
 //! Quiescence on the leader: decides whether it may stop sending heartbeats; see `raft/sleep.rs`.
 //!
-//! It may if the whole log is committed, every peer on a live host has that log and the commit
-//! index, a quorum has replied within an election timeout, and no read, membership change or
+//! The leader may stop if the whole log is committed, every peer on a live host has that log and the
+//! commit index, a quorum has replied within an election timeout, and no read, membership change or
 //! leadership transfer is pending or due.
 
 use super::Leader;

@@ -14,8 +14,8 @@ use crate::{LogPosition, RepairTarget};
 
 impl Node {
     /// Returns the position that a candidate's log must reach for this node's vote (Raft §5.4.1).
-    /// It is the latest of the end of this log, its end before any damage, and the last entry known
-    /// to be committed.
+    /// That position is the latest of three: the end of this log, its end before any damage, and the
+    /// last entry known to be committed.
     pub(crate) fn required_log_end(&self) -> LogPosition {
         let own = self.log.last().max(self.knowledge.committed);
         self.repair_target.map_or(own, |target| target.last.max(own))

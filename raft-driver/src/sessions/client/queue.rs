@@ -11,7 +11,7 @@
 //!    that a full window takes. Single [`calls`] linger for up to 2 ms, to share a batch. They go in order,
 //!    but each call that is lost to an overload lets some of the newest go first.
 //! 2. **Admission.** The [`window`] limits the commands in flight, so that they wait about 50 ms for `apply`.
-//!    It begins small, as in TCP's slow start, and shrinks to one command after a timeout.
+//!    The window begins small, as in TCP's slow start, and shrinks to one command after a timeout.
 //!    While it has room, the sources take turns to fill a batch. The single calls together are one source,
 //!    and each list or stream is [another](sequences).
 //! 3. **Attempts.** A [`batch`] takes a range of numbers, and keeps them for every attempt, so the session
