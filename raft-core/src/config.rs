@@ -1,4 +1,9 @@
-//! The settings of a Raft node.
+//! The settings of a Raft node: timeouts, size limits, PreVote, CheckQuorum and leases.
+//!
+//! [`Config::validate`] refuses the settings that could depose a healthy leader or break a lease.
+//! The election timeout must be at least five heartbeat intervals, and the disk stall timeout at
+//! least two. No limit on messages, entries or memory may be zero. A lease needs CheckQuorum, and
+//! some of the election timeout must remain after the clock error and the margin.
 
 use core::fmt;
 use core::time::Duration;

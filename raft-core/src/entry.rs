@@ -1,5 +1,8 @@
-//! Log entries, and [`Entries`]: a sequence of entries that is cheap to clone, because the log,
-//! storage and every peer share it.
+//! Log entries, and [`Entries`]: a reference-counted sequence of entries that the log, storage and
+//! every peer share. The sequence is copy-on-write, so a change never affects another holder.
+//!
+//! An entry is empty (a leader's no-op), a command or a configuration. All size limits count an
+//! entry as its payload plus a fixed overhead, so that they also bound the number of small entries.
 
 use alloc::sync::Arc;
 use alloc::vec::Vec;

@@ -1,4 +1,9 @@
-//! The sans-I/O interface of the core: [`Event`]s go in, [`Effect`]s come out.
+//! The sans-I/O interface of the core: [`Event`]s go in, and [`Effect`]s come out, like the `Ready`
+//! of etcd. The caller performs each effect, and reports its completion as another event.
+//!
+//! Effects may be performed in any order, except that writes keep their order, and so do applies
+//! and snapshot installations. The core itself holds a message back until the write that it depends
+//! on is reported as durable. A refused request is never executed.
 
 use alloc::boxed::Box;
 use alloc::sync::Arc;

@@ -1,4 +1,9 @@
-//! Deduplicates the proposals that followers forward to the leader of a term.
+//! At-most-once forwarding: deduplicates the requests that followers forward to the leader of a
+//! term, with a high-water mark for each sender.
+//!
+//! A request is new only if this node led its term, and has received neither it nor a later one
+//! from the same *session*: one run of a peer's process. So an overtaken request counts as a
+//! duplicate.
 //!
 //! The record outlives the leadership. A former leader never appends anything in that term again,
 //! so it can refuse the proposals which it has not seen: they are certainly not executed.

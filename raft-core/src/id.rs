@@ -1,4 +1,10 @@
-//! The numbers of Raft. Each has its own type, so that they cannot be confused.
+//! Newtypes for the numbers of Raft, so that they cannot be confused: node ids, terms, indexes,
+//! times, and the numbers of writes (*tickets*) and of requests. An *incarnation* is the random
+//! identity of a node's disk.
+//!
+//! A [`LogPosition`] is ordered by term and then by index, so `>=` is Raft's "at least as up to
+//! date" (§5.4.1). Node ids and incarnations are never zero. Arithmetic on an [`Instant`]
+//! saturates.
 
 use core::fmt;
 use core::num::NonZeroU64;

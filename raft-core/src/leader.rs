@@ -1,8 +1,15 @@
 //! The leader role: log replication and the commit index (Raft §5.3, §5.4.2), CheckQuorum
 //! (thesis §6.2), and ReadIndex and lease reads (thesis §6.4).
 //!
-//! The submodules add membership changes, leadership transfers, and the rules by which a leader
-//! resigns.
+//! - The commit index advances to an entry of the leader's own term that is durable on a majority.
+//!   The leader counts itself only up to its own durable index.
+//! - A read waits for the first commit of the term. It then needs a valid lease, or a majority that
+//!   answers a later round of heartbeats.
+//! - With CheckQuorum, the leader steps down if it hears no majority for an election timeout.
+//! - Proposals are refused during a leadership transfer, and while too many bytes are uncommitted.
+//!
+//! The submodules add membership changes, leadership transfers, and the further rules by which a
+//! leader resigns.
 
 mod disks;
 mod membership;

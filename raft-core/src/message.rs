@@ -1,6 +1,11 @@
 //! The Raft RPCs as one-way messages: RequestVote, PreVote, AppendEntries, heartbeats, TimeoutNow,
 //! ReadIndex and forwarded requests, each with its reply if it has one.
 //!
+//! Every message carries its sender's term, and may be lost, duplicated, delayed or reordered. Each
+//! kind belongs to one of two *lanes*, which a transport sends separately. Elections, heartbeats
+//! and reads use the *control* lane, so that they never wait behind entries. Entries use the *bulk*
+//! lane, and so do the messages that must stay in order with them.
+//!
 //! InstallSnapshot uses a separate stream; see `transfer.rs`.
 
 use crate::{

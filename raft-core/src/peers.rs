@@ -1,4 +1,8 @@
-//! The leader's [`Progress`] for each peer.
+//! The leader's table of replication state: one [`Progress`] for each peer, which has Raft's
+//! `nextIndex` and `matchIndex`.
+//!
+//! The table is a vector in the order of the ids, because a linear search is fastest for a small
+//! group. The leader tracks every other member, so indexing with an unknown id panics.
 
 use alloc::vec::Vec;
 use core::fmt;

@@ -1,6 +1,11 @@
 //! The storage and network traits of an engine: log store, snapshot store and transport. The core
 //! itself never calls them. They are defined here so that implementations depend on this crate
 //! only.
+//!
+//! Storage must be reliable, and the network need not be. Each log write is atomic and durable when
+//! it returns, and after an error every later write must fail. A snapshot counts only once it is
+//! published, and older data may be removed only once the log's record of that snapshot is durable.
+//! A transport never blocks, and drops the messages that it cannot send.
 
 use alloc::boxed::Box;
 use alloc::sync::Arc;

@@ -1,6 +1,10 @@
-//! [`Raft`], the entry point of the core: dispatches each event to the current role.
+//! [`Raft`], the entry point of the sans-I/O core: restores a node, and dispatches each event to
+//! the current role (follower, pre-candidate, candidate or leader).
 //!
-//! After a storage failure, the node refuses all requests and no longer takes part in the protocol.
+//! Handling an event never fails: an outdated event is ignored, and a refusal is an effect. A node
+//! restarts as a follower. It refuses to start if its log lacks committed or applied entries,
+//! unless the log is known to be damaged. After a storage failure, the node refuses all requests
+//! and no longer takes part in the protocol.
 
 mod receive;
 mod reports;

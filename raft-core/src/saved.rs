@@ -1,5 +1,9 @@
-//! Raft's persistent state (Raft, figure 2): the hard state, snapshot metadata and the terms of the
-//! log, as storage returns them when a node starts.
+//! Raft's persistent state (Raft, figure 2), as storage returns it when a node starts: the hard
+//! state (term, vote and a commit index), snapshot metadata and the terms of the log.
+//!
+//! The entries themselves stay in storage. [`TermRuns`] has only their terms, run-length encoded,
+//! and enforces that a log has no gaps and that its terms never decrease. A damaged log also has a
+//! [`RepairTarget`]: its former end, which it must reach again before the node campaigns.
 
 use alloc::sync::Arc;
 use alloc::vec;

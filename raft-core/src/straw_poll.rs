@@ -1,5 +1,6 @@
 //! PreVote before a leadership transfer: a *straw poll* shows whether the target reaches a quorum,
-//! before its leader steps down for it.
+//! before its leader steps down for it. The target replies only if it does, and if it has not
+//! recently resigned as a leader that could not commit.
 //!
 //! ```text
 //!   leader ──poll──▶ target ──poll──▶ the other voters

@@ -1,5 +1,13 @@
 //! Cluster ids after disaster recovery: a group that is restored or recovered from a lost one is
 //! its *successor*, and gets an id that is derived from the old one.
+//!
+//! ```text
+//!   0xb, 4 bits │ salt, 28 bits │ the low 32 bits of the old id
+//! ```
+//!
+//! The new id always differs from the old one, so the nodes of the two groups refuse each other.
+//! The low bits survive any number of recoveries, so a node that is configured with the first id
+//! still recognizes every successor.
 
 /// The bits that a successor keeps of a cluster id.
 const KEPT: u64 = 0xffff_ffff;

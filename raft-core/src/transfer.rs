@@ -9,10 +9,13 @@
 //!     │ chunks from n on ───────▶ │  writes them; the last one publishes the snapshot
 //!     │ ◀──────────── received: m │
 //!     │ ◀────────────── delivered │
-//! After a connection is lost, the sender repeats its offer.
+//! ```
 //!
-//! The offer of a file states its length and its checksum. A [stream](Extent::Stream) has neither: each
-//! of its chunks travels with a checksum, and an empty chunk ends it.
+//! A snapshot counts as delivered only once it is durable. After a connection is lost, the sender
+//! repeats its offer.
+//!
+//! The offer of a file states its length and its checksum. A [stream](Extent::Stream) has neither:
+//! each of its chunks travels with a checksum, and an empty chunk ends it.
 
 mod receiver;
 mod sender;

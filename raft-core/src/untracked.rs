@@ -1,4 +1,8 @@
-//! State that the model checker ignores when it compares nodes: times, randomness, scratch memory.
+//! State-space reduction for the model checker: `Untracked` wraps a value that equality and hashing
+//! ignore.
+//!
+//! Times, randomness and scratch memory use it. Two nodes that differ only in such values count as
+//! one state, so the checker explores that state once. The node itself uses the values as usual.
 
 use core::fmt;
 use core::hash::{Hash, Hasher};

@@ -1,4 +1,8 @@
-//! Read-only access to the state of a node.
+//! The read-only accessors of [`Raft`], for the engine, for status pages and for tests. They change
+//! no state, and report only this node's own knowledge, which may be stale.
+//!
+//! The configuration in force is the newest one, committed or not (Raft §6). But a node counts as
+//! removed only once its removal is committed. Only a leader reports on its peers.
 
 use alloc::sync::Arc;
 

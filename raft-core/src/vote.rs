@@ -1,5 +1,11 @@
-//! RequestVote and PreVote on the voter's side (Raft §5.2, §5.4.1; thesis §9.6). Votes are granted
-//! only here.
+//! RequestVote and PreVote on the voter's side (Raft §5.2, §5.4.1; thesis §9.6). Votes for other
+//! nodes are granted only here.
+//!
+//! A voter grants one vote per term, to the first candidate whose log is up to date, and sends the
+//! grant only once the vote is durable. A log that has lost entries counts with its former end.
+//!
+//! A pre-vote needs an up-to-date log too, but changes no state. A voter also refuses it while it
+//! hears a leader, while its disk is stalled, and while its last vote is being synced.
 
 use crate::node::{Node, Promise};
 use crate::{LogPosition, Message, NodeId, Term};

@@ -1,7 +1,9 @@
-//! Persists the node's [lease promise](crate::lease), so that it holds across a restart.
+//! Persists the node's *lease promise*, so that it holds across a restart. With that promise, a
+//! node helps to elect no other leader for a stated time (thesis §6.4.1; see `lease.rs`).
 //!
-//! The promise is to help elect no other leader for a stated time. A node states a promise only
-//! once it is durable.
+//! A node states a promise to its leader only once the duration is durable. The duration is stored
+//! in the node's `Knowledge`, which has no acknowledgement of its own. The completion of the next
+//! log write proves that it is stored, so an idle node makes a write for that purpose.
 
 use super::Node;
 
