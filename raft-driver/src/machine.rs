@@ -1,4 +1,10 @@
-//! The replicated state machine interface, between the engine and the application's state.
+//! The replicated state machine interface, between the engine and the application's state: apply
+//! entries, take a snapshot, and restore one.
+//!
+//! A state machine must be deterministic, and gives one response for each command, in log order. An
+//! error of `apply` is a failure of this node alone, and stops the node. A command that no release
+//! can execute must therefore get a response instead, or it would stop every replica. A state on
+//! disk stores its applied index in the same transaction as the effects.
 
 use std::fmt::Display;
 use std::io::Read;

@@ -1,4 +1,9 @@
-//! The outcomes of requests and commands, which several layers report.
+//! The outcomes of requests and commands, which several layers report. They tell a caller whether a
+//! retry is safe.
+//!
+//! A request that was refused, superseded by another entry, or stopped was certainly not executed.
+//! A request with an unknown outcome may have been. A [`Rejected`] command is in the log, but has
+//! no effect on any node, and a retry would be rejected too.
 
 use kontiki_core::{Index, Instant, NodeId, Refusal};
 use serde::{Deserialize, Serialize};

@@ -1,4 +1,8 @@
-//! Turns panics in the code of the application into errors.
+//! Panic isolation with `catch_unwind`: turns a panic in the application's code into an error that
+//! has the panic's message.
+//!
+//! The input of a caller, such as a command to decode or a query, then fails only its own call, and
+//! not the node.
 
 use std::any::Any;
 use std::panic::{self, AssertUnwindSafe};

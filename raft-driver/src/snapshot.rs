@@ -1,4 +1,8 @@
-//! Writes snapshots in chunks of fixed size, so that memory use does not depend on the state.
+//! Writes a snapshot: streams the bytes of a captured state into the snapshot store, in chunks of
+//! fixed size, so that memory use does not depend on the state.
+//!
+//! The snapshot is published, and thereby made durable, only after the whole state was read. An
+//! error or a stopping node ends the copy between two chunks, and publishes nothing.
 
 use std::error::Error;
 use std::io::{ErrorKind, Read};

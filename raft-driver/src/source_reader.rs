@@ -1,4 +1,8 @@
-//! A buffered reader over a snapshot, from which a state machine is restored.
+//! A buffered `Read` over a stored snapshot, from which a state machine is restored.
+//!
+//! A snapshot that ends before its stated length is an error, not the end of the data. The reader
+//! also remembers each error, so that a fault of the disk is not mistaken for one of the state
+//! machine.
 
 use std::io::{self, Read};
 use std::sync::Arc;

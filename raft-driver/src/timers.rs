@@ -1,4 +1,8 @@
-//! Durable timers: commands that the group executes at a replicated time.
+//! Durable timers: commands that the group executes at a later time of its replicated clock. The
+//! timers are a priority queue within the app's state, so they survive restarts and leader changes.
+//!
+//! Each command is executed once, and never early. The earliest time goes first, and equal times
+//! keep the order in which they were scheduled. A timer is late while the group has no leader.
 
 use std::collections::BTreeMap;
 use std::fmt;

@@ -1,5 +1,8 @@
-//! The table of pending requests and their callers. Requests have consecutive numbers, so a lookup
-//! is an array access.
+//! The table of pending requests and their callers: a sliding window over request numbers. The
+//! numbers are consecutive and never reused, so a lookup is an array access.
+//!
+//! Each caller is taken exactly once, so a late or repeated result finds no caller and is ignored.
+//! Requests may end in any order, but the window advances only past the oldest open one.
 
 use std::collections::VecDeque;
 

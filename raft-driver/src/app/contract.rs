@@ -1,5 +1,10 @@
-//! The state machine interface that an application implements: [`App`], and its [queries](query).
-//! The trait in [`host`] is the part that an engine implements.
+//! The replicated state machine interface that an application implements: [`App`], and its
+//! [queries](query). The trait in [`host`] is the part that an engine implements.
+//!
+//! `App::apply` must be deterministic, and a state that is decoded from its serde encoding must
+//! behave like the original. A replica that differs from its group stops serving, and a command
+//! that panics is rejected. A release that executes a command differently needs a new
+//! `App::VERSION`.
 
 pub(super) mod host;
 pub(super) mod query;

@@ -1,4 +1,7 @@
-//! The log entry formats of an [`App`](crate::App), from format 2 on.
+//! The log entry formats of an [`App`](crate::App), from format 2 on. An entry is a caller's
+//! command, a request of a client session, or a *control* entry that the engine proposes, for
+//! example to compare digests. An unknown entry that begins with the magic bytes `f5 4b` stops the
+//! replica. Other unknown bytes have no effect.
 //!
 //! ```text
 //!   f5 4b │ 1 │ encoding u8 │ version u32 │ shape u32 │ a frame of the sessions     a command

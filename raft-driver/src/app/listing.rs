@@ -1,5 +1,9 @@
-//! Decodes the entries and snapshots of an [`App`](super::App) without its types, for dumps on the
-//! command line.
+//! Schemaless decoding: lists the entries and snapshots of an [`App`](super::App) without its Rust
+//! types, for dumps on the command line.
+//!
+//! An entry is only classified, and an unknown one is no error. A snapshot must be in MessagePack,
+//! which describes itself; one in bincode is refused. The rows of tables are streamed one at a
+//! time. A session id may be a secret, so a command shows only a hash of it.
 
 use std::collections::BTreeMap;
 use std::io::{self, Read};

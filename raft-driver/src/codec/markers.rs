@@ -1,4 +1,8 @@
-//! The first bytes of the most common items of MessagePack.
+//! The *markers* of MessagePack that the fast paths of the encoder and the decoder use. A marker is
+//! the first byte of an item, and names its type. The specification of MessagePack fixes the
+//! values.
+//!
+//! A short map, array or text has no length field: its length is added to its marker.
 
 pub(super) const NIL: u8 = 0xc0;
 pub(super) const U8: u8 = 0xcc;

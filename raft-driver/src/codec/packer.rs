@@ -1,5 +1,10 @@
-//! Writes the items of MessagePack. Two serializers share this writer: [`pack`](super::pack) only encodes a
-//! value, and the serializer of the digests also hashes it.
+//! The low-level MessagePack writer: appends single items to a buffer. Two serializers share it, so
+//! that their bytes are equal: [`pack`](super::pack) only encodes a value, and the serializer of
+//! the digests also hashes it.
+//!
+//! An integer of up to 64 bits takes its shortest form. A collection of unknown length gets its
+//! header inserted at the end, and one that has announced a wrong length is an error. `Some(None)`
+//! is written as an extension, so that it stays distinct from `None`.
 
 use std::convert::Infallible;
 use std::mem;

@@ -1,7 +1,9 @@
-//! A serde `Deserializer` for the MessagePack that [`pack`](super::pack) writes.
+//! A serde `Deserializer` for the MessagePack that [`pack`](super::pack) writes, from a slice or a
+//! stream.
 //!
 //! Stored data was also written and read by `rmp-serde`, so this reader calls the same methods of a
-//! visitor as that crate does.
+//! visitor as that crate does. Malformed input is an error: the nesting is limited by its depth and
+//! by its stack use, and a false length of a text allocates no more than the source has.
 
 mod shortcuts;
 

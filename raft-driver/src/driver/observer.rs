@@ -1,4 +1,8 @@
-//! Hooks that observe every step of the core, for invariant checks in simulations and for traces.
+//! The observer pattern for the Raft core: hooks that see every step, for invariant checks in
+//! simulations and for traces.
+//!
+//! An observer gets each event before the core handles it, and the effects before any of them is
+//! performed. It can change neither. The driver waits for the calls, so they must be fast.
 
 use std::fmt;
 

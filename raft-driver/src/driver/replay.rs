@@ -1,6 +1,8 @@
-//! Adaptive batch sizes for log replay, so that each batch takes a fraction of a second.
+//! Adaptive batch sizes for log replay, so that each batch takes a fraction of a second. A node
+//! shows progress and stops only between two batches, and the cost of a command is unknown.
 //!
-//! A node shows progress and stops only between two batches, and the cost of a command is unknown.
+//! The size begins at 16 entries. It doubles after a batch that took less than 250 ms, up to 1,024.
+//! It halves after a batch that took more than a second, down to 16.
 
 use std::time::Duration;
 

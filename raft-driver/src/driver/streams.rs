@@ -1,5 +1,9 @@
-//! Streaming InstallSnapshot: lets an engine send a durable state without a snapshot file, and
-//! replace a state under load.
+//! The driver's calls for streaming InstallSnapshot: an engine sends a state that is durable by
+//! itself directly to a peer, without a snapshot file.
+//!
+//! A peer that takes no streams gets a file instead. A failed stream is retried after a pause. The
+//! log keeps its entries for a receiver, so the engine can end all transfers to compact the log.
+//! The engine can also hold committed entries back in the log while it replaces the state.
 
 use kontiki_core::{Index, Instant, NodeId, Term};
 

@@ -1,4 +1,9 @@
-//! The inputs of the driver, and the work that it returns.
+//! The sans-I/O interface of the driver: [`Input`]s go in, and [`Work`] comes out, like the `Ready`
+//! of etcd.
+//!
+//! The engine performs the work, and reports each completed write, read, task and transfer as
+//! another input. Writes must keep their order, and so must the tasks of the state machine.
+//! Messages may be lost. No input follows a storage failure.
 
 use std::sync::Arc;
 

@@ -1,4 +1,7 @@
-//! The wire format of the control messages (*notes*) that hosts exchange besides those of Raft.
+//! The wire format of the control messages (*notes*) that multi-Raft hosts exchange besides those
+//! of Raft. A *pulse* is the heartbeat between two hosts, for all of their groups together. Other
+//! notes reconcile which host leads which group, invite a new member, report a removed one, or
+//! carry a log summary.
 //!
 //! Notes are part of the peer protocol, in bincode's standard encoding. Append variants, and never
 //! change one: a host ignores a note that it cannot decode.

@@ -1,8 +1,11 @@
-//! Timer slack: lets the timers of replicas fire late while their host is busy.
+//! Timer slack: lets the timers of replicas fire late while their multi-Raft host is busy.
 //!
 //! A leader delays its commit index, so that the next append carries it. On a busy host, its
 //! callers take longer than that delay to call again, because they wait for the host to run other
 //! replicas. A message for each follower would then make the host busier still.
+//!
+//! The slack is a moving average of 250 µs for each other replica that runs between two sends of
+//! the host. It is at most 5 ms, and at most an eighth of the heartbeat interval.
 
 use std::time::Duration;
 

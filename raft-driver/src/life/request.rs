@@ -1,4 +1,10 @@
-//! The join request of a node, and the reasons to refuse it.
+//! The join request, with which a node asks a member for a place in the group, and the reasons to
+//! refuse it. `admit.rs` decides on the request.
+//!
+//! The request's *claim* says what the node's disk is: empty on a new voter or learner, empty after
+//! a member has lost its disk, or the disk that the group has recorded. Every refusal may be
+//! temporary, so the node retries. The message of a refusal tells the operator what to do if it
+//! lasts.
 
 use std::time::Duration;
 

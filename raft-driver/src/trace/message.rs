@@ -1,4 +1,8 @@
-//! The content of messages in a trace, without the entries.
+//! The form of a Raft message in an execution trace: one variant for each kind of message, with
+//! plain numbers instead of the core's types.
+//!
+//! Entries are only counted, so a trace contains no commands. The records of the log writes
+//! identify the entries instead. The serde names are part of the trace format.
 
 use kontiki_core::{Append, AppendReply, Message};
 use serde::{Deserialize, Serialize};

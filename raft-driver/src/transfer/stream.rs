@@ -1,5 +1,9 @@
-//! A retransmission buffer: reads a captured state once, and keeps the bytes that the receiver may
-//! still lack.
+//! A retransmission buffer for a snapshot that has no file: reads a captured state once, while it
+//! is sent, and keeps the bytes that the receiver may still lack.
+//!
+//! A read may repeat the kept bytes or continue after them. It fails if it skips ahead, or asks for
+//! bytes that the sender has *released* after their acknowledgement. An error of the state is
+//! final, because a later read could skip bytes, or look like the end.
 
 use std::collections::VecDeque;
 use std::io::Read;

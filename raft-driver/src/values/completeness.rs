@@ -1,4 +1,9 @@
-//! Detects unknown fields, which serde silently drops while it decodes a value.
+//! Detects unknown fields, which serde silently drops while it decodes a value. A node would
+//! otherwise execute only a part of a command or a query from a later release.
+//!
+//! The caller encodes the decoded value again, and this module compares the field paths of the two
+//! MessagePack encodings. A value is refused if it was sent with data at a path that the second
+//! encoding lacks. Fields that are nil do not count, and neither do positions in arrays.
 
 use std::collections::BTreeMap;
 

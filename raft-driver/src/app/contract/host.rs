@@ -1,4 +1,10 @@
-//! The callbacks, threads and clock that an engine provides to a replica.
+//! Dependency injection for a replica: the clock, the threads and the change notifications that its
+//! engine provides. The driver has no threads and no clock of its own, so the same replica runs
+//! under tokio and in a simulation.
+//!
+//! `spawn` must run its job on another thread. The other jobs need none: by default a decoding runs
+//! on the caller's thread, and a read-ahead is declined. This `Host` is unrelated to a multi-Raft
+//! host.
 
 use std::io;
 use std::time::Duration;

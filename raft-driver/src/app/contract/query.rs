@@ -1,4 +1,9 @@
-//! Read-only queries. Each has a name, so that another process can call it by RPC.
+//! Read-only queries of an app's state. Each has a name, so that another process can call it by
+//! RPC. A query writes nothing to the log. A *waiting* query is a long poll: it runs again after
+//! each batch of commands, until it has an answer.
+//!
+//! An argument with a field that this release does not know is refused. So is an answer above
+//! 16 MiB, or one that decoding would change. A panic fails only the query.
 
 use std::fmt;
 

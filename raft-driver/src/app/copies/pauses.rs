@@ -1,4 +1,8 @@
-//! Measures the stalls in which a snapshot or a digest blocks commands.
+//! Measures the stop-the-world pauses of a replica: the time for which a snapshot or a digest of
+//! the serving state blocks commands.
+//!
+//! The total is a metric, and decides nothing here. The first pause above 100 ms logs a warning
+//! that names the remedies; later ones do not.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};

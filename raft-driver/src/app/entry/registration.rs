@@ -1,6 +1,10 @@
-//! The control entries that change the *registry*: the list of a multi-Raft cluster's groups, with
-//! their versions and the directives for placement. The *root*, the group of all hosts, replicates
-//! it.
+//! The log entries that change the *registry*: the catalog of a multi-Raft cluster's groups, which
+//! the *root* (the group of all hosts) replicates. They record groups, the version of each *kind*
+//! (type of state machine), and *directives*: an operator's orders to the rebalancer, such as a
+//! drain.
+//!
+//! The first registration of a group id wins, and a version only rises; `group/registry.rs`
+//! enforces that. The entries are stored in bincode, so variants may be added only at the end.
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};

@@ -1,4 +1,9 @@
-//! The entry with which a member votes to skip a poison command.
+//! The log entry with which a member votes to skip a *poison command*: one that crashes the
+//! process, and that an operator has told this member to skip.
+//!
+//! The entry names the command's index and the member. The command is rejected only once the log
+//! has the vote of every member (`group/skips.rs`). A vote changes no replicated state, and earlier
+//! releases ignore it, so it may be written in any format.
 
 use bytes::{Buf, Bytes};
 use kontiki_core::Index;

@@ -1,4 +1,9 @@
-//! Read-ahead for tables: asks the app which rows the next commands will need, and prefetches them.
+//! Read-ahead for on-disk tables: asks the app which rows the next commands will need, and reads
+//! those rows into the cache before the commands run.
+//!
+//! The app's answer is only a hint, so its panic is ignored. Commands that will be rejected or
+//! skipped get no hint. No hints are used if a panic aborts the process, or while a replay records
+//! which command crashes the process, because a hint could then be the cause of a crash.
 
 use std::panic::{self, AssertUnwindSafe};
 

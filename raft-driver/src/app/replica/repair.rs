@@ -1,7 +1,9 @@
 //! State transfer as a repair: replaces a diverged or lost state by a snapshot from another node.
+//! The Raft log stays as it is, so the node still votes and replicates meanwhile.
 //!
-//! The engine holds further entries back while it fetches that state, so they wait in the log, however
-//! many there are. The fetched state is ahead of this replica, which then skips the entries up to its index.
+//! A fetched state that is behind this replica is refused. A newer one is installed, and the
+//! replica then skips the entries up to its index. The engine holds further entries back while it
+//! fetches the state, so they wait in the log, however many there are.
 
 use kontiki_core::Index;
 

@@ -1,4 +1,8 @@
-//! Rendezvous hashing: chooses the hosts of a new group, so that any host can do it without a view.
+//! Rendezvous hashing with zone spreading: chooses the hosts of a new group. The choice needs no
+//! knowledge of the load, and every host that has the same candidates makes the same choice.
+//!
+//! Each replica goes to a zone that has the fewest replicas of the group so far. The lowest hash of
+//! group and host breaks ties. A host without a known zone is the last resort.
 
 use kontiki_core::{GroupId, NodeId};
 

@@ -1,5 +1,11 @@
-//! Places the voters of the root group. Every host is a member of the root, so a vote moves in one
-//! membership change: a learner is promoted, and a voter is demoted.
+//! Places the voters of the *root*, the group of all hosts. Every host is a member of the root, so
+//! a vote moves in one membership change: a learner is promoted, and a voter is demoted.
+//!
+//! One vote moves at a time, and the first of these rules that finds a learner decides:
+//! 1. A voter that is gone is replaced. So is one that is being drained, if all voters are up. The
+//!    vote goes to a running learner that is not being drained, in the zone with the fewest votes.
+//! 2. While all voters are up and the cluster is stable, a vote moves to a zone that has at least
+//!    two votes fewer than its own.
 
 use kontiki_core::Change;
 

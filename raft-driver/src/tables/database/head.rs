@@ -1,10 +1,15 @@
-//! The checkpoint record (*head*) of a replica, which points to its saved state. The *space* is the
-//! numbered key range with the rows of that state. A *received* state is a snapshot from a peer.
-//! All numbers are u64 and big-endian.
+//! The on-disk format of a *head*: the checkpoint record that points to the saved state of a
+//! replica. One head has the applied index, the *space* (the numbered key range with the rows of
+//! that state) and the *image* (the part of the state outside its tables), so all three change
+//! together.
+//!
+//! A replica has one head of its own, and one for each *received* state: a snapshot from a peer.
+//! Space 0 holds all heads. All numbers are u64 and big-endian.
 //!
 //! ```text
-//!   key:   00 │ group │ member                       or, for a received state:   01 │ group │ member │ index
-//!   row:   applied index │ space │ sum of the rows │ their size │ the image of the state in memory
+//!   key:            00 │ group │ member
+//!   key, received:  01 │ group │ member │ index
+//!   row:            applied index │ space │ sum of the rows │ their size │ image
 //! ```
 
 use bytes::Buf;
