@@ -1,4 +1,10 @@
-//! The node's identity and the settings of its transport.
+//! The node's identity (cluster, node id and disk) and the settings of its transport: timeouts,
+//! reconnect backoff, and the limits of queues and messages.
+//!
+//! `Config::for_timing` derives the timeouts from those of Raft, so that a lost peer is detected
+//! within about one election timeout. `Config::validate` refuses timeouts and sizes of zero. It
+//! also requires that a gRPC message holds two batches or two snapshot chunks, within the 2 GiB of
+//! HTTP/2.
 
 #[cfg(feature = "tls")]
 pub(crate) mod oddity;

@@ -1,4 +1,9 @@
-//! Items for the engine, the command line and our tests. Other programs should not use them.
+//! The transport's unstable interface for the engine, the command line and our tests: re-exports,
+//! and hidden methods of `GrpcTransport` that delegate to its parts. Other programs should not use
+//! it.
+//!
+//! The services for callers, operators and join requests are off until the engine installs their
+//! handlers here. Each handler is set once: only the first call has an effect.
 
 mod former;
 pub mod wire;

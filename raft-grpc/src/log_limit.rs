@@ -1,4 +1,8 @@
-//! Limits repeated log messages: a connection that keeps failing logs each error once a minute.
+//! A rate limiter for log messages: a connection that keeps failing logs each distinct error once a
+//! minute.
+//!
+//! At most 32 errors are remembered, and further ones are not logged. So a peer that varies its
+//! errors can neither flood the log nor use up memory. A successful connection resets the limiter.
 
 use std::time::Duration;
 

@@ -1,4 +1,9 @@
-//! Connection statistics, for status pages and metrics.
+//! Connection statistics, for status pages and metrics: plain copies of the state of each peer, of
+//! its snapshot transfer, and of its two *lanes* (the connections for urgent messages and for
+//! entries).
+//!
+//! Counters begin at zero when the node starts, and never decrease. Round trips are counted in a
+//! histogram whose bounds double, from 100 µs on.
 
 use std::time::Duration;
 

@@ -1,4 +1,9 @@
-//! The settings for TLS between nodes.
+//! The settings for mutual TLS between nodes, and the URIs that give a certificate a role: a member
+//! with any id, a caller (commands and queries only), or an operator (the admin service only).
+//!
+//! With a certificate authority, a peer needs a certificate that this authority has signed. Without
+//! one, every certificate is accepted: connections are encrypted, but not authenticated. Files are
+//! read again when they change. `net/tls.rs` enforces the settings.
 
 use std::path::PathBuf;
 

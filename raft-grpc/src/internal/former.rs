@@ -1,4 +1,8 @@
-//! Items for earlier releases of the engine, which may be built with this release of the transport.
+//! A compatibility shim: keeps the join API of earlier releases of the engine, which Cargo may
+//! build with this release of the transport. The current engine does not need it.
+//!
+//! A `JoinRequest` has only the first six fields of an `AdmissionRequest`, and converts to and from
+//! it. The other fields get their defaults or are dropped, and a refusal is only its text.
 
 use kontiki_core::{Incarnation, NodeId};
 use kontiki_platform::Boxed;

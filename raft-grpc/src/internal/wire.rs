@@ -1,4 +1,9 @@
-//! The encoding of messages without a stream, for tests and fuzzing.
+//! Entry points for fuzzers and round-trip tests: the transport's own protobuf encoders and
+//! decoders, without a connection.
+//!
+//! Decoding never panics, whatever the bytes are. The size that the limits count for a message is
+//! at least its size on the wire. The sender and the receiver are not encoded, because they are
+//! properties of a stream.
 
 use bytes::Bytes;
 use kontiki_core::{Envelope, HostMessage, NodeId};

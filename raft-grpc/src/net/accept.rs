@@ -1,5 +1,8 @@
-//! Listens for connections and accepts them. Accepting pauses after errors such as too many open
-//! files, because retrying immediately would keep a CPU core busy.
+//! The TCP listener and its accept loop.
+//!
+//! A failed accept never ends the loop. After an error such as too many open files, the loop pauses
+//! for 100 ms, because retrying immediately would keep a CPU core busy. Binding waits up to a
+//! second for an address that is in use. The host `[::]` covers both IPv4 and IPv6.
 
 use std::io;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};

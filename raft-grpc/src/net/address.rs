@@ -1,4 +1,9 @@
-//! Parses peer addresses: `host:port` with an optional scheme, or several of these.
+//! Parses peer addresses: `host:port` with an optional scheme, or several of these, separated by
+//! commas.
+//!
+//! An address without a scheme is `https` if this node has certificates, and `http` otherwise. The
+//! parser refuses `https` without certificates, any other scheme, and a missing host or port. One
+//! invalid address makes the whole list invalid.
 
 use core::net::IpAddr;
 

@@ -1,4 +1,10 @@
-//! Opens connections to other nodes: TCP, then TLS unless [plaintext](super::plaintext) is allowed, then HTTP/2.
+//! Opens connections to other nodes: TCP, then TLS, then HTTP/2. A connection never reconnects by
+//! itself.
+//!
+//! With certificates, an `http` address is upgraded to TLS unless the settings
+//! [allow plaintext](super::plaintext) there. The dialer never falls back to plaintext after a
+//! failed TLS handshake. A long-lived connection also exchanges *ticks*: keep-alive messages, whose
+//! absence reveals a dead peer.
 
 use std::convert::Infallible;
 use std::sync::{Arc, OnceLock};

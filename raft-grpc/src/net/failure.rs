@@ -1,5 +1,9 @@
-//! Classifies the failure of a connection or a stream: a rejected handshake, an unused address, or
-//! mismatched settings.
+//! Classifies the failure of a connection or a stream, and describes it by its innermost cause.
+//!
+//! - A *rejection*: the peer has refused the handshake, and has sent its reason.
+//! - An *unused* address: the connection is refused, or the server says that its node has stopped.
+//!   A timeout does not count, because the node may still be running.
+//! - A *mismatch*: a server runs there, but TLS, the credentials or the protocol do not fit.
 
 use std::error::Error;
 use std::{io, iter};

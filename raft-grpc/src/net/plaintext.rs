@@ -1,8 +1,10 @@
-//! Downgrade protection: decides to which addresses a process with certificates may connect without
-//! TLS.
+//! Downgrade protection: decides to which `http` addresses a process with certificates may connect
+//! without TLS.
 //!
-//! Plaintext needs the current settings. An address from the log or from another node may be older than
-//! the certificates, so its scheme `http` is no permission.
+//! Only the current settings can allow plaintext. An address from the log or from another node may
+//! be older than the certificates, so its scheme `http` is no permission. A host and port that the
+//! settings list stay unencrypted only if they are listed with `http`. Any other address stays
+//! unencrypted only while this process accepts plaintext itself.
 
 use http::Uri;
 use http::uri::Scheme;

@@ -1,4 +1,8 @@
-//! A connection between two nodes, plain or encrypted.
+//! A type-erased byte stream between two nodes, so that HTTP/2 runs on plain and on encrypted
+//! connections alike.
+//!
+//! The stream runs a check before each read, and fails with the error of that check. TLS uses it to
+//! end an open connection once the peer's certificate is revoked. Writes are not checked.
 
 use std::io;
 use std::pin::Pin;

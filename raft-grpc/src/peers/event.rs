@@ -1,4 +1,9 @@
-//! The events that the transport reports to the engine, besides messages.
+//! The events that the transport reports to the engine, besides messages: a peer has identified its
+//! disk, has ended, runs twice or refuses this node, or a snapshot has arrived. An *incarnation* is
+//! the random identity of a node's data directory.
+//!
+//! `report` never blocks. If the engine's channel is full, it returns false, and its caller reports
+//! the event again later. Most events are reported once, until their condition changes.
 
 use kontiki_core::{Incarnation, NodeId, Snapshot, Term};
 use tokio::sync::mpsc;

@@ -1,5 +1,8 @@
-//! A pair of values, one for each *lane*. A peer has two, each with its own connection: *control*
+//! A pair of values, one for each *lane*. A lane is one of the two connections to a peer: *control*
 //! for elections, heartbeats and read rounds, and *bulk* for entries.
+//!
+//! The lanes avoid head-of-line blocking: each has its own queue and stream, so a heartbeat never
+//! waits behind entries. This file is only the container; `route.rs` chooses the lane of a message.
 
 use kontiki_core::Lane;
 

@@ -1,4 +1,9 @@
-//! Encodes and decodes forwarded membership changes and leadership transfers.
+//! Converts forwarded membership changes and leadership transfers, and their replies, to and from
+//! protobuf.
+//!
+//! A set of changes is decoded as a whole or not at all. An unknown kind of change, a missing
+//! member, or more than 4,096 changes make the message invalid. A transfer to node 0 means that the
+//! leader chooses the target.
 
 use kontiki_core::{
     AdminOutcome, AdminRequest, Change, ChangeSet, Incarnation, Message, NewMember, NodeId,

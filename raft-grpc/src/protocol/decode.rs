@@ -1,4 +1,9 @@
-//! Decodes Raft messages. Invalid input returns an error that names the field; nothing panics.
+//! Converts received protobuf messages to the core's Raft messages, and validates them at this
+//! edge. Invalid input returns an error that names the field; nothing panics.
+//!
+//! One invalid message fails its whole batch. Terms and indexes have an upper limit (`fields.rs`).
+//! The sender and the receiver come from the stream, so a message cannot claim others. The indexes
+//! of appended entries follow from the previous index, so they have no gaps.
 
 use kontiki_core::{Append, AppendReply, Envelope, Index, Instant, Message, NodeId, Round};
 

@@ -1,4 +1,8 @@
-//! Encodes Raft messages.
+//! Converts the core's Raft messages to protobuf, field by field; `decode.rs` is the inverse.
+//! Encoding cannot fail, and validates nothing.
+//!
+//! The sender and the receiver are not sent, because they are properties of the stream. Neither are
+//! the indexes of entries, which follow from the previous index. `entries.rs` encodes the entries.
 
 use kontiki_core::{Append, AppendReply, Envelope, Index, LogPosition, Message, Refusal};
 

@@ -1,5 +1,9 @@
 //! Encodes and decodes the entries of a message: a list of payloads, with their terms and kinds in
-//! run-length encoding. Many small commands are [packed](kontiki_core::run) into one payload.
+//! run-length encoding.
+//!
+//! Eight or more consecutive commands of one term, of up to 256 bytes each, are
+//! [packed](kontiki_core::run) into one payload, unless the peer's release cannot read that.
+//! Decoding fails at an unknown kind, or if the counts of the runs do not add up to the payloads.
 
 use std::sync::Arc;
 

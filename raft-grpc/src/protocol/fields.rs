@@ -1,4 +1,9 @@
-//! Checks the numbers in a received message. An invalid one is a [`DecodeError`] that names its field.
+//! Input validation for the numbers in a received message. An invalid one is a [`DecodeError`] that
+//! names its field.
+//!
+//! Terms, indexes and lengths are at most 2^56. So a node that continues from a peer's number
+//! neither overflows nor writes a number that its log cannot read back. A range of requests must
+//! not be empty, and must not overflow.
 
 use kontiki_core::{Index, LogPosition, MembershipDecodeError, RequestId, Requests, Term};
 

@@ -1,4 +1,8 @@
-//! Encodes and decodes the description of a snapshot, with which a transfer or a backup begins.
+//! Converts an *offer* to and from protobuf. An offer is the description of a snapshot with which a
+//! transfer (InstallSnapshot) or a backup begins: its last entry, membership, length and checksum.
+//!
+//! Decoding refuses a malformed membership, and a term, an index or a length above 2^56. The sender
+//! is not part of the offer: the caller of the decoder names it.
 
 use std::sync::Arc;
 

@@ -1,4 +1,8 @@
-//! Encodes and decodes the reasons for refused requests.
+//! Converts the reason why a leader has refused a forwarded request to and from protobuf.
+//!
+//! The core's nested errors become one flat code and one number, the *subject*: the member that the
+//! error names, the index of the configuration in force, or zero. Decoding never guesses: it fails
+//! for an unknown code, and for a code that lacks its member.
 
 use kontiki_core::{ChangeError, Index, NodeId, Refusal, TransferError};
 

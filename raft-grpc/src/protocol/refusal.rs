@@ -1,5 +1,10 @@
 //! The reasons for a rejected handshake: [`HandshakeError`] with a message for the operator, and
-//! [`Refused`] for programs, which is sent in the metadata of the response.
+//! [`Refused`] for programs.
+//!
+//! A rejection travels as the gRPC status `FAILED_PRECONDITION`, with its reason in the metadata. A
+//! status without that metadata is an ordinary failure. Only the reasons on which a program can act
+//! have a code. All others, and the codes of later releases, arrive as `Refused::Other`, which may
+//! be temporary.
 
 use kontiki_core::{Incarnation, NodeId};
 use prost::Message as _;

@@ -1,5 +1,10 @@
-//! The join RPC: a node asks a member to add it to the group, and the member dials back to confirm
-//! the node's address.
+//! The join RPC with dial-back authentication: a node asks a member to add it to the group, and the
+//! member calls back to confirm the node's address.
+//!
+//! The request carries the *session*, a random number of the node's process. The call back succeeds
+//! only if the process at that address confirms the number. The node tries the member's addresses
+//! in order, with TLS first, and sends the request to the first one that connects. After an error,
+//! the request may still have been granted.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;

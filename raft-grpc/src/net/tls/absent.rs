@@ -1,4 +1,8 @@
-//! Stands in for `tls.rs` without the feature `tls`. Its type has no values, so no method can run.
+//! A stub for `tls.rs` in builds without the feature `tls`, so that the rest of the transport needs
+//! no conditional compilation.
+//!
+//! `PeerTls` is then an enum without variants. No value of it can exist, so the compiler proves
+//! that none of these methods ever runs, and every connection is plaintext.
 
 use std::io;
 

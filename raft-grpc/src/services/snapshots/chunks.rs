@@ -1,4 +1,9 @@
-//! Reads the chunks of an outgoing snapshot, and sends them within the window and the rate limit.
+//! The sending loop of a snapshot transfer, with a sliding window: reads each chunk, and sends it
+//! with its checksum.
+//!
+//! The loop begins after the bytes that the receiver has acknowledged, and stays at most 16 chunks
+//! ahead of them. Each chunk also waits for the node's rate limit. The loop returns only if the
+//! snapshot cannot be read; the receiver's replies decide every other outcome.
 
 use std::convert::Infallible;
 use std::sync::Arc;

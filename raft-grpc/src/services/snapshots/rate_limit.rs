@@ -1,4 +1,8 @@
-//! Limits the bytes per second of all outgoing snapshots together.
+//! A leaky bucket that limits the bytes per second of all outgoing snapshots together.
+//!
+//! Each chunk reserves the next free interval, whose length is its size divided by the rate, and
+//! waits for the start of that interval. Idle time earns no credit, so there are no bursts. A low
+//! rate also shrinks the chunks, to about an eighth of a second each.
 
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
