@@ -1,4 +1,9 @@
-//! Errors, one enum per operation. Each message names the file and says what to do.
+//! The errors of the log, one enum per operation. Each message names the file and says what to do.
+//!
+//! *Damage* is data that differs from what was written and synced; a torn last write is not damage.
+//! The variants tell the remedies apart. A disk error needs a working disk, and damaged entries are
+//! repaired from peers. But a node that may have lost its vote or its identity must not vote again,
+//! so its member has to be replaced.
 
 use std::path::PathBuf;
 

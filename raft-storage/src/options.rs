@@ -1,4 +1,9 @@
 //! The identity of a log and its settings.
+//!
+//! The identity is written when the log is created: the cluster, the node, and an *incarnation*.
+//! That random number differs for each new log, and so tells peers that a node has lost its disk.
+//! By default, segments grow to 64 MiB and are preallocated in the background, and a damaged log is
+//! repaired instead of refused. The only invalid setting is a segment below 4 KiB.
 
 use std::fmt;
 use std::sync::Arc;

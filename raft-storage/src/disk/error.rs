@@ -1,4 +1,8 @@
-//! The error of a file operation.
+//! The error of a failed file operation. It adds the operation, the file and the byte offset to the
+//! error of the operating system, so that the message alone locates the fault.
+//!
+//! The error can be cloned, because a failed log returns it from every later call. If the process
+//! has too many open files, the message also says that the data is intact.
 
 use std::io;
 use std::path::PathBuf;

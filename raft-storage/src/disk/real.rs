@@ -1,4 +1,10 @@
-//! [`RealDisk`]: the [`Disk`] trait on the file system of the operating system.
+//! [`RealDisk`]: the [`Disk`] trait on the file system of the operating system. The simulator
+//! replaces it, and the submodule has the parts that differ between Unix and Windows.
+//!
+//! A sync reaches the device, and a file system that cannot do that causes an error. A new
+//! directory is synced into its parent. A dangling link is an error too, so that an unmounted
+//! volume never looks like an empty directory. A lock is never waited for, and ends with its
+//! process.
 
 #[cfg_attr(unix, path = "real/unix.rs")]
 #[cfg_attr(windows, path = "real/windows.rs")]

@@ -1,5 +1,9 @@
-//! Deferred deletion of the segments and snapshots that a log no longer needs. Files left when the
-//! process ends are removed the next time the log is opened.
+//! Deferred deletion: a queue of the segments and snapshot directories that a log no longer needs.
+//! They are removed one at a time, oldest first, and the directory is synced after the last segment
+//! of a series.
+//!
+//! A failed removal is only logged, and a crash loses the queue. Both are safe, because the next
+//! open of the log removes the files that are left.
 
 use std::collections::VecDeque;
 use std::io;

@@ -1,4 +1,9 @@
-//! Checksums: CRC-32C over bytes, and the chain over all records of a log.
+//! The checksums of the log: CRC-32C over bytes, and a hash *chain* over the records of a
+//! single-group log.
+//!
+//! A CRC shows that one record is intact. The chain folds in the checksums of all records in their
+//! order, so it also reveals a record that is valid by itself, but missing, stale or out of place.
+//! Each step of the chain is a bijection, so a single changed number always changes the result.
 
 use crc_fast::{CrcAlgorithm, Digest};
 

@@ -1,4 +1,10 @@
-//! The file names and encodings of snapshots. The layout is described in `snapshots.rs`.
+//! The file names and encodings of snapshots. A file is a header, blocks of 64 KiB and a trailer,
+//! each with its own CRC-32C; `snapshots.rs` has the layout.
+//!
+//! The checksum of a block also covers its number and the checksum of the header, so a block from
+//! another position or another snapshot is invalid. A name has the last index and term, and its
+//! ending shows the state of the file: complete (`.snap`), being built (`.snap.tmp`), being
+//! received (`.part`), or kept only for a replay (`.past`).
 
 use std::sync::Arc;
 

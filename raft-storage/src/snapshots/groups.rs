@@ -1,5 +1,9 @@
-//! The snapshot directories of a shared log. Each replica has the directory
-//! `groups/{group}-{member}`, both as 16 hexadecimal digits, with the files of `snapshots.rs`.
+//! The snapshot directories of a *shared log*, which holds all groups of a host. Each replica has
+//! the directory `groups/{group}-{member}`, both as 16 hexadecimal digits, with the files of
+//! `snapshots.rs`. The *root*, the group of all hosts, uses the directory of the log itself.
+//!
+//! Reading creates no directory. Before a write, the directory is created and synced, with its
+//! parents. All writers of one directory share one `Directory`, so that they exclude each other.
 
 use std::collections::BTreeMap;
 use std::io;

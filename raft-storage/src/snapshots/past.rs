@@ -1,5 +1,9 @@
-//! Snapshot history: keeps replaced snapshots, from which a debugging tool can replay the log. They
-//! are renamed to `*.past`, so that no start, repair or transfer uses them.
+//! Snapshot history: keeps some replaced snapshots, from which a debugging tool can replay the log.
+//! They are renamed to `*.past`, so that no start, repair or transfer uses them.
+//!
+//! The caller names the indexes from which a replay should be possible, and the oldest snapshot at
+//! or after each of them is kept. A restart does not know that choice, so it keeps all snapshots
+//! from the base of the log on.
 
 use std::collections::BTreeSet;
 

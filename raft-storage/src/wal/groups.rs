@@ -1,5 +1,9 @@
-//! The recovered state of the groups of a shared log, besides the root (the group of all hosts),
-//! and the repair of their snapshots.
+//! The calls of `Wal` for the groups of a multi-Raft host, besides the root (the group of all
+//! hosts): lists their durable state, and repairs a snapshot that a replica cannot load.
+//!
+//! The repair changes nothing unless the snapshot is really damaged or missing. The replica then
+//! keeps its vote, and continues from a newer snapshot or with an empty log. The former end of its
+//! log becomes its *repair target*, which it must reach again before it campaigns.
 
 use kontiki_core::{GroupId, ReplicaId, SavedReplica};
 

@@ -1,5 +1,10 @@
-//! Reads the entries of the *root*, in whichever format the log has. The root is a node's only
-//! group, or on a host the group of all hosts.
+//! The concurrent reader for the entries of the *root*: a node's only group, or on a host the group
+//! of all hosts. Any thread may read while the log is written, and each read verifies its
+//! checksums.
+//!
+//! The log may be converted from the single-group format to the shared one at any time, even during
+//! a read. So a read tries the single-group index first. If that yields no entry and the log is
+//! shared by then, the read is repeated there. One read never mixes the two.
 
 use std::sync::{Arc, Mutex};
 

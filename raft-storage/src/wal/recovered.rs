@@ -1,4 +1,9 @@
-//! The state that a log returns when it is created or opened.
+//! The result of crash recovery, which a log returns when it is created or opened: its identity,
+//! the hard state, the terms of its entries, its memberships, and the repairs that were made. The
+//! entries themselves stay on disk.
+//!
+//! The log does not know the applied index. The caller adds that of its state machine, and gets the
+//! `Saved` state from which a Raft core is restored.
 
 use std::sync::Arc;
 

@@ -1,6 +1,10 @@
-//! The in-memory index of a shared log: the location of every live entry, in 12 bytes each, and the
-//! live bytes of every segment, for garbage collection. An entry is *live* while it is in its
-//! replica's log: not compacted, truncated or removed with the replica.
+//! The in-memory index of a *shared log*, the log-structured store for all groups of a host. It has
+//! the location of every live entry, in 12 bytes each, and the live bytes of every segment, for
+//! garbage collection.
+//!
+//! An entry is *live* while it is in its replica's log: not compacted, truncated or removed with
+//! the replica. Each live entry has one location, and a newer copy replaces the older one. A
+//! segment is given up only if it has no live bytes, and is not the newest one.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::RangeInclusive;

@@ -1,5 +1,6 @@
-//! The segments of a shared log. A segment is named `{number:016x}.seg`, and is created like one
-//! of format 1 (`segment.rs`). Its header is sector 0:
+//! The segment files of a *shared log*, which holds all groups of a host. A segment is named
+//! `{number:016x}.seg`, and is created from preallocated space like that of a single log
+//! (`segment.rs`). Its header is sector 0:
 //!
 //! ```text
 //!    0  preamble, magic "KONTWAL\0"       32  first cluster id   u64
@@ -7,7 +8,8 @@
 //!   24  segment number       u64          48  disk incarnation   u64, then zeros
 //! ```
 //!
-//! A reader knows all of these values, and compares them.
+//! The header has no state: a reader knows all of these values, and only compares them. So a
+//! segment with a damaged header can still be opened and read. Opening refuses only a newer format.
 
 use std::io;
 use std::path::{Path, PathBuf};

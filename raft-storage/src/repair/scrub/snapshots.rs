@@ -1,5 +1,9 @@
-//! Scrubbing of the snapshots of a shared log: verifies the newest snapshot of each replica, block
-//! by block.
+//! Scrubbing of the snapshots of a *shared log*, which holds all groups of a host: verifies the
+//! checksums of each replica's newest snapshot, one block in each step.
+//!
+//! A snapshot that cannot be read marks its replica as damaged, and the round continues with the
+//! next replica. A missing file is not damage, because a running replica may have removed it
+//! meanwhile.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,9 @@
-//! Verifies the files besides the segments: the meta files, the catalogs and the snapshots.
+//! The part of a log's offline check (like `fsck`) that covers the files besides the segments: the
+//! meta files, the *catalogs* (the state of all groups of a host) and the snapshots.
+//!
+//! The check changes nothing, and reports the first fault in that order. One damaged copy of a
+//! redundant file is a fault, although the next start replaces it. All data of each complete
+//! snapshot is verified, and a snapshot of this cluster must reach the index that the log needs.
 
 use std::path::{Path, PathBuf};
 

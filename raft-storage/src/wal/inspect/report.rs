@@ -1,4 +1,8 @@
-//! The description of a log that an inspection returns.
+//! The result of a log's offline check (like `fsck`): plain, serializable data on its identity, its
+//! files and its entries, for the command line.
+//!
+//! The `Verdict` sums it up. A *torn tail* is an incomplete last batch that was never acknowledged,
+//! so opening the log removes it without a loss. A log is *corrupt* if synced data is damaged.
 
 use crate::format::preamble::FORMAT_SHARED;
 
