@@ -1,5 +1,9 @@
-//! The public API of multi-Raft: [`Host`], and its calls that create, open, move and remove a
-//! group.
+//! The public API of multi-Raft: [`Host`], a process with replicas of many groups, and its calls
+//! that create, open, move and remove a group. The methods delegate to `erased.rs`.
+//!
+//! The *root*, the group of all hosts, registers each group id once, so creating and removing a
+//! group need a majority of the root. A removed id is never created again. All calls are
+//! idempotent, so a caller repeats a call that has timed out.
 
 mod disaster;
 mod erased;

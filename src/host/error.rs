@@ -1,4 +1,9 @@
-//! The errors of a host's calls.
+//! [`HostError`]: the errors of a multi-Raft host's calls, such as creating, opening or moving a
+//! group. The *root* in their messages is the group of all hosts.
+//!
+//! Most variants name the group or the host, and say what to do. A call that has timed out may
+//! still take effect, but the calls are idempotent, so the caller repeats it. `with_hosts`
+//! translates the member ids of hosts in an error to the ids that the operator has configured.
 
 use kontiki_core::{Founding, GroupId};
 use kontiki_driver::protocol::Registry;

@@ -1,5 +1,18 @@
-//! The control plane for groups, with one operation in each file. Most files have a client part,
-//! which sends RPCs to other hosts, and the handler of those RPCs.
+//! The control plane of a multi-Raft host, with one operation on groups in each file. Most files
+//! have a client part, which sends RPCs to other hosts, and the handler of those RPCs.
+//!
+//! The *root*, the group of all hosts, records that a group was created or removed. It does not
+//! record where the replicas are now, so an operation asks the hosts themselves.
+//!
+//! | modules | job |
+//! |---|---|
+//! | `creating`, `health` | create and remove a group |
+//! | `arranging`, `moving` | move a replica, or prefer a leader |
+//! | `everywhere` | keeps a replica of some groups on every host |
+//! | `locating`, `search`, `lost`, `status` | find and describe replicas |
+//! | `departure`, `majorities` | refuse to remove a host that a group needs |
+//! | `reclaiming`, `recovery`, `restored` | recover from a lost, damaged or restored disk |
+//! | `remnants` | fences the replicas that are left of a removed group |
 
 pub(super) mod arranging;
 pub(super) mod creating;

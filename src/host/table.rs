@@ -1,5 +1,10 @@
 //! The routing table from group ids to the started replicas of this host, for tasks outside the
-//! event loop.
+//! event loop. Only the event loop adds and removes replicas. A failed start stays listed, with its
+//! reason.
+//!
+//! A request of a peer finds a replica only if the member id and the *fingerprint* (a hash of the
+//! group's bootstrap arguments) match too. A replica that stops is marked as down for its callers,
+//! unless the whole host is shutting down.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};

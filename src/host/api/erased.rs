@@ -1,5 +1,9 @@
 //! The type-erased implementations of the calls of [`Host`](super::Host). The futures are boxed, so
-//! that they are compiled once here, and not in each program for the type of its root.
+//! that they are compiled once here, and not in each program for the type of its root group.
+//!
+//! Each call for a group gets the call timeout here, and delegates to `groups` or `placement`. A
+//! new group without a list of hosts goes to the rebalancer, if there is one. Opening a group fails
+//! unless its replica runs exactly the requested Rust type.
 
 use std::any::{Any, TypeId};
 use std::collections::BTreeSet;

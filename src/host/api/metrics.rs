@@ -1,5 +1,9 @@
-//! The Prometheus metrics of a host. They are computed on each scrape, so idle groups need no
+//! The Prometheus page of a multi-Raft host. It is computed on each scrape, so idle groups need no
 //! metric objects.
+//!
+//! The host's groups and the rebalancer appear as totals. Only the replicas that the caller names
+//! get series of their own, so the page does not grow with the number of groups. The series of one
+//! name are merged into one family, as the text format requires.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,9 @@
-//! The operator's API for the rebalancer: status, drain, pin and pause.
+//! The operator's API for *placement*, the rebalancer of a multi-Raft cluster: show its status,
+//! *drain* a host (move all its replicas away), *pin* a group (never move it), and pause all moves.
+//!
+//! Any host accepts these calls. Each order is stored in the root (the group of all hosts), so it
+//! needs a majority there, and outlasts its caller. A drain waits without a timeout until the host
+//! is empty. It fails if it is cancelled, or if only replicas are left that cannot move.
 
 use kontiki_core::GroupId;
 use kontiki_driver::App;

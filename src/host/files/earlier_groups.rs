@@ -1,6 +1,9 @@
 //! Rollback protection: the file that lists the groups of which a host may have forgotten a
-//! replica, because its disk was restored from a copy. The file exists only while there are such
-//! groups.
+//! replica, because its disk was restored from a copy. A new replica of such a group waits for the
+//! reports of the other voters before it takes part, even after a restart.
+//!
+//! The file exists only while there are such groups, and is replaced atomically by a rename. A
+//! damaged file fails the start, because an empty list would end the protection.
 //!
 //! ```text
 //!   the id of each group: u64 │ CRC-32C of the ids: u32          Numbers are little-endian.

@@ -1,5 +1,9 @@
-//! The payload types of the RPCs between hosts. They are encoded in bincode, so append variants,
-//! and never change one.
+//! The payload types of the RPCs between multi-Raft hosts: for finding and moving replicas, for
+//! snapshot offers, and for a backup of all groups. A *founding* is a group's bootstrap arguments,
+//! and a *fingerprint* is their hash.
+//!
+//! The types are encoded in bincode, which has no names, and hosts of different releases exchange
+//! them. So append variants, and never change one. An error without a variant travels as text.
 
 use bytes::Bytes;
 use kontiki_core::{

@@ -1,5 +1,9 @@
-//! Request batching: the wire format of a *run* (consecutive commands) that is sent to a replica,
-//! and the size limit of its reply.
+//! Request batching: the wire format of a *run* (consecutive commands of one session) that is sent
+//! to a replica on another host. The entries share one buffer, with a list of their lengths.
+//!
+//! A run is refused if its lengths do not add up, or if it has more entries than a session can
+//! send. A reply always has the first result, and the further ones in order as far as they fit into
+//! 4 MiB.
 
 use std::time::Duration;
 

@@ -1,4 +1,9 @@
-//! The settings of placement, the rebalancer.
+//! The settings of *placement*, the rebalancer of a multi-Raft cluster: the replication factor,
+//! this host's zone (failure domain), the silence after which a host's replicas are rebuilt
+//! elsewhere, and the most moves in flight.
+//!
+//! The settings of the host that leads the root (the group of all hosts) decide the moves, so all
+//! hosts need the same ones, except for the zone. A value outside its range fails the start.
 
 use std::time::Duration;
 

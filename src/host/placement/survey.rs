@@ -1,5 +1,9 @@
-//! The agent of the rebalancer on every host: it reports the host's replicas, and proposes the
-//! planned membership changes in the groups that the host leads.
+//! The agent of the rebalancer on every host. It answers the *survey*, a poll for the host's
+//! replicas and capacity, and proposes the planned membership changes (*steps*) in its groups.
+//!
+//! A survey wakes no idle group. A replica whose history contradicts its leader's is reported as
+//! starting, because it may have the only copy of acknowledged commands. A step is refused as busy
+//! while a backup of all groups holds commands back.
 
 use kontiki_core::{ChangeSet, GroupId};
 use kontiki_driver::host::planner::Survey;

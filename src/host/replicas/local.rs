@@ -1,5 +1,9 @@
-//! The handle through which any task reaches the replicas of this host, and sends closures to their
-//! event loop.
+//! The actor handle through which any task reaches the replicas of this host. Only the event loop
+//! owns their state, so a task sends it a closure, and awaits the result.
+//!
+//! The closure runs in the loop's next iteration, unless its caller has gone by then. `change` also
+//! waits until the closure's writes are durable. The handle does not keep the loop running, and its
+//! calls fail as stopped once the loop has ended.
 
 use std::sync::Arc;
 

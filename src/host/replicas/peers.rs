@@ -1,5 +1,10 @@
-//! The transport of one replica, multiplexed over the host's connections and addressed by member
-//! ids.
+//! The transport of one replica on a multi-Raft host: multiplexes its snapshots and RPCs over the
+//! host's connections. Raft messages do not pass here, because the host sends those of all replicas
+//! in one batch.
+//!
+//! Each request names the group, both members, and the *fingerprint* (a hash of the group's
+//! bootstrap arguments), so it cannot reach another replica. A new snapshot transfer to a host
+//! cancels the previous one.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;

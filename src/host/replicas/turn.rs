@@ -1,4 +1,9 @@
-//! One replica's step (*turn*) in the multi-Raft event loop.
+//! One replica's step (*turn*) in the multi-Raft event loop. The replica handles its inputs, runs
+//! the tasks of its state machine, leaves its messages and writes to the host's batch, and then
+//! completes its calls.
+//!
+//! A replica that must stop completes no calls in that turn, so that they fail only after the host
+//! has recorded the reason. A replica that has fallen asleep (quiescence) frees its buffers.
 
 use kontiki_core::{GroupId, Instant, ReplicaId};
 use kontiki_driver::host::{Host, ReplicaState};
