@@ -1,4 +1,10 @@
-//! [`Builder`]: collects the settings of a node, and starts it.
+//! [`Builder`]: collects the settings of a node, and starts it. The submodules have the setters,
+//! which only record their arguments.
+//!
+//! A start has two phases. *Opening* validates the settings, binds the address, and opens or
+//! creates the log; invalid settings change nothing on disk. The second phase runs the node.
+//! `start` does both, and `open` stops in between, so that a state machine can open its own files
+//! under the log's lock.
 
 mod group;
 #[cfg(feature = "grpc-plaintext")]

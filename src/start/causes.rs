@@ -1,4 +1,8 @@
-//! Maps the errors of the log to the [kinds](Kind) of start errors.
+//! Maps the errors of opening, creating, recovering and restoring a log to the [kinds](Kind) of
+//! start errors, by which a program chooses its reaction. The message stays that of the log.
+//!
+//! A lost identity counts as a lost vote, because both require a new member. An error without a
+//! kind of its own is `Storage`, or `Backup` if the backup to restore is the cause.
 
 use std::fmt::Display;
 

@@ -1,8 +1,10 @@
 //! TLS migration: decides at which of its addresses a node with certificates also accepts
 //! plaintext.
 //!
-//! Only the current settings can allow plaintext, because the node's address in the log may predate
-//! its certificates.
+//! A listener requires TLS, unless its address begins with `http://` and the current settings allow
+//! that. They do if they name this very address, or if all of the node's addresses in them begin
+//! with `http://`. The scheme alone is no permission, because the address may come from the log,
+//! and predate the certificates.
 
 /// The settings that decide whether a listener requires TLS.
 #[derive(Clone, Debug)]

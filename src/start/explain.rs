@@ -1,4 +1,8 @@
-//! Turns the cause of a failed bootstrap or join into a `StartError` with a kind and advice.
+//! Turns the cause of a failed bootstrap or join into a `StartError` with a kind and advice. The
+//! decision is already made in `kontiki_driver::life`; this file only words it for the operator.
+//!
+//! Each message says what is wrong and what to do. A message with a kind must end with the fixed
+//! advice of that kind, because `error/start/textual.rs` recognizes the kind by that ending.
 
 use kontiki_core::{Index, NodeId, RestoreError};
 use kontiki_driver::life::{Cause, Need, Reply};

@@ -1,4 +1,9 @@
-//! Bulk loading: writes existing data as a backup, from which a group is then bootstrapped.
+//! Bulk loading: writes existing data as a backup, from which a group is then bootstrapped. The
+//! data never passes through the Raft log.
+//!
+//! [`Import`] builds the state of an `App`, and keeps the rows of its tables in a temporary file,
+//! so the data may exceed the memory. The function `import` saves the snapshot of any state
+//! machine. An earlier file at the path is replaced only by a complete backup.
 
 use std::fmt;
 use std::io::Read;

@@ -1,5 +1,9 @@
 //! An enum over the two kinds of open log during a start: the built-in write-ahead log, and the
-//! user's log.
+//! user's log. Snapshots and tables are local files with both, but only the built-in log holds
+//! other groups.
+//!
+//! The file also finds the newest and the newest committed membership of a recovered log. Both skip
+//! the empty membership of a node that has not joined yet. A snapshot counts as committed.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;

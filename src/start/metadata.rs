@@ -1,5 +1,8 @@
-//! Publishes the metadata in a node's settings by a membership change, after an operator has added
-//! the node without any.
+//! Publishes the *metadata* in a node's settings (the application's text about a member, such as an
+//! HTTP address), after an operator has added the node without any.
+//!
+//! The node retries a membership change until its member has metadata. The change is a
+//! compare-and-swap on the membership, so it never overwrites metadata that an operator has set.
 
 use std::time::Duration;
 

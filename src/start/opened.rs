@@ -1,5 +1,9 @@
-//! The second phase of a start: [`Opened`] has its log and its listeners, and launches the engine,
-//! the transport and the background tasks.
+//! The second phase of a start: [`Opened`] has its log and its listeners, but takes no part in its
+//! group yet. It starts the transport, the engine and the background tasks, in that order.
+//!
+//! A directory with the groups of a multi-Raft host is refused unless it is started as a host. The
+//! background tasks, such as scrubbing and checkpoints, end with the node. A failure of the file
+//! with the tables stops the node.
 
 #[cfg(feature = "grpc-plaintext")]
 mod grpc;

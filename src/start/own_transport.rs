@@ -1,4 +1,9 @@
-//! Pluggable transport: stores and calls the function that starts a transport of the user's.
+//! Pluggable transport: the type-erased factory function for a user's transport, which each start
+//! calls once. An error of that function fails the start.
+//!
+//! A node whose disk was restored from a copy must ask the other voters by RPC before it takes
+//! part. `check_rpc_support` therefore probes the transport, and refuses one that reports at once
+//! that it carries no RPCs.
 
 use std::sync::Arc;
 use std::{fmt, io};

@@ -1,4 +1,10 @@
-//! The settings of a node as the program has given them, before validation.
+//! The settings of a node as the program has given them to the `Builder`, and the values that
+//! follow from them.
+//!
+//! `None` selects a default. The node's own address is the one that was set, or else its entry
+//! among the members. Its *seeds*, the addresses at which it looks for its group, are the join
+//! addresses and those of the other members. `EngineSettings::config` fills in the engine's
+//! defaults, and validates the result.
 
 use std::path::PathBuf;
 use std::time::Duration;

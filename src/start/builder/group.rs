@@ -1,5 +1,10 @@
-//! The settings for bootstrap and membership: how a node founds (bootstraps) its group, joins it,
-//! and rejoins it.
+//! The builder's settings for bootstrap and membership: how a node founds (bootstraps) its group,
+//! joins it, rejoins it after a disk loss, or recovers it after a disaster. The setters only
+//! record; `kontiki_driver::life` decides.
+//!
+//! A node with a log takes its members from that log. A node with an empty directory first asks the
+//! other nodes, and founds a group only if it finds none. Joining and rejoining without an operator
+//! are off by default.
 
 use std::path::PathBuf;
 use std::time::Duration;

@@ -1,4 +1,10 @@
-//! The settings of multi-Raft, and the start of a host.
+//! The builder's settings for multi-Raft, and the start of a *host*: a process that runs replicas
+//! of many groups.
+//!
+//! A host starts as an ordinary node of the *root*, the group of all hosts. The application's
+//! factory function then starts each other replica, and its failure stops only that replica.
+//! *Placement*, the automatic rebalancer, also turns `rejoin` on, so that a host may return with an
+//! empty disk.
 
 use std::io;
 use std::sync::Arc;

@@ -1,4 +1,9 @@
-//! The settings of timeouts and sizes.
+//! The builder's tuning settings: the timeouts of Raft and of calls, the sizes of entries and
+//! caches, the thresholds for snapshots, log retention and lease reads.
+//!
+//! The setters only record their arguments. A setting that is not made keeps its default, and the
+//! start validates all of them together. Only `lease_reads` affects safety: it makes reads under a
+//! lease depend on the accuracy of the clocks.
 
 use std::time::Duration;
 

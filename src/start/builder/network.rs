@@ -1,4 +1,9 @@
-//! The settings of a node's connections: its addresses, its port and its certificates.
+//! The builder's settings for a node's connections: the address that it advertises, the addresses
+//! on which it listens, and mutual TLS by certificates or by a shared secret.
+//!
+//! Connections are plaintext by default. With TLS, an address that the settings give with `http://`
+//! stays plaintext, so that a running group can migrate. The admin service needs TLS unless it is
+//! opened explicitly, and callers that are not members are refused unless they are enabled.
 
 #[cfg(feature = "tls")]
 use kontiki_grpc::PeerTls;

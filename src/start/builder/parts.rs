@@ -1,4 +1,9 @@
-//! The settings that replace the log or the transport.
+//! The builder's settings for a pluggable log and a pluggable transport. Each stores a function,
+//! which every start calls once: first that of the log, then that of the transport.
+//!
+//! A custom part serves a single group, never a multi-Raft host. The start refuses the settings
+//! that need the built-in part, instead of ignoring them. Snapshots and tables stay in the data
+//! directory.
 
 use std::io;
 

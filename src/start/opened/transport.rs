@@ -1,4 +1,10 @@
-//! The common result of starting either kind of transport, and the start of a user's transport.
+//! `Connected`, the common result of starting the built-in or a custom transport, and the start of
+//! a custom one.
+//!
+//! A custom transport and its endpoint get the committed and the newest membership from the log
+//! before the node runs. The endpoint can therefore refuse a peer with the wrong disk from the
+//! first connection on. A node that was restored from a copy, and has other voters, refuses a
+//! transport without RPCs, because it would wait forever for their reports.
 
 use std::sync::Arc;
 
