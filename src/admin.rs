@@ -1,4 +1,9 @@
-//! The admin service: handles the RPCs that the command line sends to the peer port.
+//! The admin service: handles the RPCs that the command line sends to the peer port, by calling the
+//! node's own API. The transport has already checked the caller.
+//!
+//! Several calls fail at once while no leader is known, because the command line would give up
+//! before the node's call timeout. A membership change that is already made succeeds, so a retry is
+//! safe.
 //!
 //! This module is public only so that the store can describe its nodes with the same function,
 //! [`describe`]. It is not part of the stable API.

@@ -1,4 +1,9 @@
-//! The errors of calls on a node. Each variant says what to do next.
+//! The errors of calls on a node, one enum per operation, and [`Error`], into which they convert.
+//!
+//! Each variant says what to do next, and whether the call has taken effect. A command has one of
+//! three outcomes: it was executed, it was certainly not executed, or the outcome is unknown. After
+//! an unknown outcome, a retry may execute the command twice, unless it has an idempotency key. A
+//! read changes nothing, so it can always be retried.
 
 mod down;
 mod hosted;

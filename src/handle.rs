@@ -1,5 +1,10 @@
 //! [`Handle`]: the Raft API of a running node, for any state machine. It proposes, reads, changes
-//! the membership, transfers leadership and takes snapshots.
+//! the membership, transfers leadership and takes snapshots. The node stops with its last handle.
+//!
+//! Any node accepts these calls, and forwards them to the leader where needed. A request ends
+//! within the call timeout, except for a stale read and a snapshot. A request that was certainly
+//! not executed is retried with the next leader. A proposal with an unknown outcome is never
+//! retried automatically.
 
 pub(crate) mod backup;
 pub(crate) mod launch;

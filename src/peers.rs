@@ -1,5 +1,10 @@
-//! The transport interface: [`Peers`] sends Raft messages, snapshots and RPCs, and an [`Inbox`]
-//! receives messages and events.
+//! The pluggable transport interface: [`Peers`] sends Raft messages, snapshots and RPCs, and an
+//! [`Inbox`] receives messages and events.
+//!
+//! Sending never blocks, and messages may be lost. An RPC is sent at most once. Each snapshot
+//! transfer reports its end exactly once, and dropping it reports a failure. Only the sending of
+//! messages is mandatory, but without snapshots a member cannot catch up after the log is
+//! compacted.
 
 mod endpoint;
 mod greeting;

@@ -1,4 +1,10 @@
-//! Functions on saved replicas and states that both a start and a host need.
+//! Helpers for stored replicas that both a start and a multi-Raft host need: one streams a state
+//! into a backup, one detects a missing snapshot file, and one tells whether the host was admitted
+//! before.
+//!
+//! A host is *admitted* once the root (the group of all hosts) has committed the identity of its
+//! disk, and only then runs other groups. A replica proves an earlier admission, unless it has only
+//! what the restore of a backup writes.
 
 use std::error::Error;
 use std::io::Read;

@@ -1,5 +1,9 @@
-//! Scrubbing: reads the log and its snapshot slowly and repeatedly, to find damage while other
-//! members still have the data.
+//! Scrubbing: reads the log and its snapshots in the background, to find damage while other members
+//! still have the data. It reads 4 MiB per second, and pauses for an hour after each round.
+//!
+//! A damaged log ends the scrubbing, and stops the node, whose next start repairs the log. A
+//! damaged snapshot only makes its replica take another one. Any other error is logged, and the
+//! scrubbing continues.
 
 use std::time::Duration;
 

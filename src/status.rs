@@ -1,4 +1,9 @@
-//! The state of a node: its role, the leader, the members, the log and the peers.
+//! The observable state of a node: [`Status`] is a copy of its role, leader, members, log and
+//! peers, and the *watches* wait for a change of the leadership, the members or the applied index.
+//!
+//! All of this is one node's own view, and may be stale: a node that believes to lead may have been
+//! deposed. A [`FencingToken`], the leader's term, protects other systems from such a node. A watch
+//! keeps only the newest value, and does not keep the node running.
 
 pub(crate) mod ids;
 mod serialize;

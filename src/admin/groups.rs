@@ -1,4 +1,8 @@
-//! Admin service: converts the status of a host's groups for the command line.
+//! Admin service: converts the status of a multi-Raft host's groups for the command line.
+//!
+//! The counts cover all replicas, but at most 1,000 groups are listed. The worst come first, so
+//! that the limit hides healthy groups: failed and lost ones, then those without a leader, then
+//! those that miss a host. A *lost* group is registered, but has no replica on any host.
 
 use kontiki_core::GroupId;
 use kontiki_grpc::internal::operator::{GroupState, HostState, PlacementState};

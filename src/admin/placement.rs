@@ -1,4 +1,9 @@
-//! Admin service: the placement RPCs (drain, pin, pause and status).
+//! Admin service: the RPCs for *placement*, the rebalancer of a multi-Raft cluster. An operator
+//! drains a host, pins a group to its hosts, pauses all moves, or asks for the status.
+//!
+//! An action is first recorded in the root (the group of all hosts). The reply then has the status
+//! of the rebalancer's next round. A plain status request of a host takes the last round instead,
+//! and omits placement if that takes more than a second.
 
 use std::time::Duration;
 

@@ -1,4 +1,9 @@
-//! Converts join requests and refusals to and from the messages of the transport.
+//! Converts join requests and their refusals to and from the protobuf messages of the transport, so
+//! that earlier and later releases understand each other.
+//!
+//! Every refusal travels both as a code and as text. A response without the text is a success, and
+//! an unknown or incomplete code falls back to the text. A request is refused unless its sender is
+//! a *generation* of the node that it names: that id plus a multiple of 2^32.
 
 use std::time::Duration;
 

@@ -1,4 +1,11 @@
 //! The deployment of a replica: a node of its own, or one of many groups on a multi-Raft host.
+//!
+//! A hosted replica sleeps while it is idle, and takes its entry format and its version from the
+//! *root*, the group of all hosts. Its errors name the host and the group instead of a member id.
+//!
+//! A node compacts the entries up to its group's bootstrap at once, so that an old release stops at
+//! the snapshot instead of skipping entries that it does not know. It keeps them if its transport
+//! may be unable to send snapshots.
 
 use std::fmt::Display;
 

@@ -1,4 +1,10 @@
-//! Admission control for idempotency keys. It acts before the log, on the member that proposes a command.
+//! Admission control for idempotency keys: limits the memory of the table that remembers the
+//! responses to recent commands.
+//!
+//! The member that proposes a command decides by its own limit, and the entry carries that
+//! decision, so all replicas act alike. A new key is admitted if the unexpired keys are below the
+//! limit. It is refused if the member cannot tell by the deadline. The node warns at three quarters
+//! of the limit.
 
 use std::sync::atomic::Ordering::Relaxed;
 

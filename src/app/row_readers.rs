@@ -1,5 +1,8 @@
-//! A thread pool that prefetches the rows of on-disk tables for all replicas of a process. It
-//! starts with the first slow read.
+//! A pool of 16 threads that prefetches the rows of on-disk tables for all replicas of a process.
+//! It starts with the first slow read.
+//!
+//! The pool has no queue: a job is declined if no thread is free, so no backlog grows behind a slow
+//! disk. That is safe, because a prefetch only fills caches. A panic of a job is ignored.
 
 use std::io;
 use std::panic::{self, AssertUnwindSafe};

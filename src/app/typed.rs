@@ -1,5 +1,8 @@
-//! Type erasure for an [`App`]: [`Typed`] is a vtable of the functions that need its type. The rest
-//! of this folder is compiled once.
+//! Type erasure for an [`App`]: [`Typed`] is a vtable of the few functions that need its Rust type.
+//! They decode and re-encode commands, and answer queries.
+//!
+//! The rest of this folder works on bytes and on `&dyn Typed`, so it is compiled once, and not for
+//! each app. A query is found only if exactly one query has its name.
 
 use std::any::{TypeId, type_name};
 use std::marker::PhantomData;

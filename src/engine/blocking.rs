@@ -1,5 +1,9 @@
-//! A concurrency limit for blocking jobs that read files or call the application. The tasks of
-//! state machines have their own pool.
+//! A semaphore in front of tokio's blocking threads: limits the concurrent jobs that read files or
+//! call the application. Without it, tokio would start a thread for each group of a host.
+//!
+//! Further jobs wait for a permit. A job keeps its permit until it ends, even if its future is
+//! dropped, so cancellation cannot exceed the limit. The tasks of state machines have their own
+//! pool.
 
 use std::sync::Arc;
 

@@ -1,5 +1,8 @@
 //! The completion queue of a replica: the results that worker threads and tasks send to the event
-//! loop.
+//! loop, such as a durable write, an applied batch or a sent snapshot.
+//!
+//! The queue needs no limit, because each request of the driver has one result, and the RPCs of
+//! peers have their own limit. A result that arrives after its replica has stopped is dropped.
 
 use std::sync::Arc;
 

@@ -1,4 +1,9 @@
-//! The settings of the engine.
+//! The settings of the engine, beside those of the Raft core: the call timeout, the backpressure
+//! limit for pending commands, and the thresholds for snapshots.
+//!
+//! By default, a call may take seven election timeouts, and at least 7 s. A snapshot is due after
+//! 100,000 entries or 64 MiB; unless the user sets one of these, a large state waits longer.
+//! Validation refuses a timeout or a threshold of zero, and a limit that the largest entry exceeds.
 
 use std::time::Duration;
 

@@ -1,4 +1,8 @@
-//! The counters of a node's disk and connections, for metrics.
+//! The counters of a node's disk and connections, for metrics: the syncs of the log, and the
+//! statistics of each peer.
+//!
+//! Reading never blocks the node, and a `Meters` does not keep the node running. Only the built-in
+//! log and transport are measured; a custom one reports zeros or no peers.
 
 use std::sync::Arc;
 #[cfg(feature = "grpc-plaintext")]

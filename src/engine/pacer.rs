@@ -1,4 +1,9 @@
-//! A rate limiter that spreads out an operation which the replicas of a host perform independently.
+//! A leaky-bucket rate limiter against a thundering herd: spreads out an operation that the
+//! replicas of a host perform independently, such as their digest checks.
+//!
+//! Each caller reserves a time, one `spacing` after the previous reservation, and idle time earns
+//! no burst. No caller is refused, and none waits longer than `wait_max`: under overload, the
+//! spacing is given up instead.
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;

@@ -1,4 +1,10 @@
-//! The consistency levels of reads: linearizable (ReadIndex), lease and stale.
+//! The consistency levels of reads, and the permit with which a caller reads its node's state
+//! machine.
+//!
+//! - A *linearizable* read waits until the leader has confirmed it with a majority (ReadIndex).
+//! - A *lease* read skips that round on the leader, and relies on clocks. Its result counts only if
+//!   the lease is still valid after the read, because the process may have been paused.
+//! - A *stale* read asks no other node, and waits only until a given index is applied.
 
 use kontiki_core::{Index, Instant};
 

@@ -1,5 +1,8 @@
-//! A concurrency limit for the outgoing snapshots of a host: each transfer waits for a slot, which
-//! [`Sending`] assigns.
+//! A semaphore for the outgoing snapshots of a multi-Raft host: each transfer waits for a *slot*.
+//!
+//! The driver's [`Sending`] has the rules: two transfers at a time, at most one to each host, and
+//! the hosts take turns. This file adds the waiting. Dropping a slot frees it for the next
+//! transfer, and a waiter that has gone away is skipped.
 
 use std::sync::{Arc, Mutex};
 

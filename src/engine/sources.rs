@@ -1,5 +1,9 @@
 //! The sources of metrics and diagnostics outside the Raft status: the commit latency, the log and
 //! the transport.
+//!
+//! The start sets each optional source once. A diagnostic is empty if its source is missing, as
+//! with a custom transport. The built-in transport is held weakly, so its diagnostics end when it
+//! stops.
 
 use std::sync::{Arc, OnceLock};
 

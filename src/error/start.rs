@@ -1,4 +1,8 @@
-//! The errors of a node's start.
+//! The errors of a node's start: invalid settings, an unusable directory or address, a group that
+//! cannot be joined, or a state that the log does not continue.
+//!
+//! Each message says what to do. A program should decide by [`StartError::kind`], and not by the
+//! variant, because the variants that have only a message each stand for many causes.
 
 mod kind;
 mod textual;

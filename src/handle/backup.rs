@@ -1,6 +1,10 @@
 //! Online backups: a linearizable read, then a snapshot that is copied to a file.
 //! [`Builder::found_from_backup`](crate::Builder::found_from_backup) founds (bootstraps) a group
 //! from that file.
+//!
+//! The read ensures that the backup has every command that was acknowledged before the call, so any
+//! node can take a backup, but only with a majority. A failed snapshot is retried with backoff
+//! until the call timeout. The file replaces an earlier one atomically.
 
 #[cfg(feature = "wal")]
 use std::path::Path;

@@ -1,5 +1,10 @@
 //! Assembles a node from a log, a transport and a state machine, and starts its threads and its
-//! event loop.
+//! event loop. The types of the parts are erased first, so the engine is not compiled for each of
+//! them.
+//!
+//! The node counts as stopped only after its event loop has ended and its parts are closed. Unlike
+//! a `Builder`, the function `start` does not detect a node that has lost its disk. Such a node
+//! could vote twice in a term, so the caller must keep it from returning under its old id.
 
 use std::io;
 use std::sync::Arc;

@@ -1,5 +1,9 @@
-//! A singleton task by leader election: it runs only while this node leads, gets a fencing token,
-//! and is restarted with backoff after a panic.
+//! A singleton task by leader election: runs a task once in each term that this node leads, and
+//! drops the task when that leadership ends.
+//!
+//! A task that returns is not started again in its term. A task that panics is restarted, with
+//! exponential backoff from a second to a minute. A deposed leader may notice that late, so the
+//! tasks of two nodes can overlap. Each task therefore gets its term as a fencing token.
 
 use std::future::poll_fn;
 use std::panic::{self, AssertUnwindSafe};

@@ -1,6 +1,10 @@
-//! Replaces a member that has lost its disk by a new member at the same address.
+//! Replaces a member that has lost its disk by a new member at the same address, in one atomic
+//! membership change.
 //!
-//! The new member has [another id](crate::status::ids), which the node finds from its settings.
+//! The old member's votes and entries are lost, so its id must never count again. The new member
+//! gets [another id](crate::status::ids), which the node finds from its settings. The old member
+//! leaves once the new one has caught up. A repeated call returns the id of the pending
+//! replacement.
 
 use kontiki_core::{ChangeSet, NodeId};
 use kontiki_driver::life::replacement;

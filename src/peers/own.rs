@@ -1,5 +1,9 @@
-//! The adapter around a custom transport: it forwards every call, and passes membership changes to
-//! the [`Endpoint`], which admits peers by them.
+//! A decorator around a custom transport: forwards the engine's calls to it, and keeps its
+//! [`Endpoint`] informed. The endpoint is the receiving side, which admits peers by the membership.
+//!
+//! The endpoint learns of each membership before the transport does, so it knows a member by the
+//! time the transport connects. Snapshots always travel as files, never as streams. A transport
+//! that carries no RPCs causes one warning.
 
 use std::sync::{Arc, Once};
 

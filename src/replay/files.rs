@@ -1,5 +1,10 @@
 //! Offline, read-only access to the logs, snapshots and checkpoints in a data directory or a
 //! backup, for a replay and for the command line.
+//!
+//! The saved state of a group is a snapshot, or a checkpoint of its on-disk tables; the one with
+//! the higher index is the newest. A log *continues* a state if it has the state's index. For a
+//! snapshot, the term must match too, because one that was received but never installed may
+//! contradict the log.
 
 use std::io::Read;
 use std::path::{Path, PathBuf};

@@ -1,4 +1,9 @@
-//! The form in which a [`Status`] is serialized: flat, and with the ids that the nodes were given.
+//! The form in which a [`Status`] is serialized, for example for a health page: one flat record
+//! with a list of the members.
+//!
+//! A member's Raft id changes when its node loses its disk. So every node is named by its *given
+//! id*, the one in its settings, and its *generation* counts those replacements. Only a leader's
+//! record has the replication progress of the members.
 
 use kontiki_core::{Index, Member, NodeId, Term};
 use serde::{Serialize, Serializer};

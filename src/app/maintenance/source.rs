@@ -1,7 +1,9 @@
 //! The sending side of a state transfer: serves a snapshot of this replica, chunk by chunk, to a
 //! diverged replica that [fetches](super::repair) it.
 //!
-//! There is one transfer at a time. It expires when the receiver stops asking for chunks.
+//! The snapshot is taken only once this replica has applied the index that the receiver names.
+//! There is one transfer at a time: another member is refused as busy, and the same member replaces
+//! its own transfer. A transfer expires when the receiver stops asking for chunks.
 //!
 //! ```text
 //!   reply:     0 │ the contents

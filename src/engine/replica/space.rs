@@ -1,7 +1,9 @@
 //! Load shedding for disk space: aborts snapshot transfers before the disk is full.
 //!
-//! A leader keeps all entries that are written during a transfer. Serving matters more than the
-//! transfer, which can be retried.
+//! A leader keeps all entries that are written during a transfer, so it polls the free space until
+//! its receivers have caught up. If that space falls below a reserve, the leader cancels all
+//! transfers and compacts its log. The reserve is 128 MiB, or half of the most free space seen if
+//! that is less. Serving matters more than a transfer, which can be retried.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,5 +1,10 @@
 //! Starts a replica from its durable state, and creates the [`Link`] through which callers reach
-//! it. [`Facilities`] has the thread pools and the limits that replicas share.
+//! it.
+//!
+//! [`Facilities`] has the thread pools and the limits that replicas share: waiting requests,
+//! pending bytes, blocking jobs and snapshots. The *root* (a node's only group, or the group of all
+//! hosts) has its own, and all other groups of a host share one set. So busy groups cannot use up
+//! the root's permits, and the number of threads does not grow with the groups.
 
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex};

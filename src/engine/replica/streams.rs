@@ -1,5 +1,9 @@
 //! Streaming snapshots: captures a state machine that is durable by itself, and sends its state to
-//! a peer without writing a snapshot file.
+//! a peer without writing a snapshot file. A peer that takes no streams gets a file.
+//!
+//! The state is captured only once the transfer may begin, because its database must keep old
+//! versions from then on. The first MiB is read before the offer, so that the peer does not wait
+//! for a slow start. A state from which the log no longer continues is not sent.
 
 use std::io::{Cursor, Read};
 use std::panic::{self, AssertUnwindSafe};

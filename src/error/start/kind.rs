@@ -1,4 +1,9 @@
-//! The causes of a failed start, as values that a program can compare.
+//! The causes of a failed start, as values that a program can compare. Each kind calls for another
+//! reaction, such as a retry, a correction of the settings, or the replacement of the member.
+//!
+//! Every [`StartError`] has a kind. Most variants imply theirs. For a variant that has only a
+//! message, the advice at the end of that message decides (`textual.rs`), and the variant gives the
+//! default.
 
 use super::{StartError, textual};
 

@@ -1,4 +1,8 @@
-//! The metrics of certificates and revocation lists.
+//! Prometheus gauges for expiry alerts: the remaining time and the whole lifetime of each
+//! certificate and revocation list in use. The remaining time is negative after the expiry.
+//!
+//! Prometheus rejects a repeated series, so of several items with equal labels, only the first to
+//! expire is reported.
 
 use std::time::UNIX_EPOCH;
 

@@ -1,4 +1,8 @@
-//! Builds metrics from values that are read when the page is requested.
+//! Constructors for Prometheus's data model: gauges, counters, histograms, and a *family*, which is
+//! all series of one metric name.
+//!
+//! There is no registry and no stored metric. Each scrape builds the families anew from values that
+//! it has just read, so metrics cost nothing in between. Durations are exported in seconds.
 
 use std::time::Duration;
 

@@ -1,4 +1,9 @@
-//! The metrics of the built-in transport.
+//! The Prometheus metrics of the built-in transport, computed on each scrape: the connection, round
+//! trips, bytes and dropped messages of each peer, and gauges for foreign nodes, plaintext
+//! addresses and certificates.
+//!
+//! The counters of a peer are the sums over its two connections. A connected node that is not a
+//! peer (a *guest*) gets no series.
 
 use kontiki_grpc::{LaneStats, PeerStats};
 use prometheus::proto::{LabelPair, Metric, MetricFamily, MetricType};

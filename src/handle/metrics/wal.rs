@@ -1,4 +1,7 @@
-//! The metrics of the built-in log.
+//! The Prometheus metrics of the built-in write-ahead log: a histogram of the durations of its
+//! syncs, and a counter of the bytes written.
+//!
+//! Both are read from the log's counters on each scrape. A node with a custom log exports neither.
 
 use kontiki_storage::WriteCounts;
 use prometheus::proto::{MetricFamily, MetricType};
