@@ -59,7 +59,7 @@ impl GrpcTransport {
     /// Creates a transport and starts to connect to `peers`.
     ///
     /// See [`set_peer`](Self::set_peer) for the format of addresses. An entry for this node itself
-    /// is ignored. Call [`serve`](Self::serve) too: without it, `inbound` receives nothing, and
+    /// opens no connection. Call [`serve`](Self::serve) too: without it, `inbound` receives nothing, and
     /// peers do not accept messages of this node.
     ///
     /// # Errors

@@ -2,7 +2,8 @@
 //!
 //! Any client that can connect may ask for the members, or for a confirmation. A request to join
 //! must name this cluster. If the group has a certificate authority, it also needs a certificate
-//! that is valid for the node's id or address. The engine then decides on it.
+//! that names no other node. If the settings demand it, that certificate must name the node's id or
+//! host. The engine then decides on the request.
 
 use std::fmt;
 use std::sync::{Arc, OnceLock};

@@ -1,5 +1,5 @@
-//! A write transaction on the base and the sorted runs. It keeps the pieces of each run, and thus
-//! its Bloom filters, consistent with its rows.
+//! A write transaction on the base and the sorted runs. Each row of a run stays covered by a piece
+//! and its Bloom filter. A removed row may stay in the filter.
 //!
 //! The *base* is the main B-tree, and a *sorted run* is a small table that buffers writes in front
 //! of it. A *piece* is a key range of a run with its own filter. A read prefers the runs, so a key

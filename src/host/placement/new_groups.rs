@@ -1,9 +1,11 @@
 //! Initial placement: chooses the hosts of a group that is created without a list of hosts.
 //!
+//! The replicas are spread over as many zones as possible, and rendezvous hashing breaks ties. Hosts that
+//! are down come last. Leaving hosts are never chosen, and draining ones only if too few others remain.
+//!
 //! The first call that registers the id in the root (the group of all hosts) decides, and all other
-//! calls adopt its hosts. The candidates are the hosts that are not leaving. Draining hosts are
-//! candidates only if too few others remain. Shortly after its start, a host waits until all others
-//! are live, so that the first groups do not all go to the hosts that start first.
+//! calls adopt its hosts. Shortly after its start, a host waits until all others are live, so that the
+//! first groups do not all go to the hosts that start first.
 
 use kontiki_core::{Founding, GroupId, NodeId};
 use kontiki_driver::host::planner::{Candidate, first_hosts};

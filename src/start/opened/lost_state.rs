@@ -1,7 +1,8 @@
 //! Recovery from a lost snapshot or checkpoint: decides how a node starts whose log is compacted
 //! beyond the index that its state machine has applied.
 //!
-//! The state is *lost* if no intact snapshot fills that gap. An `App` with tables then keeps its
+//! The start first takes back quarantined tables and a discarded log, if they are intact after all.
+//! The state is *lost* if no intact snapshot fills the gap then. An `App` with tables keeps its
 //! log, and fetches the state from a peer. If only a snapshot is lost, the log is reset, and the
 //! peers send the data again. But if a state machine stores its own state and no snapshot file
 //! exists, the start fails unless the program asks for a repair, because the log may have entries

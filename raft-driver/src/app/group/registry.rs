@@ -6,8 +6,8 @@
 //! The first registration wins, and only a removal changes it. A removed id is never used again.
 //!
 //! The groups and the directives count only under the cluster id that has registered them. A record
-//! under another id clears them, except that the restore of all groups carries the groups over to
-//! the new id.
+//! under another id clears them, except that the restore of all groups carries them over to the new
+//! id. It drops only the directives about hosts: zones, drains and bans.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem;

@@ -15,7 +15,7 @@
 //!             Restart:  quarantine all segments; create a new one that starts after the
 //!                       snapshot, or empty.
 //!   complete  Write the term, the vote and the snapshot mark to the log, and remove the repair
-//!             from the meta file.
+//!             from the meta file. A restart does this within `execute`.
 //! ```
 //!
 //! Every step is idempotent, so an interrupted repair is simply executed again.
