@@ -184,6 +184,30 @@ fn a_recorded_opening_gives_a_secret_session_that_its_copy_does_not_reset() {
 }
 
 #[test]
+fn the_recorded_entries_of_format_5_end_a_session_early() {
+    let opening = Bytes::from_static(
+        b"\xf5Kopen\x07\0\0\0\0\0\0\0\x10\x32\x54\x76\0\0\0\0\x60\xea\0\0\0\0\0\0",
+    );
+    let closing = Bytes::from_static(b"\xf5Kclose\x11\x32\x54\x76\0\0\0\x80");
+    assert!(needs_format_5(&opening) && needs_format_5(&closing));
+    assert!(!needs_format_5(&opening[..opening.len() - 8]));
+    let session = 0x8000_0000_7654_3211;
+    for (clock_ms, is_closed, outcome) in [
+        (60_007, false, executed(5)),
+        (60_008, false, Outcome::Expired),
+        (7, true, Outcome::Expired),
+    ] {
+        let mut machine = Machine::new();
+        assert_eq!(machine.apply_bytes(opening.clone()), Outcome::Opened(session));
+        if is_closed {
+            machine.apply_bytes(closing.clone());
+        }
+        machine.ask(clock_ms, Request::Tick);
+        assert_eq!(machine.add([session, 1, 1], 5), outcome);
+    }
+}
+
+#[test]
 fn a_closed_session_leaves_no_record_and_executes_nothing() {
     let mut machine = Machine::new();
     let session = machine.open(0, 1000);
