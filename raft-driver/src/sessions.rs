@@ -18,10 +18,14 @@
 pub mod client;
 mod closing;
 mod commands;
+mod failure;
 mod frame;
 #[doc(hidden)]
 #[allow(missing_docs, missing_debug_implementations)]
 pub mod linger;
+#[doc(hidden)]
+#[allow(missing_docs, missing_debug_implementations)]
+pub mod queue;
 mod responses;
 mod run;
 mod secret;

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use kontiki_driver::protocol::ids_in;
-use kontiki_driver::sessions::client::CommandId;
+use kontiki_driver::sessions::queue::CommandId;
 use tokio::time::timeout;
 
 use crate::sync::watch;
@@ -24,28 +24,18 @@ const PROPOSALS_MAX: usize = 64;
 pub(crate) struct Arrivals(watch::Sender<VecDeque<CommandId>>);
 
 impl Arrivals {
-    /// Waits until the command that these entries follow was proposed.
-    pub(super) async fn wait_for_turn(&self, entries: &[Bytes]) {
-        let Some((_, Some(earlier))) = entries.first().and_then(|entry| ids_in(entry)) else {
-            return;
-        };
-        let mut arrivals = self.0.subscribe();
-        let arrived = async {
-            while !arrivals.borrow_and_update().contains(&earlier)
-                && arrivals.changed().await.is_ok()
-            {}
-        };
-        // Ignore the error: the session table enforces the order.
-        _ = timeout(WAIT_MAX, arrived).await;
-        self.0.send_if_modified(|recent| {
-            recent.retain(|last| *last != earlier);
-            false
-        });
+    /// Waits until the command that these entries follow was proposed. Returns their last command.
+    pub(super) async fn wait_for_turn(&self, entries: &[Bytes]) -> Option<CommandId> {
+        if let (_, Some(earlier)) = ids_in(entries.first()?)? {
+            let mut arrivals = self.0.subscribe();
+            // Ignore the error: the session table enforces the order.
+            _ = timeout(WAIT_MAX, arrivals.wait_for(|recent| recent.contains(&earlier))).await;
+            self.0.send_modify(|recent| recent.retain(|last| *last != earlier));
+        }
+        Some(ids_in(entries.last()?)?.0)
     }
 
-    /// Notes the last entry of a proposal.
-    pub(super) fn on_proposed(&self, last: &[u8]) {
-        let Some((last, _)) = ids_in(last) else { return };
+    pub(super) fn on_proposed(&self, last: CommandId) {
         self.0.send_modify(|recent| {
             if recent.len() == PROPOSALS_MAX {
                 recent.pop_front();

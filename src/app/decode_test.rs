@@ -14,9 +14,10 @@ use std::sync::{PoisonError, RwLock};
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::stream::FuturesUnordered;
+use futures_util::{FutureExt, StreamExt};
 use kontiki_driver::protocol::Prepared;
-use kontiki_platform::JoinSet;
-use tokio::time::{Instant, timeout, timeout_at};
+use tokio::time::timeout;
 
 use super::service::Service;
 use crate::error::NotExecuted;
@@ -60,17 +61,7 @@ impl Service {
         &self,
         command: &Prepared,
         starts: u64,
-        deadline: Instant,
     ) -> Result<(), NotExecuted> {
-        if self.decode_tests.is_accepted(command, starts) {
-            return Ok(());
-        }
-        timeout_at(deadline, self.ask_members(command, starts))
-            .await
-            .map_err(|_| self.link.lag())?
-    }
-
-    async fn ask_members(&self, command: &Prepared, starts: u64) -> Result<(), NotExecuted> {
         let reply_timeout = REPLY_TIMEOUT.min(self.link.call_timeout / 8);
         let running = timeout(reply_timeout, self.decode_tests.running.lock()).await;
         if self.decode_tests.is_accepted(command, starts) {
@@ -94,17 +85,15 @@ impl Service {
         reply_timeout: Duration,
     ) -> Result<(), NotExecuted> {
         let request = ReplicaRpc::DecodeTest(command.labelled());
-        let mut replies = JoinSet::new();
-        for node in self.peers() {
-            let (link, request) = (self.link.clone(), request.clone());
-            replies.spawn(async move {
-                let reply = timeout(reply_timeout, link.rpcs.ask_replica(node, &request)).await;
-                let reason = reply.ok()?.ok().filter(|reason| !reason.is_empty())?;
-                Some((node, reason))
-            });
-        }
-        while let Some(reply) = replies.join_next().await {
-            if let Ok(Some((node, reason))) = reply {
+        let ask = |node| {
+            timeout(reply_timeout, self.link.rpcs.ask_replica(node, &request))
+                .map(move |reply| (node, reply))
+        };
+        let mut replies: FuturesUnordered<_> = self.peers().into_iter().map(ask).collect();
+        while let Some((node, reply)) = replies.next().await {
+            if let Ok(Ok(reason)) = reply
+                && !reason.is_empty()
+            {
                 return Err(self.deployment.unreadable(node, String::from_utf8_lossy(&reason)));
             }
         }

@@ -11,7 +11,7 @@ use kontiki_core::Index;
 use kontiki_driver::App;
 use kontiki_driver::protocol::{Prepared, is_active};
 use kontiki_platform::Boxed;
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout_at};
 
 use super::Node;
 use super::calls::{self, Checking, Destination, Key};
@@ -179,10 +179,6 @@ impl Destination for Service {
         &self.session.sender
     }
 
-    fn deadline(&self) -> Instant {
-        self.link.deadline()
-    }
-
     fn known(&self) -> Option<Serving> {
         let own = self.facts.borrow().serving()?.ok()?;
         Some(self.with_root(own))
@@ -201,10 +197,6 @@ impl Destination for Service {
         })
     }
 
-    fn may_lag(&self) -> bool {
-        false
-    }
-
     #[inline]
     fn check<'a>(
         &'a self,
@@ -221,7 +213,8 @@ impl Destination for Service {
             if !is_active {
                 self.check_active(needed, deadline).await?;
             }
-            self.test_decoding(command, group.starts, deadline).await
+            let testing = timeout_at(deadline, self.test_decoding(command, group.starts));
+            testing.await.map_err(|_| self.link.lag())?
         }))
     }
 

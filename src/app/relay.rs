@@ -6,11 +6,8 @@
 //! its own. It proposes the entries of another host as they are, apart from the admission of their
 //! keys. It trusts a caller that is no member less, and rewrites its entries with the replica's own
 //! time and randomness.
-//!
-//! A replica that has diverged withholds its responses, and reports an unknown outcome.
 
 use std::any::{Any, TypeId};
-use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::join_all;
@@ -18,19 +15,16 @@ use kontiki_core::NodeId;
 use kontiki_driver::protocol::{
     FormatNumber, Stamp, admit_key, has_key, is_command, is_in_format_4,
 };
-use kontiki_driver::sessions::client::queue::ApplyTimes;
-use kontiki_driver::sessions::client::{NoAnswer, Retry};
+use kontiki_driver::sessions::queue::{ApplyTimes, NoAnswer, Retry};
 use kontiki_driver::sessions::{Answer, needs_format_5};
 use kontiki_platform::Boxed;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
-use super::arrivals::Arrivals;
 use super::calls::Destination;
 use super::identity::AppId;
 use super::querying::{Queried, QueryCall};
 use super::service::Service;
-use crate::engine::link::deadline;
 use crate::error::{ActivateError, NotExecuted};
 use crate::handle::sessions::{Proposal, Session, Unanswered};
 
@@ -131,19 +125,6 @@ impl Sender {
     }
 }
 
-/// Entries of another process that are to be proposed together.
-pub(crate) struct Relayed {
-    pub(crate) sender: Sender,
-    pub(crate) app: AppId,
-    pub(crate) entries: Vec<Bytes>,
-    /// The time for which they may still wait for a group commit.
-    pub(crate) linger: Duration,
-    /// The format of the root, as far as this node knows it.
-    pub(crate) format: FormatNumber,
-    /// The time for which the sender waits, if it has named one.
-    pub(crate) time_left: Option<Duration>,
-}
-
 /// The entry to propose, or the reason why it is refused.
 pub(crate) type Admitted = Result<Bytes, NotExecuted>;
 
@@ -164,16 +145,6 @@ pub(crate) trait Relay: Any + Send + Sync {
         deadline: Instant,
     ) -> Boxed<'_, Vec<Admitted>>;
 
-    /// Returns the recent proposals, if entries can depend on each other.
-    fn arrivals(&self) -> Option<&Arrivals> {
-        None
-    }
-
-    /// Returns true if the group may have responded differently.
-    fn has_diverged(&self) -> bool {
-        false
-    }
-
     fn answer(&self, call: QueryCall) -> Boxed<'_, Queried>;
 
     /// Activates a version for an operator.
@@ -181,40 +152,35 @@ pub(crate) trait Relay: Any + Send + Sync {
 }
 
 impl dyn Relay {
-    /// Proposes the entries that pass their checks, once. Returns a result for each entry.
-    pub(crate) async fn propose(&self, relayed: Relayed) -> (Vec<Attempt>, ApplyTimes) {
-        let Relayed { sender, app, entries, linger, format, time_left } = relayed;
+    /// Proposes the entries that pass their checks, once. Returns a result for each entry. `format` is that
+    /// of the root, as far as this node knows it.
+    pub(crate) async fn propose(
+        &self,
+        sender: Sender,
+        app: AppId,
+        format: FormatNumber,
+        proposal: Proposal,
+    ) -> (Vec<Attempt>, ApplyTimes) {
         if !sender.accepts(app, self.app_id()) {
             let refusal = Attempt::OtherApp(self.rust_type().1.to_owned());
-            return (vec![refusal; entries.len()], ApplyTimes::default());
+            return (vec![refusal; proposal.entries.len()], ApplyTimes::default());
         }
-        let link = self.session().link();
-        let deadline = deadline(link.call_timeout.min(time_left.unwrap_or(Duration::MAX)));
-        let mut admitted = self.admit_all(sender, entries, deadline).await;
+        let mut admitted = self.admit_all(sender, proposal.entries, proposal.deadline).await;
         for entry in admitted.iter_mut().filter(|_| format < FormatNumber::FIVE) {
             if entry.as_ref().is_ok_and(|entry| needs_format_5(entry)) {
                 *entry = Err(NotExecuted::Unavailable); // The sender knows the format from another node.
             }
         }
         let entries: Vec<_> = admitted.iter_mut().flatten().map(std::mem::take).collect();
-        if let Some(arrivals) = self.arrivals() {
-            arrivals.wait_for_turn(&entries).await;
-        }
-        let last = self.arrivals().zip(entries.last().cloned());
         let has_commands = entries.first().is_some_and(|entry| is_command(entry));
-        let proposal = Proposal { entries, has_commands, is_relayed: true, linger, deadline };
-        let proposing = self.session().sender.route.propose(proposal);
-        let noting = async { last.inspect(|(arrivals, last)| arrivals.on_proposed(last)) };
-        let (replies, _) = tokio::join!(biased; proposing, noting);
+        let proposal = Proposal { entries, has_commands, ..proposal };
+        let replies = self.session().sender.route.propose(proposal).await;
         let mut results = replies.results.into_iter();
-        let has_diverged = self.has_diverged();
         let attempts = admitted.into_iter().map(|admitted| match admitted {
-            Ok(_) => match results.next().expect("each entry has a result") {
-                // The sender retries on another replica.
-                Ok(_) if has_diverged => Attempt::Failed(NoAnswer::Unknown),
-                Ok(answer) => Attempt::Answered(answer),
-                Err(failure) => failure.into(),
-            },
+            Ok(_) => results
+                .next()
+                .expect("each entry has a result")
+                .map_or_else(Attempt::from, Attempt::Answered),
             Err(refusal) => refusal.into(),
         });
         (attempts.collect(), replies.times)
@@ -260,22 +226,13 @@ impl Relay for Service {
         Box::pin(join_all(entries.into_iter().map(|entry| self.admit(sender, entry, deadline))))
     }
 
-    fn arrivals(&self) -> Option<&Arrivals> {
-        Some(&self.arrivals)
-    }
-
-    fn has_diverged(&self) -> bool {
-        matches!(self.facts.borrow().serving(), Some(Err(_)))
-    }
-
     fn answer(&self, call: QueryCall) -> Boxed<'_, Queried> {
         Box::pin(self.answer_query(call))
     }
 }
 
 impl Service {
-    /// Makes the checks of [`Node::execute`](crate::Node::execute), and returns the entry to propose. The caller may run
-    /// another release, and a command that the replicas cannot read would stop all of them.
+    /// Makes the checks of [`Node::execute`](crate::Node::execute), and returns the entry to propose.
     async fn admit(&self, sender: Sender, entry: Bytes, deadline: Instant) -> Admitted {
         let group = self.serving(deadline).await?;
         let (entry, command) = match sender {

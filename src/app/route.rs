@@ -7,10 +7,9 @@
 
 use std::sync::atomic::Ordering::{Acquire, Relaxed};
 use std::sync::{Arc, Weak};
-use std::time::Duration;
 
-use kontiki_core::Index;
 use kontiki_driver::protocol::{FormatNumber, Response, Standing};
+use kontiki_driver::sessions::queue::Terms;
 use kontiki_driver::sessions::{Answer, Outcome};
 use kontiki_platform::Boxed;
 use tokio::time::{Instant, sleep_until};
@@ -41,39 +40,37 @@ enum Verdict {
 }
 
 impl Route for ReplicaRoute {
-    fn call_timeout(&self) -> Duration {
-        self.link.call_timeout
-    }
-
-    fn root_clock_ms(&self) -> Option<u64> {
-        self.link.root_clock_ms()
-    }
-
-    fn runtime(&self) -> &tokio::runtime::Handle {
-        Route::runtime(&self.link)
-    }
-
-    fn spawn(&self, task: Boxed<'static, ()>) {
-        Route::spawn(&self.link, task);
-    }
-
     fn propose(&self, proposal: Proposal) -> Boxed<'_, Replies> {
         Box::pin(async move {
             let Some(service) = self.service.upgrade() else {
-                return proposal.refuse(NotExecuted::Stopped);
+                return Replies::refusing(&proposal, NotExecuted::Stopped);
             };
             let host = &service.host;
-            let deadline = proposal.deadline;
+            let Proposal { deadline, is_relayed, .. } = proposal;
+            let last = if is_relayed {
+                service.arrivals.wait_for_turn(&proposal.entries).await
+            } else {
+                None
+            };
             // The state can be replaced between two entries of one proposal.
             let discarded = host.discarded_states.load(Relaxed);
-            let mut replies = Route::propose(&self.link, proposal).await;
+            let noting = async { last.map(|last| service.arrivals.on_proposed(last)) };
+            let (mut replies, _) =
+                tokio::join!(biased; Route::propose(&self.link, proposal), noting);
             let results = &mut replies.results;
             if (host.is_in_doubt.load(Acquire) || host.discarded_states.load(Relaxed) != discarded)
                 && results.iter().any(|result| response_in(result).is_some())
             {
                 Box::pin(service.confirm(results, discarded, deadline)).await;
             }
-            if service.facts.borrow().format < FormatNumber::FIVE {
+            let facts = service.facts.borrow();
+            if is_relayed && matches!(facts.serving(), Some(Err(_))) {
+                // This replica has diverged, so the sender should retry on another one.
+                for result in results.iter_mut().filter(|result| result.is_ok()) {
+                    *result = Err(Unanswered::Unknown);
+                }
+            }
+            if facts.format < FormatNumber::FIVE {
                 let earlier_wait = self.link.call_timeout / EARLIER_WAIT_DIVISOR;
                 replies.times.floor = replies.times.floor.max(earlier_wait);
             }
@@ -81,16 +78,12 @@ impl Route for ReplicaRoute {
         })
     }
 
-    fn can_close_sessions(&self) -> bool {
+    fn terms(&self) -> Terms {
         let format = self.service.upgrade().map(|service| service.facts.borrow().format);
-        format >= Some(FormatNumber::FIVE)
+        Terms { can_close: format >= Some(FormatNumber::FIVE), ..self.link.terms() }
     }
 
-    fn obstacle(&self) -> NotExecuted {
-        Route::obstacle(&self.link)
-    }
-
-    fn explain(&self, reason: NotExecuted) -> NotExecuted {
+    fn explain(&self, reason: Option<NotExecuted>) -> NotExecuted {
         Route::explain(&self.link, reason)
     }
 }
@@ -108,10 +101,12 @@ impl Service {
         panics.sort_unstable();
         if !panics.is_empty() {
             // Other responses wait for the decision too, so it must outlive these callers.
-            Route::spawn(
-                &self.link,
-                Box::pin(Arc::clone(self).reject_at_once(panics).in_current_span()),
-            );
+            let service = Arc::clone(self);
+            let deciding = async move {
+                service.publish().await;
+                service.conclude(service.poll_members(&panics).await).await;
+            };
+            self.session.sender.home.spawn(deciding.in_current_span());
         }
         let verdict = tokio::select! {
             biased;
@@ -126,11 +121,6 @@ impl Service {
                 (Verdict::Invalid | Verdict::Retry, result) => *result = Err(Unanswered::Unknown),
             }
         }
-    }
-
-    async fn reject_at_once(self: Arc<Self>, panics: Vec<Index>) {
-        self.publish().await;
-        self.conclude(self.poll_members(&panics).await).await;
     }
 
     /// Waits until the group has decided on all panics so far.

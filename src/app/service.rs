@@ -84,13 +84,15 @@ pub(crate) struct Serving {
     pub(super) format: FormatNumber,
     pub(super) active_version: u32,
     pub(super) starts: u64,
+    /// True if the group may have a later format, and refuses what it cannot read.
+    pub(super) may_lag: bool,
 }
 
 impl Serving {
     /// Returns the facts of a caller without a replica. The replica that it calls checks its commands.
     #[cfg(all(feature = "wal", feature = "grpc-plaintext"))]
     pub(crate) fn elsewhere(format: FormatNumber) -> Self {
-        Self { format, active_version: 0, starts: 0 }
+        Self { format, active_version: 0, starts: 0, may_lag: true }
     }
 }
 
@@ -108,6 +110,7 @@ impl Facts {
                 format: self.format,
                 active_version,
                 starts,
+                may_lag: false,
             })),
             Standing::Disputed(_) => None,
             Standing::Diverged(reason) => Some(Err(reason.clone())),

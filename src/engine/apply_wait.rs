@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use kontiki_core::{Index, Instant};
-use kontiki_driver::sessions::client::queue::ApplyTimes;
+use kontiki_driver::sessions::queue::ApplyTimes;
 
 /// The most commits that are timed apart. Further entries count as committed with the last of them.
 const COMMITS_MAX: usize = 256;

@@ -10,30 +10,33 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use kontiki_driver::Applied;
-use kontiki_driver::sessions::client::queue::ApplyTimes;
+use kontiki_driver::sessions::linger::LINGER_MAX;
+use kontiki_driver::sessions::queue::ApplyTimes;
 use slab::Slab;
 use tokio::sync::{OwnedSemaphorePermit, oneshot};
 use tokio::time::{Instant, timeout_at};
 
 use crate::engine::link::{Link, NoAnswer, Request, answer_of};
 use crate::error::{ProposeError, Refused};
-use kontiki_driver::sessions::linger::LINGER_MAX;
 
 pub(crate) type Proposed<R> = Result<Applied<R>, ProposeError>;
 
-/// Commands that are to become consecutive entries.
-pub(crate) struct Run<R> {
-    pub(super) commands: Vec<Bytes>,
-    /// The time for which the run may still wait for a group commit.
-    pub(super) linger: Duration,
-    pub(super) caller: RunCaller<R>,
+/// The entries of one attempt.
+pub(crate) struct Proposal {
+    pub(crate) entries: Vec<Bytes>,
+    /// False for the entries of the engine itself, which are never refused for overload.
+    pub(crate) has_commands: bool,
+    /// True if the entries belong to a session in another process.
+    pub(crate) is_relayed: bool,
+    /// The time for which the entries may wait for a group commit.
+    pub(crate) linger: Duration,
+    pub(crate) deadline: Instant,
 }
 
-/// The caller of a run. The engine keeps it, with its permits, until the run has ended.
-pub(super) struct RunCaller<R> {
+/// A proposal on its way to the engine, which keeps it, with its permits, until each entry has a result.
+pub(crate) struct Run<R> {
+    pub(super) proposal: Proposal,
     answer: oneshot::Sender<RunResults<R>>,
-    /// True for the commands of a session in another process.
-    pub(super) is_relayed: bool,
     _permits: OwnedSemaphorePermit,
 }
 
@@ -53,7 +56,7 @@ pub(super) struct OpenRuns<R> {
 struct OpenRun<R> {
     results: RunResults<R>,
     missing: usize,
-    caller: RunCaller<R>,
+    run: Run<R>,
 }
 
 /// The place of a command in the [`OpenRuns`].
@@ -62,34 +65,37 @@ pub(crate) struct Seat {
     position: u32,
 }
 
+impl Proposal {
+    /// Returns the proposal of an entry that belongs to no batch of a session.
+    pub(crate) fn of_entry(entry: Bytes, deadline: Instant) -> Self {
+        let entries = vec![entry];
+        Self { entries, has_commands: false, is_relayed: false, linger: LINGER_MAX, deadline }
+    }
+}
+
+impl<R> Run<R> {
+    pub(super) fn may_be_shed(&self) -> bool {
+        self.proposal.is_relayed && self.proposal.has_commands
+    }
+}
+
 impl<R: Send + 'static> Link<R> {
     pub(crate) async fn propose(&self, command: Bytes) -> Proposed<R> {
-        let mut run = self.propose_run(vec![command], false, LINGER_MAX, self.deadline()).await;
+        let mut run = self.propose_run(Proposal::of_entry(command, self.deadline())).await;
         run.results.pop().expect("each command has a result").map_err(|error| self.explain(error))
     }
 
-    /// Proposes commands once. Returns their results in the same order.
-    pub(crate) async fn propose_run(
-        &self,
-        commands: Vec<Bytes>,
-        is_relayed: bool,
-        linger: Duration,
-        deadline: Instant,
-    ) -> RunResults<R> {
-        let len = commands.len();
+    /// Proposes entries once. Returns their results in the same order.
+    pub(crate) async fn propose_run(&self, proposal: Proposal) -> RunResults<R> {
+        let len = proposal.entries.len();
+        let deadline = proposal.deadline;
         let proposing = async {
-            let _permits = self.reserve_bytes(&commands, deadline).await?;
-            let request = |answer| {
-                let caller = RunCaller { answer, is_relayed, _permits };
-                Request::Propose(Run { commands, linger, caller })
-            };
+            let _permits = self.reserve_bytes(&proposal.entries, deadline).await?;
+            let request = |answer| Request::Propose(Run { proposal, answer, _permits });
             answer_of(self.submit(request, deadline).await?, deadline).await
         };
-        let failed = |reason| RunResults {
-            results: (0..len).map(|_| Err(error_of(&reason))).collect(),
-            times: ApplyTimes::default(),
-        };
-        if len == 0 { failed(NoAnswer::NotSent) } else { proposing.await.unwrap_or_else(failed) }
+        let answer = if len == 0 { Err(NoAnswer::NotSent) } else { proposing.await };
+        answer.unwrap_or_else(|reason| RunResults::of_failure(len, &reason))
     }
 
     /// Waits for a leader if the engine would otherwise keep a proposal beyond this deadline, which would
@@ -126,18 +132,15 @@ impl<R> OpenRuns<R> {
         Self { runs: Slab::new(), relayed: 0 }
     }
 
-    /// Adds a run of so many commands. Pass each seat to [`answer`](Self::answer).
-    pub(super) fn add(
-        &mut self,
-        caller: RunCaller<R>,
-        count: usize,
-    ) -> impl Iterator<Item = Seat> + use<R> {
-        let results = (0..count).map(|_| Err(ProposeError::Unknown)).collect();
-        let results = RunResults { results, times: ApplyTimes::default() };
-        self.relayed += if caller.is_relayed { count } else { 0 };
+    /// Adds a run, and returns its entries. Pass each seat to [`answer`](Self::answer).
+    pub(super) fn add(&mut self, mut run: Run<R>) -> impl Iterator<Item = (Seat, Bytes)> + use<R> {
+        let entries = std::mem::take(&mut run.proposal.entries);
+        let missing = entries.len();
+        let results = RunResults::of_failure(missing, &NoAnswer::Dropped);
+        self.relayed += if run.may_be_shed() { missing } else { 0 };
         // The mailbox and the driver limit the number of runs.
-        let run = self.runs.insert(OpenRun { results, missing: count, caller }) as u32;
-        (0..count as u32).map(move |position| Seat { run, position })
+        let run = self.runs.insert(OpenRun { results, missing, run }) as u32;
+        (0..).map(move |position| Seat { run, position }).zip(entries)
     }
 
     /// Notes the result of a command. The last one of a run wakes its caller.
@@ -148,20 +151,23 @@ impl<R> OpenRuns<R> {
         run.times = times;
         *missing -= 1;
         if *missing == 0 {
-            let OpenRun { results, caller, .. } = self.runs.remove(seat.run as usize);
-            self.relayed -= if caller.is_relayed { results.results.len() } else { 0 };
+            let OpenRun { results, run, .. } = self.runs.remove(seat.run as usize);
+            self.relayed -= if run.may_be_shed() { results.results.len() } else { 0 };
             if self.runs.is_empty() {
                 self.runs = Slab::new(); // Most replicas of a host stay idle.
             }
-            drop(caller.answer.send(results)); // Ignore the error: the caller has stopped waiting.
+            drop(run.answer.send(results)); // Ignore the error: the caller has stopped waiting.
         }
     }
 }
 
-fn error_of(reason: &NoAnswer) -> ProposeError {
-    match reason {
-        NoAnswer::NotSent => ProposeError::Refused(Refused::Overloaded),
-        NoAnswer::Stopped => ProposeError::Stopped,
-        NoAnswer::Dropped | NoAnswer::TimedOut => ProposeError::Unknown,
+impl<R> RunResults<R> {
+    fn of_failure(len: usize, reason: &NoAnswer) -> Self {
+        let error = || match reason {
+            NoAnswer::NotSent => ProposeError::Refused(Refused::Overloaded),
+            NoAnswer::Stopped => ProposeError::Stopped,
+            NoAnswer::Dropped | NoAnswer::TimedOut => ProposeError::Unknown,
+        };
+        Self { results: (0..len).map(|_| Err(error())).collect(), times: ApplyTimes::default() }
     }
 }

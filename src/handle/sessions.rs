@@ -71,16 +71,17 @@ use std::fmt;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use kontiki_driver::sessions::linger::Linger;
 pub use kontiki_driver::sessions::{Answer, DamagedSessions, Outcome, Sessions};
 use tokio::time::Instant;
 
 use crate::engine::link::Link;
+pub(crate) use crate::engine::proposing::Proposal;
 use crate::error::ExecuteError;
 use crate::handle::Handle;
 pub(crate) use failure::Unanswered;
-use kontiki_driver::sessions::linger::Linger;
-pub(crate) use route::{Proposal, Replies, Route};
-pub(crate) use sender::{Execution, Sender, Ticket};
+pub(crate) use route::{Replies, Route};
+pub(crate) use sender::{Home, Sender, Ticket};
 
 /// Executes commands exactly once on a node whose state machine embeds a
 /// [`Sessions`] table.
@@ -126,7 +127,12 @@ impl Session {
         link.time.start(link.host.get().and_then(|host| host.root_clock()).cloned());
         link.rpcs.answer_for_clock(&link.time, link.clock);
         let linger = Linger::new(link.callers).within(link.host_load.clone());
-        Self { sender: Sender::new(route, linger), link }
+        let home = Home {
+            runtime: link.runtime.clone(),
+            platform: link.platform.clone(),
+            call_timeout: link.call_timeout,
+        };
+        Self { sender: Sender::new(route, home, linger), link }
     }
 
     #[cfg(all(feature = "wal", feature = "grpc-plaintext"))]

@@ -22,7 +22,7 @@ use super::error::HostError;
 use super::groups::locating::GroupLocation;
 use super::groups::status::GroupStatus;
 use super::messages::Arrangement;
-use super::remote::{Origin, Remote, RemoteMachine};
+use super::remote::{Remote, RemoteMachine};
 use super::replicas::machine::{HostedMachine, MachineNode};
 use super::service::HostService;
 use crate::app::Node;
@@ -124,7 +124,7 @@ impl<R: App> Host<R> {
         group: GroupId,
         hosts: impl IntoIterator<Item = u64>,
     ) -> Remote<A> {
-        Remote::new(Origin::Host(Arc::clone(&self.service.remotes)), group, AppId::of::<A>(), hosts)
+        Remote::new(self.service.origin(), group, AppId::of::<A>(), hosts)
     }
 
     /// Works like [`remote`](Self::remote) for a group that runs a [state machine](crate::host::Group::start_machine).
@@ -135,7 +135,7 @@ impl<R: App> Host<R> {
         hosts: impl IntoIterator<Item = u64>,
     ) -> RemoteMachine {
         RemoteMachine(Remote::new(
-            Origin::Host(Arc::clone(&self.service.remotes)),
+            self.service.origin(),
             group,
             AppId::of_machine::<M>(M::VERSION),
             hosts,

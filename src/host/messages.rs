@@ -18,7 +18,7 @@ use bytes::Bytes;
 use kontiki_core::{ChangeSet, GroupId, Lane, MembershipDecodeError, NodeId};
 use kontiki_driver::codec::{CodecError, decode, encode};
 use kontiki_driver::host::planner::{ReplicaReport, Survey};
-use kontiki_driver::sessions::client::queue::ApplyTimes;
+use kontiki_driver::sessions::queue::ApplyTimes;
 use kontiki_driver::transfer::Incident;
 use serde::{Deserialize, Serialize};
 

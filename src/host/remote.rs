@@ -19,24 +19,23 @@ use bytes::Bytes;
 use futures_util::Stream;
 use kontiki_core::{GroupId, Index, NodeId};
 use kontiki_driver::life::current_id;
-use kontiki_driver::protocol::{Control, Prepared};
+use kontiki_driver::protocol::Control;
 use kontiki_driver::sessions::Outcome;
+use kontiki_driver::sessions::linger::Linger;
 use kontiki_driver::{App, Rejected};
 use kontiki_platform::Boxed;
 use tokio::time::Instant;
 
 use super::messages::Absence;
 use crate::app::Serving;
-use crate::app::calls::{self, Checking, Destination, Key};
+use crate::app::calls::{self, Destination, Key};
 use crate::app::identity::AppId;
 use crate::error::{ExecuteError, NotExecuted};
 use crate::handle::sessions::Sender;
 use crate::sync::lock;
 pub use caller::{Caller, CallerBuilder, ConnectError};
-use kontiki_driver::sessions::linger::Callers;
-use kontiki_driver::sessions::linger::Linger;
 use order::HostOrder;
-pub(super) use origin::{OnHost, Origin};
+pub(super) use origin::Origin;
 pub use querying::QueryError;
 pub(crate) use serving::CallerService;
 pub(super) use serving::{absence, answer_on_host};
@@ -54,24 +53,19 @@ pub struct Remote<A> {
 pub struct RemoteMachine(pub(super) Remote<Bytes>);
 
 struct RemoteCaller {
-    origin: Origin,
+    origin: Arc<Origin>,
     group: GroupId,
     app: AppId,
     order: Mutex<HostOrder>,
-    news: Mutex<News>,
+    /// The time of the last answer, or the reason why no host has taken the entries since.
+    last_result: Mutex<Result<Instant, NotExecuted>>,
     /// The host with a replica that another host has named last.
     elsewhere: Mutex<Option<NodeId>>,
 }
 
-/// The result of the last attempt.
-enum News {
-    Answered(Instant),
-    Postponed(NotExecuted),
-}
-
 impl<A> Remote<A> {
     pub(super) fn new(
-        origin: Origin,
+        origin: Arc<Origin>,
         group: GroupId,
         app: AppId,
         hosts: impl IntoIterator<Item = u64>,
@@ -79,21 +73,17 @@ impl<A> Remote<A> {
         let members = origin.members();
         let hosts =
             hosts.into_iter().filter_map(NodeId::new).map(|id| current_id(&members, id)).collect();
-        let order = Mutex::new(HostOrder::new(hosts, origin.election_timeout()));
-        let caller = RemoteCaller {
+        let home = origin.home.clone();
+        let caller = Arc::new(RemoteCaller {
+            order: Mutex::new(HostOrder::new(hosts, origin.election_timeout)),
             origin,
             group,
             app,
-            order,
-            news: News::Postponed(NotExecuted::Unavailable).into(),
+            last_result: Mutex::new(Err(NotExecuted::Unavailable)),
             elsewhere: Mutex::default(),
-        };
-        let caller = Arc::new(caller);
-        Self {
-            sender: Sender::new(caller.clone(), Linger::new(Callers::Local)),
-            caller,
-            app: PhantomData,
-        }
+        });
+        let sender = Sender::new(caller.clone(), home, Linger::default());
+        Self { caller, sender, app: PhantomData }
     }
 
     /// Returns a remote with the same session.
@@ -109,7 +99,7 @@ impl RemoteMachine {
     /// # Errors
     /// See [`Remote::execute`].
     pub async fn execute(&self, command: impl Into<Bytes>) -> Result<Bytes, ExecuteError> {
-        self.0.sender.execute_bytes(command.into(), self.0.caller.origin.deadline()).await
+        self.0.sender.execute_bytes(command.into(), self.0.sender.home.deadline()).await
     }
 }
 
@@ -185,31 +175,15 @@ impl<A> Destination for Remote<A> {
         &self.sender
     }
 
-    fn deadline(&self) -> Instant {
-        self.caller.origin.deadline()
-    }
-
     fn known(&self) -> Option<Serving> {
-        Some(self.caller.origin.serving())
+        Some(Serving::elsewhere(self.caller.origin.format()))
     }
 
     fn learn(&self, deadline: Instant) -> Boxed<'_, Result<Serving, NotExecuted>> {
         let origin = &self.caller.origin;
-        Box::pin(async move { origin.wait_for_format(deadline).await.map(|()| origin.serving()) })
-    }
-
-    fn may_lag(&self) -> bool {
-        true
-    }
-
-    fn check<'a>(
-        &'a self,
-        _: u32,
-        _: &'a Prepared,
-        _: Serving,
-        _: Instant,
-    ) -> Option<Checking<'a>> {
-        None
+        Box::pin(async move {
+            origin.wait_for_format(deadline).await.map(|()| Serving::elsewhere(origin.format()))
+        })
     }
 
     fn reject(&self, index: Index, deadline: Instant) -> Boxed<'_, ExecuteError> {
@@ -217,7 +191,7 @@ impl<A> Destination for Remote<A> {
         Box::pin(async move {
             let rejection = Control::Reject { index: index.0 }.encode();
             // A replica of 0.1.4 or earlier makes the rejection final only for a caller that is no member.
-            let is_final = matches!(caller.origin, Origin::Outside(_))
+            let is_final = caller.origin.host().is_none()
                 || sender.propose(rejection, deadline).await == Ok(Outcome::Ticked);
             if !is_final {
                 return ExecuteError::Unknown;
@@ -237,12 +211,10 @@ impl RemoteCaller {
         first.clone().into_iter().chain(rest.filter(move |host| !first.contains(host)))
     }
 
-    fn process_of(&self, member: NodeId) -> NodeId {
-        if self.group == GroupId::ROOT { member } else { member.host() }
-    }
-
     fn on_answered(&self, host: NodeId, leader: Option<NodeId>) {
-        lock(&self.order).on_answered(host, leader.map(|member| self.process_of(member)));
+        let host_of =
+            |member: NodeId| if self.group == GroupId::ROOT { member } else { member.host() };
+        lock(&self.order).on_answered(host, leader.map(host_of));
     }
 
     fn on_late(&self, host: NodeId) {
@@ -256,7 +228,7 @@ impl RemoteCaller {
         lock(&self.order).on_failed(host, all);
     }
 
-    /// Asks why no reachable host has the group. A question that the deadline cuts short keeps the last answer.
+    /// Asks why no reachable host has the group. An RPC that the deadline cuts short keeps the last answer.
     async fn absence(&self, deadline: Instant) -> Option<Absence> {
         let absence = self.origin.absence(self.group, deadline).await;
         let mut elsewhere = lock(&self.elsewhere);

@@ -27,7 +27,7 @@ use super::groups::status::{self, GroupStatus};
 use super::groups::{arranging, creating, health, locating, lost, reclaiming, remnants, restored};
 use super::messages::{Address, Freshness, Refusal, Reply, Request, Rpc};
 use super::placement::{self, Controller, Placement};
-use super::remote::{OnHost, answer_on_host};
+use super::remote::{Origin, answer_on_host};
 use super::replicas::factory::Factory;
 use super::replicas::{CALLS_MAX, LocalHost, Setup};
 use super::table::Running;
@@ -63,7 +63,7 @@ pub(crate) struct RootParts {
 /// The parts of a host besides its engine. It keeps neither the engine running nor its connections open.
 pub(crate) struct HostService {
     pub(super) local: Arc<LocalHost>,
-    pub(super) remotes: Arc<OnHost>,
+    origin: OnceLock<Arc<Origin>>,
     pub(super) controller: Option<Arc<Controller>>,
     pub(super) everywhere: Arc<Everywhere>,
     /// True if the host rebuilds its own replicas after the loss of its disk, because there is no
@@ -75,6 +75,11 @@ pub(crate) struct HostService {
 }
 
 impl HostService {
+    /// Returns the state that the remotes of this host share. The root must have started.
+    pub(super) fn origin(&self) -> Arc<Origin> {
+        Arc::clone(self.origin.get_or_init(|| Origin::on_host(Arc::clone(&self.local))))
+    }
+
     /// Returns the service, and the setup of its engine, which keeps the service for as long as it runs.
     pub(crate) fn new(hosting: Hosting, root: RootParts) -> (Arc<Self>, Setup) {
         let cluster = Arc::new(Cluster {
@@ -89,7 +94,7 @@ impl HostService {
         let (calls, called) = mpsc::channel(CALLS_MAX);
         let local = Arc::new(LocalHost { cluster, table: Arc::default(), files, calls });
         let service = Arc::new(Self {
-            remotes: OnHost::new(Arc::clone(&local)),
+            origin: OnceLock::new(),
             reclaims: hosting.rejoins && hosting.placement.is_none(),
             controller: hosting.placement.map(Controller::new),
             everywhere: Everywhere::new(Arc::clone(&local)),

@@ -208,6 +208,24 @@ fn retries_on_a_stopped_node_let_other_tasks_run() {
 }
 
 #[test]
+fn retries_let_other_tasks_run_after_the_runtime_of_the_node_has_ended() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let runtime = || tokio::runtime::Builder::new_current_thread().enable_all().build();
+    let of_node = runtime().expect("a runtime");
+    let node = of_node.block_on(Node::builder(1).data_dir(dir.path()).start(Worker(0)));
+    let node = node.expect("starts");
+    while of_node.block_on(node.execute(Duration::ZERO)).is_err() {}
+    drop(of_node);
+    runtime().expect("a runtime").block_on(async {
+        let other = tokio::spawn(async {});
+        for _ in 0..1000 {
+            assert_eq!(node.execute(Duration::ZERO).await, Err(NotExecuted::Stopped.into()));
+        }
+        assert!(other.is_finished());
+    });
+}
+
+#[test]
 fn a_call_ends_at_its_timeout_although_the_runtime_of_the_node_is_blocked() {
     let dir = tempfile::tempdir().expect("a directory");
     let runtime = |workers| {

@@ -20,7 +20,7 @@ use super::entry::{Command, Contents, Label, admit_key, key_prefix};
 use crate::codec::{CodecError, Encoding, decode};
 use crate::outcome::Rejected;
 use crate::sessions::Head;
-use crate::sessions::client::Commands;
+use crate::sessions::queue::Commands;
 use crate::values::completeness::check_kept;
 use crate::values::digest::{Digest, Digester, Rules, Summary};
 use crate::values::fidelity::Original;

@@ -29,7 +29,7 @@ use kontiki_core::{Entry, Index, Membership, Payload};
 use serde::{Deserialize, Serialize};
 
 use crate::codec::{CodecError, Encoding, decode, encode};
-use crate::sessions::client::CommandId;
+use crate::sessions::queue::CommandId;
 use crate::sessions::{Closing, Frame, Head, Order, SecretOpening};
 use crate::values::digest::Digest;
 use format::FormatNumber;

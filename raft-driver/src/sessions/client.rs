@@ -1,27 +1,20 @@
-//! The caller's side of a session: numbers commands, and decides when they are retried.
+//! The released items of the caller's side of a session.
 //!
-//! The engine and the simulator run every [`Call`] in this loop:
+//! The engine no longer uses [`Client`] and [`Call`]: `kontiki::sessions::Session` executes commands exactly
+//! once. Programs that drive them by hand keep working with this loop:
 //!
 //! ```text
 //!   Client::prepare ──▶ propose Call::entries ──▶ Client::on_attempt ──┬──▶ an end for each command
 //!         ▲                                                            │
 //!         └──────────────── some commands are still open ──────────────┘
 //! ```
-//! A call has a batch of commands, which take a range of numbers. A new leader may keep only the
-//! beginning of their entries, so each command ends by itself. A retry repeats the entries of the
-//! open commands with the same session and numbers, so the session table executes each once. If the
-//! session expires, the open commands begin again in a new one, except those that may have been
-//! executed: their outcome is unknown. A call waits for its numbers until the table can keep the
-//! responses to all commands in flight.
-//!
-//! The commands of a list or a stream keep their order, because each names the open command before it.
+//! A call has a batch of commands, which take a range of numbers. A retry repeats the entries of the open
+//! commands with the same session and numbers, so the session table executes each once. A call waits for its
+//! numbers until the table can keep the responses to all commands in flight.
+#![allow(deprecated)]
 
 mod call;
-#[allow(deprecated)]
 mod former_names;
-#[doc(hidden)]
-#[allow(missing_docs, missing_debug_implementations)]
-pub mod queue;
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -29,11 +22,13 @@ use std::time::Duration;
 use kontiki_core::{Instant, Refusal};
 
 pub use super::commands::Commands;
-use super::{Answer, Frame, Outcome, RESPONSES_MAX, Request};
+pub use super::failure::{Failure, NoAnswer, Retry};
+pub use super::frame::CommandId;
+pub use super::queue::Sequence;
+use super::{Answer, Frame, Outcome, RESPONSES_MAX, Request, queue};
 use crate::RequestResult;
-pub use call::{Call, CommandId, Failure, Next, Retry, Sequence};
+pub use call::{Call, Next};
 use call::{Numbers, Stage};
-#[allow(deprecated)]
 pub use former_names::{Chain, Turn};
 
 /// The length of the label with which an [`App`](crate::App) describes a command.
@@ -43,6 +38,7 @@ pub const LABEL_BYTES: usize = 12;
 ///
 /// Invariant: the numbers from the first one in flight up to `next` are so few that the table can keep
 /// the responses to all of them.
+#[deprecated(note = "use `kontiki::sessions::Session`")]
 #[derive(Debug)]
 pub struct Client {
     lifetime: Duration,
@@ -62,29 +58,11 @@ pub struct Client {
     heard_at: Option<Instant>,
 }
 
-/// The reason why an attempt has no answer.
-// Hosts exchange it in bincode, so the order of the variants is fixed.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
-pub enum NoAnswer {
-    /// The entry may be applied, now or later.
-    Unknown,
-    /// The attempt has waited for a leader for as long as it may.
-    NoLeader,
-    /// The leader has changed or is about to.
-    LeaderChanged,
-    /// Too many entries are pending.
-    Overloaded,
-    /// The entry exceeds the limit.
-    TooLarge,
-    /// The node has stopped.
-    Stopped,
-}
-
 impl Client {
     /// The lifetime of an unused session on a real node. The next command opens another one.
-    pub const LIFETIME: Duration = Duration::from_secs(3600);
+    pub const LIFETIME: Duration = queue::LIFETIME;
     /// The interval at which the leader advances the replicated clock while nothing is executed.
-    pub const TICK: Duration = Duration::from_secs(10);
+    pub const TICK: Duration = queue::TICK;
 
     /// Creates a client whose sessions expire when they are unused for `lifetime`.
     pub fn new(lifetime: Duration) -> Self {
@@ -179,11 +157,6 @@ impl Client {
     /// Notes that the replicated clock has reached `clock_ms` by `now`.
     pub fn on_clock(&mut self, now: Instant, clock_ms: u64) {
         self.offset_ms = self.offset_ms.max(i128::from(clock_ms) - millis(now));
-    }
-
-    /// Gives up a session that may expire before a retry, which would leave the outcome unknown.
-    fn forget_old_session(&mut self, now: Instant) {
-        self.session.take_if(|_| self.heard_at.is_some_and(|at| now.since(at) > self.lifetime / 2));
     }
 
     /// Releases the numbers of a call that has ended or was abandoned.

@@ -96,11 +96,23 @@ impl Commands {
         other.clear();
     }
 
-    /// Removes the first commands, and returns them.
+    /// Removes up to `len` of the first commands, and returns them.
     pub(super) fn split_to(&mut self, len: usize) -> Self {
+        if len >= self.len {
+            return mem::take(self);
+        }
         let end = (0..len).fold(0, |start, _| record_at(&self.records, start).0.end);
         self.len -= len;
         Self { records: self.records.drain(..end).collect(), len }
+    }
+
+    /// Calls `keep` once for each command, and removes the command unless it returns true.
+    pub(super) fn retain(&mut self, mut keep: impl FnMut() -> bool) {
+        let all = mem::take(self);
+        for (entry, _) in records_in(&all.records).filter(|_| keep()) {
+            self.records.extend_from_slice(&all.records[entry.start - LENGTHS_BYTES..entry.end]);
+            self.len += 1;
+        }
     }
 
     #[inline]
@@ -166,13 +178,13 @@ impl Records {
 
     /// Returns the entries, which are views into the buffer.
     pub(super) fn entries(&self) -> impl Iterator<Item = Bytes> {
-        let mut start = 0;
-        std::iter::from_fn(move || {
-            let (entry, _) = (start < self.0.len()).then(|| record_at(&self.0, start))?;
-            start = entry.end;
-            Some(self.0.slice(entry))
-        })
+        records_in(&self.0).map(|(entry, _)| self.0.slice(entry))
     }
+}
+
+fn records_in(records: &[u8]) -> impl Iterator<Item = (Range<usize>, usize)> {
+    let at = |start| (start < records.len()).then(|| record_at(records, start));
+    std::iter::successors(at(0), move |(entry, _)| at(entry.end))
 }
 
 /// Returns the range of the entry in the record at `start`, and the position of its head.

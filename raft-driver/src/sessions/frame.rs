@@ -68,6 +68,13 @@ pub(crate) struct Head {
     pub(crate) order: Order,
 }
 
+/// The session and the number of a command.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct CommandId {
+    pub(crate) session: u64,
+    pub(crate) number: u64,
+}
+
 /// The place of a command among the others of its session.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Order {

@@ -17,22 +17,23 @@ use std::time::Duration;
 
 use kontiki_core::Instant;
 
-use super::RESPONSES_MAX;
-
 /// The longest wait of a request, so that batches overlap on a slow disk or a long link.
 pub const LINGER_MAX: Duration = Duration::from_millis(2);
-/// The number of callers, and the size of their requests, at which a batch leaves without waiting. The
-/// callers of one batch then run while another one is on the disk.
-const FULL_CALLERS: usize = 512;
+/// The number of requests, and their size, at which a batch leaves without waiting. The callers of one batch
+/// then run while another one is on the disk.
+pub(super) const FULL_REQUESTS: usize = 512;
 pub const FULL_BYTES: usize = 512 << 10;
 /// The number of requests in flight at which new ones begin to wait.
 const BUSY_REQUESTS: usize = 8;
 
 /// The counts of the next batch, and of the earlier ones that have no answer yet.
+#[derive(Default)]
 pub struct Linger {
-    waiting: Size,
+    /// The number of requests that linger, and their size.
+    waiting: usize,
+    waiting_bytes: usize,
     /// The number of unanswered requests in earlier batches.
-    in_flight: usize,
+    pub(super) in_flight: usize,
     /// Counts them together with those of the other groups of a host.
     host_load: Option<HostLoad>,
     /// The time at which the next batch leaves at the latest.
@@ -54,14 +55,6 @@ pub enum Callers {
     Remote,
 }
 
-/// The size of a batch, or of a part of one. A caller may have many requests.
-#[derive(Clone, Copy, Default)]
-pub struct Size {
-    pub callers: usize,
-    pub requests: usize,
-    pub bytes: usize,
-}
-
 /// The number of requests in flight in several groups. Clones share it.
 #[derive(Clone, Default)]
 pub struct HostLoad(Arc<AtomicUsize>);
@@ -74,34 +67,9 @@ struct Turn {
     answered: usize,
 }
 
-impl Size {
-    /// Returns the size of requests that each have a caller of their own.
-    #[inline]
-    pub fn of_callers(callers: usize, bytes: usize) -> Self {
-        Self { callers, requests: callers, bytes }
-    }
-
-    /// Returns whether this is a whole batch. A replica of an earlier release takes no longer one.
-    #[inline]
-    pub fn is_full(self) -> bool {
-        self.callers >= FULL_CALLERS
-            || self.requests as u64 >= RESPONSES_MAX
-            || self.bytes >= FULL_BYTES
-    }
-}
-
 impl Linger {
     pub fn new(callers: Callers) -> Self {
-        Self {
-            callers,
-            expected: 0,
-            waiting: Size::default(),
-            in_flight: 0,
-            host_load: None,
-            due_at: Instant(0),
-            turn: Turn::default(),
-            away: 0,
-        }
+        Self { callers, ..Self::default() }
     }
 
     /// Lets a batch wait for an earlier one also if the callers of other groups are many. On a
@@ -120,22 +88,21 @@ impl Linger {
 
     /// Counts requests as part of the next batch. They must leave by `due_at`.
     #[inline]
-    pub fn on_arrived(&mut self, due_at: Instant, size: Size) {
+    pub fn on_arrived(&mut self, due_at: Instant, requests: usize, bytes: usize) {
         self.due_at = self.deadline().map_or(due_at, |earlier| earlier.min(due_at));
-        self.waiting.callers += size.callers;
-        self.waiting.requests += size.requests;
-        self.waiting.bytes += size.bytes;
+        self.waiting += requests;
+        self.waiting_bytes += bytes;
         self.turn.has_arrivals = true;
-        self.away = self.away.saturating_sub(size.requests);
+        self.away = self.away.saturating_sub(requests);
     }
 
     #[inline]
     pub fn is_empty(&self) -> bool {
-        self.waiting.requests == 0
+        self.waiting == 0
     }
 
     pub fn is_full(&self) -> bool {
-        self.waiting.is_full()
+        self.waiting >= FULL_REQUESTS || self.waiting_bytes >= FULL_BYTES
     }
 
     pub fn is_due(&self, now: Instant) -> bool {
@@ -150,30 +117,15 @@ impl Linger {
 
     /// Begins the next batch. Report the end of each request with [`on_answered`](Self::on_answered).
     pub fn on_left(&mut self) {
-        self.on_sent(self.waiting.requests);
+        self.on_sent(self.waiting);
         self.end();
     }
 
     /// Begins the next batch, although the requests of this one may not have left yet.
     pub(super) fn end(&mut self) {
+        self.waiting = 0;
+        self.waiting_bytes = 0;
         self.expected = 0;
-        self.waiting = Size::default();
-    }
-
-    /// Ends the linger of whole batches only. The further callers begin the next one, so that the batches of
-    /// callers in a loop keep their size, and overlap.
-    pub(super) fn end_full(&mut self) {
-        let Size { callers, bytes, .. } = self.waiting;
-        self.end();
-        if callers > FULL_CALLERS {
-            let rest = callers % FULL_CALLERS;
-            self.waiting = Size::of_callers(rest, bytes / callers * rest);
-        }
-    }
-
-    /// Returns the number of requests that linger.
-    pub(super) fn len(&self) -> usize {
-        self.waiting.requests
     }
 
     pub(super) fn on_sent(&mut self, requests: usize) {
@@ -191,14 +143,14 @@ impl Linger {
         self.turn.answered += requests;
         self.away += requests;
         if self.callers == Callers::Remote && requests >= BUSY_REQUESTS {
-            self.expected = (self.waiting.requests + requests) * 3 / 4;
+            self.expected = (self.waiting + requests) * 3 / 4;
         }
     }
 
     /// Returns whether callers should run before the next turn. A lone caller needs no batch.
     pub fn awaits_callers(&self) -> bool {
         let Turn { follows_yield, has_arrivals, answered } = self.turn;
-        let has_others = answered > 0 && answered + self.waiting.requests > 1;
+        let has_others = answered > 0 && answered + self.waiting > 1;
         self.away > 0 && (has_others || (follows_yield && has_arrivals))
     }
 
@@ -207,7 +159,7 @@ impl Linger {
         let all =
             self.host_load.as_ref().map_or(self.in_flight, |host_load| host_load.0.load(Relaxed));
         let is_busy = self.in_flight > 0 && all >= BUSY_REQUESTS;
-        !self.is_empty() && !is_busy && self.waiting.requests >= self.expected
+        !self.is_empty() && !is_busy && self.waiting >= self.expected
     }
 }
 
@@ -218,7 +170,7 @@ mod tests {
     const START: Instant = Instant(0);
 
     fn arrive(linger: &mut Linger, callers: usize) {
-        linger.on_arrived(START + LINGER_MAX, Size::of_callers(callers, 0));
+        linger.on_arrived(START + LINGER_MAX, callers, 0);
     }
 
     /// Returns a batch with one request, behind this many callers in flight.
@@ -238,7 +190,7 @@ mod tests {
         let mut linger = behind(BUSY_REQUESTS);
         assert!(!linger.is_due(START + LINGER_MAX / 2));
         assert!(linger.is_due(START + LINGER_MAX));
-        linger.on_arrived(START, Size::of_callers(1, 0));
+        linger.on_arrived(START, 1, 0);
         assert!(linger.is_due(START), "a request that has waited elsewhere does not wait again");
     }
 
@@ -270,7 +222,7 @@ mod tests {
             assert!(linger.awaits_callers() && linger.is_released() && !linger.is_due(START));
             linger.begin_turn();
             assert!(linger.is_due(START));
-            assert_eq!(linger.waiting.requests, 1 + returning);
+            assert_eq!(linger.waiting, 1 + returning);
         }
     }
 
@@ -287,11 +239,9 @@ mod tests {
 
     #[test]
     fn a_large_batch_does_not_wait() {
-        for (callers, requests, bytes, is_due) in
-            [(511, 511, 0, true), (1, 1, FULL_BYTES, true), (1, 1023, 0, true), (1, 1022, 0, false)]
-        {
+        for (requests, bytes, is_due) in [(511, 0, true), (1, FULL_BYTES, true), (510, 0, false)] {
             let mut linger = behind(BUSY_REQUESTS);
-            linger.on_arrived(START + LINGER_MAX, Size { callers, requests, bytes });
+            linger.on_arrived(START + LINGER_MAX, requests, bytes);
             assert_eq!(linger.is_due(START), is_due);
         }
     }

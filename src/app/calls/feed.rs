@@ -3,22 +3,21 @@
 //! The queue sends the commands by itself, so a caller that stops polling delays nobody.
 
 use std::collections::VecDeque;
-use std::marker::PhantomData;
 use std::mem;
 use std::pin::Pin;
 
 use futures_util::{FutureExt, Stream, StreamExt, stream};
 use kontiki_driver::App;
 use kontiki_driver::protocol::{FormatNumber, Prepared};
-use kontiki_driver::sessions::client::{Commands, Sequence};
 use kontiki_driver::sessions::linger::FULL_BYTES;
+use kontiki_driver::sessions::queue::{Commands, Sequence};
 use kontiki_driver::threshold::Threshold;
 use tokio::task::coop::{consume_budget, unconstrained};
 use tokio::time::Instant;
 
 use super::{Destination, Outcome, certain_facts, decode, encode, execute};
 use crate::error::{ExecuteError, NotExecuted};
-use crate::handle::sessions::{Ticket, Unanswered};
+use crate::handle::sessions::Ticket;
 
 /// The most commands of one list or stream that have no outcome yet, and their size. They limit its memory.
 const COMMANDS_MAX: Threshold = Threshold { usual: 8192, shrunk: 100 };
@@ -31,7 +30,7 @@ const PIECE_COMMANDS_MAX: Threshold = Threshold { usual: 1024, shrunk: 7 };
 /// may be far slower than those for which the session has sized its window, and one timeout ends it.
 const SLOW_START: usize = 8;
 
-struct Feed<'a, A, S> {
+struct Feed<'a, S> {
     to: &'a dyn Destination,
     /// `None` once no further command is taken.
     input: Option<Pin<Box<S>>>,
@@ -40,25 +39,18 @@ struct Feed<'a, A, S> {
     ticket: Ticket<'a>,
     /// `None` before the first piece, which alone waits until the format is certain.
     format: Option<FormatNumber>,
-    /// The commands that have no outcome yet, their number and their size.
-    pieces: VecDeque<Piece>,
-    len: usize,
-    size_bytes: usize,
+    /// The commands that have no outcome yet. An error stands for one command that has failed its checks.
+    pieces: VecDeque<Result<Piece, NotExecuted>>,
     /// The number of commands that have an outcome.
     ended: usize,
-    app: PhantomData<fn(A)>,
 }
 
-/// Consecutive commands that were taken from the input.
-enum Piece {
-    Queued {
-        len: usize,
-        size_bytes: usize,
-        format: FormatNumber,
-        deadline: Instant,
-    },
-    /// One command that has failed its checks.
-    Refused(NotExecuted),
+/// Consecutive commands that were queued together.
+struct Piece {
+    len: usize,
+    size_bytes: usize,
+    format: FormatNumber,
+    deadline: Instant,
 }
 
 pub(crate) async fn execute_many<A: App>(
@@ -72,8 +64,8 @@ pub(crate) async fn execute_many<A: App>(
     };
     let count = commands.len();
     let mut outcomes = Vec::with_capacity(count);
-    let mut feed = Feed::<A, _>::new(to, stream::iter(commands), Some(to.deadline()));
-    while feed.next(&mut outcomes).await {}
+    let mut feed = Feed::new(to, stream::iter(commands), Some(to.sender().home.deadline()));
+    while feed.next::<A>(&mut outcomes).await {}
     if let Some(last) = outcomes.last().filter(|_| outcomes.len() < count) {
         // The group was not ready for that command, and the feed has taken no other.
         let error = last.as_ref().err().cloned().unwrap_or(ExecuteError::Unknown);
@@ -86,100 +78,90 @@ pub(crate) fn execute_stream<A: App, S: Stream<Item = A::Command>>(
     to: &dyn Destination,
     commands: S,
 ) -> impl Stream<Item = Outcome<A>> + Unpin + use<'_, A, S> {
-    let feed = Feed::<A, S>::new(to, commands, None);
-    Box::pin(stream::unfold(feed, next_outcomes).flat_map(stream::iter))
+    let pieces = stream::unfold(Feed::new(to, commands, None), |mut feed| async {
+        let mut outcomes = Vec::new();
+        feed.next::<A>(&mut outcomes).await.then_some((outcomes, feed))
+    });
+    Box::pin(pieces.flat_map(stream::iter))
 }
 
-async fn next_outcomes<A: App, S: Stream<Item = A::Command>>(
-    mut feed: Feed<'_, A, S>,
-) -> Option<(Vec<Outcome<A>>, Feed<'_, A, S>)> {
-    let mut outcomes = Vec::new();
-    feed.next(&mut outcomes).await.then_some((outcomes, feed))
-}
-
-impl<'a, A: App, S: Stream<Item = A::Command>> Feed<'a, A, S> {
+impl<'a, S: Stream> Feed<'a, S> {
     fn new(to: &'a dyn Destination, input: S, list_deadline: Option<Instant>) -> Self {
         let sequence = if list_deadline.is_some() { Sequence::List } else { Sequence::Stream };
-        Self {
-            to,
-            input: Some(Box::pin(input)),
-            list_deadline,
-            ticket: to.sender().open_sequence(sequence),
-            format: None,
-            pieces: VecDeque::new(),
-            len: 0,
-            size_bytes: 0,
-            ended: 0,
-            app: PhantomData,
-        }
+        let ticket = to.sender().open_sequence(sequence);
+        let input = Some(Box::pin(input));
+        Self { to, input, list_deadline, ticket, format: None, pieces: VecDeque::new(), ended: 0 }
     }
 
     /// Takes commands until the oldest one has ended, and appends the new outcomes. Returns false at the end.
-    async fn next(&mut self, outcomes: &mut Vec<Outcome<A>>) -> bool {
-        let mut results = Vec::new();
-        let is_in_time = loop {
+    async fn next<A: App<Command = S::Item>>(&mut self, outcomes: &mut Vec<Outcome<A>>) -> bool {
+        let results = loop {
             let deadline = match self.pieces.front() {
-                Some(Piece::Refused(_)) => break true,
-                Some(Piece::Queued { deadline, .. }) => Some(*deadline),
-                None => None,
+                Some(Err(_)) => break Vec::new(),
+                first => first.and_then(|piece| piece.as_ref().ok()).map(|piece| piece.deadline),
             };
-            let room = self.room();
+            let len = self.pieces.iter().flatten().map(|piece| piece.len).sum();
+            let room = self.room(len);
             let input = self.input.as_mut().filter(|_| room > 0);
-            let ticket = &self.ticket;
-            let receiving = async { Some(ticket.receive(&mut results, deadline?).await) };
             let command = tokio::select! {
                 biased;
                 Some(command) = async { Some(input?.next().await) } => command,
-                Some(is_in_time) = receiving => break is_in_time,
+                Some(results) = async { Some(self.ticket.receive(len, deadline?).await) } => break results,
                 else => return false,
             };
             match command {
-                Some(first) => self.take(first, room).await,
+                Some(first) => self.take::<A>(first, room, len).await,
                 None => self.input = None,
             }
         };
-        if !is_in_time {
-            self.ticket.release();
-            results.resize(self.len, Err(Unanswered::Unknown));
-        }
         outcomes.reserve(results.len());
-        self.len -= results.len();
         self.ended += results.len();
-        for result in results {
-            self.conclude_refused(outcomes);
-            let format = self.pop_queued().values();
-            let response = self.to.sender().response_in(result);
-            let is_lost = response.is_err();
-            let panicked = decode::<A>(format, response).map(|outcome| outcomes.push(outcome));
-            if let Err(index) = panicked {
-                outcomes.push(Err(self.to.reject(index, self.deadline()).await));
+        let mut results = results.into_iter();
+        loop {
+            while let Some(Err(reason)) = self.pieces.pop_front_if(|piece| piece.is_err()) {
+                outcomes.push(Err(reason.into()));
+            }
+            let (Some(Ok(piece)), Some(result)) = (self.pieces.front_mut(), results.next()) else {
+                return true;
+            };
+            let format = piece.format.values();
+            piece.len -= 1;
+            if piece.len == 0 {
+                self.pieces.pop_front();
+            }
+            let is_lost = result.is_err();
+            let outcome = match result {
+                Ok(response) => decode::<A>(format, &response),
+                Err(failure) => Ok(Err(failure.explain(&*self.to.sender().route))),
+            };
+            if let Err(panicked) = outcome.map(|outcome| outcomes.push(outcome)) {
+                outcomes.push(Err(self.to.reject(panicked, self.deadline()).await));
             }
             if is_lost || matches!(outcomes.last(), Some(Err(ExecuteError::Unknown))) {
                 self.end_stream();
             }
         }
-        self.conclude_refused(outcomes);
-        true
     }
 
-    /// Returns the number of commands that the next piece may have.
-    fn room(&self) -> usize {
+    /// Returns the number of commands that the next piece may have, while `len` ones have no outcome.
+    fn room(&self, len: usize) -> usize {
+        let size_bytes: usize = self.pieces.iter().flatten().map(|piece| piece.size_bytes).sum();
         let commands_max = match self.list_deadline {
-            _ if self.pieces.len() >= PIECES_MAX || self.size_bytes >= BYTES_MAX.get() => 0,
+            _ if self.pieces.len() >= PIECES_MAX || size_bytes >= BYTES_MAX.get() => 0,
             Some(_) => usize::MAX,
             // Before format 4, the table would execute a command although an earlier one is lost.
             None if !self.format.is_some_and(FormatNumber::has_order_and_keys) => 1,
             None => self.ticket.share().min(SLOW_START * self.ended).max(1),
         };
-        commands_max.min(COMMANDS_MAX.get()).saturating_sub(self.len).min(PIECE_COMMANDS_MAX.get())
+        commands_max.min(COMMANDS_MAX.get()).saturating_sub(len).min(PIECE_COMMANDS_MAX.get())
     }
 
     fn deadline(&self) -> Instant {
-        self.list_deadline.unwrap_or_else(|| self.to.deadline())
+        self.list_deadline.unwrap_or_else(|| self.to.sender().home.deadline())
     }
 
-    /// Queues this command, and up to `room` in all of those that are ready after it.
-    async fn take(&mut self, first: A::Command, room: usize) {
+    /// Queues this command behind `len` others, and up to `room` in all of those that are ready after it.
+    async fn take<A: App<Command = S::Item>>(&mut self, first: S::Item, room: usize, len: usize) {
         consume_budget().await;
         let to = self.to;
         let deadline = self.deadline();
@@ -190,9 +172,9 @@ impl<'a, A: App, S: Stream<Item = A::Command>> Feed<'a, A, S> {
         let group = match facts {
             Ok(group) if Instant::now() < deadline => group,
             late => {
-                let reason = late.err().unwrap_or_else(|| to.sender().route.cause_of_delay());
                 self.input = None;
-                return self.pieces.push_back(Piece::Refused(reason));
+                let reason = late.err().unwrap_or_else(|| to.sender().route.explain(None));
+                return self.pieces.push_back(Err(reason));
             }
         };
         self.format = Some(group.format);
@@ -201,8 +183,7 @@ impl<'a, A: App, S: Stream<Item = A::Command>> Feed<'a, A, S> {
         let mut next = Some(first);
         for taken in 1..=room {
             let Some(command) = next.take() else { break };
-            let checked = match encode::<A>(to, None, command, &mut prepared, group.format.values())
-            {
+            let checked = match encode::<A>(None, command, &mut prepared, group) {
                 Ok(needed) => match to.check(needed, &prepared, group, deadline) {
                     Some(checking) => checking.await.map_err(Box::new),
                     None => Ok(()),
@@ -215,13 +196,13 @@ impl<'a, A: App, S: Stream<Item = A::Command>> Feed<'a, A, S> {
                 self.queue(mem::take(&mut commands), group.format, deadline);
             }
             if let Err(reason) = checked {
-                self.pieces.push_back(Piece::Refused(*reason));
+                self.pieces.push_back(Err(*reason));
                 self.end_stream();
             } else {
                 if commands.len() == 1 {
                     // Growing step by step would copy the piece. It is probably as long as earlier ones.
                     let announced = self.input.as_ref().map_or(0, |input| input.size_hint().0);
-                    let expected = (1 + announced.max(self.len)).min(room);
+                    let expected = (1 + announced.max(len)).min(room);
                     commands.reserve((expected * command.size_bytes()).min(FULL_BYTES));
                 }
                 commands.append(command);
@@ -233,7 +214,7 @@ impl<'a, A: App, S: Stream<Item = A::Command>> Feed<'a, A, S> {
         self.queue(commands, group.format, deadline);
     }
 
-    fn ready_command(&mut self) -> Option<A::Command> {
+    fn ready_command(&mut self) -> Option<S::Item> {
         // The size of a piece limits this work, and the next poll has the real waker.
         let command = unconstrained(self.input.as_mut()?.next()).now_or_never()?;
         self.input.take_if(|_| command.is_none());
@@ -241,37 +222,10 @@ impl<'a, A: App, S: Stream<Item = A::Command>> Feed<'a, A, S> {
     }
 
     fn queue(&mut self, commands: Commands, format: FormatNumber, deadline: Instant) {
-        let len = commands.len();
-        let size_bytes = commands.size_bytes();
-        if len > 0 {
-            self.len += len;
-            self.size_bytes += size_bytes;
-            self.pieces.push_back(Piece::Queued { len, size_bytes, format, deadline });
+        if !commands.is_empty() {
+            let size_bytes = commands.size_bytes();
+            self.pieces.push_back(Ok(Piece { len: commands.len(), size_bytes, format, deadline }));
             self.ticket.extend(commands, format, deadline);
-        }
-    }
-
-    /// Removes the oldest command, which was queued, and returns its format.
-    #[inline]
-    fn pop_queued(&mut self) -> FormatNumber {
-        let Some(Piece::Queued { len, size_bytes, format, .. }) = self.pieces.front_mut() else {
-            unreachable!("each result has its command")
-        };
-        let format = *format;
-        *len -= 1;
-        if *len == 0 {
-            self.size_bytes -= *size_bytes;
-            self.pieces.pop_front();
-        }
-        format
-    }
-
-    #[inline]
-    fn conclude_refused(&mut self, outcomes: &mut Vec<Outcome<A>>) {
-        while let Some(Piece::Refused(reason)) =
-            self.pieces.pop_front_if(|piece| matches!(piece, Piece::Refused(_)))
-        {
-            outcomes.push(Err(reason.into()));
         }
     }
 

@@ -8,9 +8,9 @@ use std::collections::VecDeque;
 
 use kontiki_core::{Envelope, Index, Instant, Message, RoleKind};
 use kontiki_driver::Input;
+use kontiki_driver::sessions::linger::LINGER_MAX;
 
 use super::Replica;
-use kontiki_driver::sessions::linger::{LINGER_MAX, Size};
 
 /// The proposals of other members, until they are committed.
 #[derive(Default)]
@@ -28,8 +28,7 @@ impl<R: Send + 'static> Replica<R> {
         match &envelope.message {
             Message::Propose { entries, .. } if !self.is_shutting_down() => {
                 let callers = entries.len().max(1);
-                self.proposals
-                    .on_arrived(now + LINGER_MAX, Size::of_callers(callers, entries.size_bytes()));
+                self.proposals.on_arrived(now + LINGER_MAX, callers, entries.size_bytes());
                 self.forwarded.callers += callers;
                 self.forwarded.messages.push(envelope);
                 return self.propose_if_full(now);

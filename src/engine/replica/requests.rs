@@ -11,6 +11,7 @@
 use std::mem;
 
 use kontiki_core::{AdminRequest, Instant, Refusal};
+use kontiki_driver::sessions::linger::LINGER_MAX;
 use kontiki_driver::threshold::Threshold;
 use kontiki_driver::{ReadKind, RequestResult, TaskError};
 
@@ -20,7 +21,6 @@ use crate::engine::completion::Completion;
 use crate::engine::link::Request;
 use crate::engine::proposing::Run;
 use crate::error::{ProposeError, Refused};
-use kontiki_driver::sessions::linger::{LINGER_MAX, Size};
 
 /// The number of unapplied commands of other processes at which a replica refuses further ones.
 const RELAYED_MAX: Threshold = Threshold { usual: 65_536, shrunk: 256 };
@@ -55,7 +55,7 @@ impl<R: Send + 'static> Replica<R> {
                 }
                 Request::Propose(run) => self.gather(now, run),
                 Request::Read(ReadKind::Confirmed, caller) => {
-                    self.reads.on_arrived(now + LINGER_MAX, Size::of_callers(1, 0));
+                    self.reads.on_arrived(now + LINGER_MAX, 1, 0);
                     self.readers.push(Caller::Read(caller));
                 }
                 Request::Read(ReadKind::Leased, it) => leased.push(Caller::LeasedRead(it)),
@@ -109,21 +109,21 @@ impl<R: Send + 'static> Replica<R> {
         let wait = || self.apply_wait.after(self.driver.raft().applied_index(), now);
         let wait_max = self.config().call_timeout / RELAYED_WAIT_DIVISOR;
         let relayed = self.runs.relayed;
-        run.caller.is_relayed && relayed > 0 && (relayed >= RELAYED_MAX.get() || wait() > wait_max)
+        run.may_be_shed() && relayed > 0 && (relayed >= RELAYED_MAX.get() || wait() > wait_max)
     }
 
     /// Adds a run to the next proposal, without its commands that are too large: the core would refuse
     /// all others with them.
-    fn gather(&mut self, now: Instant, Run { commands, linger, caller }: Run<R>) {
-        let due_at = now + linger.min(LINGER_MAX);
+    fn gather(&mut self, now: Instant, run: Run<R>) {
+        let due_at = now + run.proposal.linger.min(LINGER_MAX);
         let entry_bytes_max = self.config().raft.entry_bytes_max;
-        self.proposed.reserve(commands.len());
-        for (seat, command) in self.runs.add(caller, commands.len()).zip(commands) {
+        self.proposed.reserve(run.proposal.entries.len());
+        for (seat, command) in self.runs.add(run) {
             if command.len() > entry_bytes_max {
                 let refusal = ProposeError::Refused(Refused::TooLarge);
                 self.runs.answer(seat, Err(refusal), Default::default());
             } else {
-                self.proposals.on_arrived(due_at, Size::of_callers(1, command.len()));
+                self.proposals.on_arrived(due_at, 1, command.len());
                 self.proposed.push((command, Caller::Propose(seat)));
             }
         }
@@ -156,9 +156,10 @@ impl<R: Send + 'static> Replica<R> {
     pub(super) fn reject(&mut self, request: Request<R>, result: RequestResult) {
         let clock = self.facilities.clock;
         let caller = match request {
-            Request::Propose(Run { commands, caller, .. }) => {
-                let seats = self.runs.add(caller, commands.len());
-                let end = |seat| Caller::Propose(seat).end(result.clone(), &mut self.runs, clock);
+            Request::Propose(run) => {
+                let seats = self.runs.add(run);
+                let end =
+                    |(seat, _)| Caller::Propose(seat).end(result.clone(), &mut self.runs, clock);
                 return seats.for_each(end);
             }
             Request::Read(_, it) => Caller::Read(it),

@@ -4,16 +4,16 @@
 //! The value is created where the cause is known. It reaches the caller unchanged, also through
 //! other hosts.
 
-use kontiki_driver::sessions::client::{Failure, NoAnswer, Retry};
+use kontiki_driver::sessions::queue::{Failure, NoAnswer, Retry};
 
-use crate::error::{NotExecuted, ProposeError, Refused};
+use super::Route;
+use crate::error::{ExecuteError, NotExecuted, ProposeError, Refused};
 
 #[derive(Clone, Debug)]
 pub(crate) enum Unanswered {
     /// The entry may be applied, now or later.
     Unknown,
-    /// The entry waits behind others. If its time runs out, it fails with their
-    /// [obstacle](super::Route::obstacle).
+    /// The entry waits behind others. If its time runs out, it fails with the cause of their delay.
     Waiting,
     /// The entry was not applied. This is the reason unless another attempt succeeds.
     NotExecuted(Box<NotExecuted>, Retry),
@@ -28,6 +28,15 @@ impl Unanswered {
     /// Returns a failure after which another attempt may succeed.
     pub(crate) fn postponed(reason: NotExecuted) -> Self {
         Self::NotExecuted(Box::new(reason), Retry::Useful)
+    }
+
+    /// Returns the error for the caller of a command that has ended in this way.
+    pub(crate) fn explain(self, route: &dyn Route) -> ExecuteError {
+        match self {
+            Self::Unknown => ExecuteError::Unknown,
+            Self::Waiting => route.explain(None).into(),
+            Self::NotExecuted(reason, _) => route.explain(Some(*reason)).into(),
+        }
     }
 }
 
@@ -56,19 +65,18 @@ impl From<NoAnswer> for Unanswered {
 
 impl From<ProposeError> for Unanswered {
     fn from(error: ProposeError) -> Self {
-        match error {
-            ProposeError::Unknown => Self::Unknown,
-            // The driver has waited for a leader already.
-            ProposeError::NotLeader { .. } => {
-                Self::NotExecuted(Box::new(NotExecuted::Unavailable), Retry::IfInDoubt)
-            }
+        Self::from(match error {
+            ProposeError::Unknown => NoAnswer::Unknown,
+            ProposeError::NotLeader { .. } => NoAnswer::NoLeader,
             ProposeError::Refused(Refused::Superseded | Refused::Transferring) => {
-                Self::postponed(NotExecuted::Unavailable)
+                NoAnswer::LeaderChanged
             }
-            ProposeError::Refused(Refused::Overloaded) => Self::Waiting,
-            ProposeError::Refused(Refused::TooLarge) => Self::refused(NotExecuted::TooLarge),
-            ProposeError::Stopped => Self::refused(NotExecuted::Stopped),
-            ProposeError::ReplicaDown(down) => Self::refused(NotExecuted::ReplicaDown(down)),
-        }
+            ProposeError::Refused(Refused::Overloaded) => NoAnswer::Overloaded,
+            ProposeError::Refused(Refused::TooLarge) => NoAnswer::TooLarge,
+            ProposeError::Stopped => NoAnswer::Stopped,
+            ProposeError::ReplicaDown(down) => {
+                return Self::refused(NotExecuted::ReplicaDown(down));
+            }
+        })
     }
 }

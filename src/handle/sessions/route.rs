@@ -1,65 +1,28 @@
 //! The way from a session to its group: through the replica of this node, or through other hosts.
+//!
+//! A route makes one attempt, and the session retries. An attempt through other hosts may send copies, which the
+//! session table recognises. A route reports an entry as not executed only if no log can hold it.
 
-use std::time::Duration;
-
-use bytes::Bytes;
 use kontiki_core::Index;
 use kontiki_driver::sessions::Answer;
-use kontiki_driver::sessions::client::Client;
-use kontiki_driver::sessions::client::queue::ApplyTimes;
-use kontiki_driver::sessions::linger::LINGER_MAX;
+use kontiki_driver::sessions::queue::{ApplyTimes, Terms};
 use kontiki_platform::Boxed;
-use tokio::time::Instant;
 
 use super::failure::Unanswered;
 use crate::engine::link::Link;
-use crate::error::{ExecuteError, NotExecuted};
+use crate::engine::proposing::Proposal;
+use crate::error::NotExecuted;
 
 /// The way on which the entries of a session reach its group.
 pub(crate) trait Route: Send + Sync {
-    fn call_timeout(&self) -> Duration;
-
-    /// Returns the replicated clock of the host's root, which all of its groups follow.
-    fn root_clock_ms(&self) -> Option<u64>;
-
-    /// Returns the runtime of the node or of the connections.
-    fn runtime(&self) -> &tokio::runtime::Handle;
-
-    /// Runs a task on that runtime, on whichever one the caller is.
-    fn spawn(&self, task: Boxed<'static, ()>);
-
-    /// Proposes entries once, and returns a result for each. Proposals leave in the order of their first polls.
+    /// Makes one attempt, and returns a result for each entry. Proposals leave in the order of their first polls.
     fn propose(&self, proposal: Proposal) -> Boxed<'_, Replies>;
 
-    /// Returns the time after which an unused session expires.
-    fn session_lifetime(&self) -> Duration {
-        Client::LIFETIME
-    }
+    fn terms(&self) -> Terms;
 
-    /// Returns whether all members can read the entry that closes a session, and this process can send it.
-    fn can_close_sessions(&self) -> bool {
-        false
-    }
-
-    /// Returns the reason why earlier commands have not ended.
-    fn obstacle(&self) -> NotExecuted;
-
-    /// Adds the details that are too costly for each attempt.
-    fn explain(&self, reason: NotExecuted) -> NotExecuted {
-        reason
-    }
-}
-
-/// The entries of one attempt.
-pub(crate) struct Proposal {
-    pub(crate) entries: Vec<Bytes>,
-    /// False for the entries of the engine itself, which are never refused for overload.
-    pub(crate) has_commands: bool,
-    /// True if the entries belong to a session of another process.
-    pub(crate) is_relayed: bool,
-    /// The time for which the entries may wait for a group commit.
-    pub(crate) linger: Duration,
-    pub(crate) deadline: Instant,
+    /// Adds the details to a reason that are too costly for each attempt. Without a reason, returns the one
+    /// why a command has waited behind others until its time was up.
+    fn explain(&self, reason: Option<NotExecuted>) -> NotExecuted;
 }
 
 /// The results of one attempt.
@@ -71,61 +34,21 @@ pub(crate) struct Replies {
     pub(crate) indexes: Vec<Index>,
 }
 
-impl Proposal {
-    /// Returns the proposal of entries of the engine itself.
-    pub(super) fn of_entries(entries: Vec<Bytes>, deadline: Instant) -> Self {
-        Self { entries, has_commands: false, is_relayed: false, linger: LINGER_MAX, deadline }
-    }
-
-    /// Returns the replies if no entry is proposed, for this reason.
-    pub(crate) fn refuse(self, reason: NotExecuted) -> Replies {
-        let results = vec![Err(Unanswered::refused(reason)); self.entries.len()];
-        Replies { results, ..Replies::default() }
-    }
-}
-
-impl dyn Route {
-    /// Returns the reason why a command has waited behind others until its time was up.
-    pub(crate) fn cause_of_delay(&self) -> NotExecuted {
-        self.explain(self.obstacle())
-    }
-
-    /// Returns the error for the caller of a command that has ended in this way.
-    pub(super) fn error_of(&self, failure: Unanswered) -> ExecuteError {
-        match failure {
-            Unanswered::Unknown => ExecuteError::Unknown,
-            Unanswered::Waiting => self.cause_of_delay().into(),
-            Unanswered::NotExecuted(reason, _) => self.explain(*reason).into(),
-        }
+impl Replies {
+    /// Returns the replies if no entry of a proposal is proposed, for this reason.
+    pub(crate) fn refusing(proposal: &Proposal, reason: NotExecuted) -> Self {
+        let results = vec![Err(Unanswered::refused(reason)); proposal.entries.len()];
+        Self { results, ..Self::default() }
     }
 }
 
 impl Route for Link<Answer> {
-    fn call_timeout(&self) -> Duration {
-        self.call_timeout
-    }
-
-    fn root_clock_ms(&self) -> Option<u64> {
-        Some(self.host.get()?.root_clock()?.now_ms(self.clock.now()))
-    }
-
-    fn runtime(&self) -> &tokio::runtime::Handle {
-        &self.runtime
-    }
-
-    fn spawn(&self, task: Boxed<'static, ()>) {
-        let _runtime = self.runtime.enter();
-        self.platform.spawn(task);
-    }
-
     fn propose(&self, proposal: Proposal) -> Boxed<'_, Replies> {
         Box::pin(async move {
             if proposal.has_commands && !self.can_answer_by(proposal.deadline).await {
-                return proposal.refuse(self.obstacle());
+                return Replies::refusing(&proposal, self.delay_cause());
             }
-            let Proposal { entries, has_commands, is_relayed, linger, deadline } = proposal;
-            let is_relayed = is_relayed && has_commands;
-            let run = self.propose_run(entries, is_relayed, linger, deadline).await;
+            let run = self.propose_run(proposal).await;
             let indexes =
                 run.results.iter().map(|it| it.as_ref().map_or(Index::ZERO, |it| it.index));
             Replies {
@@ -136,12 +59,13 @@ impl Route for Link<Answer> {
         })
     }
 
-    fn obstacle(&self) -> NotExecuted {
-        Link::delay_cause(self)
+    fn terms(&self) -> Terms {
+        let root_clock = self.host.get().and_then(|host| host.root_clock());
+        Terms { clock_ms: root_clock.map(|root| root.now_ms(self.clock.now())), ..Terms::default() }
     }
 
-    fn explain(&self, reason: NotExecuted) -> NotExecuted {
-        match Link::explain(self, reason) {
+    fn explain(&self, reason: Option<NotExecuted>) -> NotExecuted {
+        match Link::explain(self, reason.unwrap_or_else(|| self.delay_cause())) {
             NotExecuted::Unavailable => self.unavailable(),
             reason => reason,
         }

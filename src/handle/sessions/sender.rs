@@ -1,15 +1,13 @@
 //! Drives the [`Queue`] of a session, whose module comment explains the way of a call.
 //!
-//! Callers submit commands and take outcomes under one lock. One task polls the queue and proposes its
-//! attempts, so no command waits for a caller to be polled. That task runs only while the queue has work,
+//! Callers submit commands under a lock. One task polls the queue, proposes its attempts and hands out the
+//! outcomes, so no command waits for a caller to be polled. That task runs only while the queue has work,
 //! because a host has thousands of sessions.
 
 use std::future::poll_fn;
 use std::mem;
-use std::ops::ControlFlow::{Break, Continue};
-use std::pin::Pin;
 use std::sync::{Arc, Mutex, MutexGuard};
-use std::task::{Context, Poll};
+use std::task::Waker;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -17,18 +15,20 @@ use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt};
 use kontiki_driver::protocol::FormatNumber;
 use kontiki_driver::sessions::Outcome;
-use kontiki_driver::sessions::client::queue::{
-    Attempt, CallerId, CommandResult, Effects, NextPoll, Queue, Submission,
-};
-use kontiki_driver::sessions::client::{Call, Commands, Sequence};
 use kontiki_driver::sessions::linger::Linger;
-use tokio::sync::Notify;
+use kontiki_driver::sessions::queue::{
+    self, Attempt, CommandResult, Commands, Effects, NextPoll, Progress, Queue, RETRY_AFTER,
+    Sequence, Submission,
+};
+use kontiki_platform::Platform;
+use tokio::runtime;
+use tokio::sync::{Notify, oneshot};
+use tokio::task::coop::{consume_budget, unconstrained};
 use tokio::task::yield_now;
-use tokio::time::{Instant, Sleep, sleep, sleep_until};
+use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 
-use super::failure::Unanswered;
-use super::route::{Proposal, Replies, Route};
-use super::spans::{Spans, Traced};
+use super::spans::Traced;
+use super::{Proposal, Replies, Route, Unanswered};
 use crate::engine::link::deadline;
 use crate::error::{ExecuteError, NotExecuted};
 use crate::sync::lock;
@@ -39,32 +39,37 @@ const REPORT_MAX: Duration = Duration::from_millis(50);
 /// The sending side of one session. Dropping it closes the session.
 pub(crate) struct Sender {
     pub(crate) route: Arc<dyn Route>,
+    pub(crate) home: Home,
     /// The start of the queue's time.
     epoch: Instant,
     state: Mutex<State>,
     needs_poll: Notify,
 }
 
-struct State {
-    queue: Queue<Unanswered>,
-    spans: Spans,
-    has_task: bool,
-    /// True if the task will poll the queue without another notification.
-    is_poll_due: bool,
+/// The runtime and the call timeout of a node, or of the connections of a caller.
+#[derive(Clone)]
+pub(crate) struct Home {
+    pub(crate) runtime: runtime::Handle,
+    pub(crate) platform: Platform,
+    pub(crate) call_timeout: Duration,
 }
 
-/// A caller's claim to its outcomes. Dropping it cancels the commands that still wait.
+struct State {
+    queue: Queue<Unanswered, Caller>,
+    /// The reason for which the task polls the queue next. `Never` while there is no task.
+    next_poll: NextPoll,
+}
+
+struct Caller {
+    /// `None` for a list or a stream, which takes its outcomes from the queue.
+    reply: Option<oneshot::Sender<CommandResult<Unanswered>>>,
+    traced: Option<Box<Traced>>,
+}
+
+/// The claim of a list or a stream to its outcomes. Dropping it cancels the commands that still wait.
 pub(crate) struct Ticket<'a> {
     sender: &'a Arc<Sender>,
-    /// `None` while the queue does not know the caller.
-    id: Option<CallerId>,
-}
-
-/// A call with one command. It takes the lock twice: to submit the command, and to take its outcome.
-pub(crate) struct Execution<'a> {
-    ticket: Ticket<'a>,
-    unsent: Option<Submission>,
-    timer: Option<Pin<Box<Sleep>>>,
+    id: u64,
 }
 
 /// The task of a sender. If its runtime drops it, the commands fail, so that callers elsewhere do not hang.
@@ -73,30 +78,67 @@ struct Task {
     has_finished: bool,
 }
 
-impl Sender {
-    pub(crate) fn new(route: Arc<dyn Route>, linger: Linger) -> Arc<Self> {
-        let queue = Queue::new(linger, route.call_timeout());
-        let state = State { queue, spans: Spans::default(), has_task: false, is_poll_due: false };
-        Arc::new(Self {
-            route,
-            epoch: Instant::now(),
-            state: Mutex::new(state),
-            needs_poll: Notify::new(),
-        })
+impl Home {
+    /// Returns when a call that begins now ends at the latest.
+    pub(crate) fn deadline(&self) -> Instant {
+        deadline(self.call_timeout)
     }
 
-    /// Returns the future that executes one command, and gives its encoded response.
+    /// Runs a task on this runtime, on whichever one the caller is.
+    pub(crate) fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
+        let _runtime = self.runtime.enter();
+        self.platform.spawn(task);
+    }
+
+    /// Waits for an outcome, unless it is overdue. The task keeps the deadlines, unless its runtime is
+    /// blocked. So only a caller elsewhere needs a timer.
+    async fn in_time<T>(&self, outcome: impl Future<Output = T>, deadline: Instant) -> Option<T> {
+        if runtime::Handle::try_current().is_ok_and(|own| own.id() != self.runtime.id()) {
+            return Box::pin(timeout_at(deadline + REPORT_MAX, outcome)).await.ok();
+        }
+        Some(outcome.await)
+    }
+}
+
+impl queue::Caller for Caller {
+    fn has_left(&self) -> bool {
+        self.reply.as_ref().is_some_and(oneshot::Sender::is_closed)
+    }
+}
+
+impl Sender {
+    pub(crate) fn new(route: Arc<dyn Route>, home: Home, linger: Linger) -> Arc<Self> {
+        let queue = Queue::new(linger, home.call_timeout);
+        let state = Mutex::new(State { queue, next_poll: NextPoll::Never });
+        Arc::new(Self { route, home, epoch: Instant::now(), state, needs_poll: Notify::new() })
+    }
+
+    /// Submits one command at once. The future returns its encoded response, and dropping it cancels the call.
     #[inline]
     pub(crate) fn execute(
         self: &Arc<Self>,
-        command: Commands,
+        commands: Commands,
         format: FormatNumber,
         deadline: Instant,
-    ) -> Execution<'_> {
-        Execution {
-            ticket: Ticket { sender: self, id: None },
-            unsent: Some(self.submission(command, format, deadline)),
-            timer: self.timer(deadline),
+    ) -> impl Future<Output = Result<Bytes, ExecuteError>> {
+        let (reply, outcome) = oneshot::channel();
+        let caller = Caller { reply: Some(reply), traced: Traced::queued(1) };
+        let submission =
+            Submission { commands, format: format.0, deadline: self.time_of(deadline) };
+        let mut state = lock(&self.state);
+        if state.queue.submit(submission, caller) {
+            self.request_poll(state);
+        }
+        async move {
+            // A task with many calls takes all outcomes of a batch, so that its next calls share a batch too.
+            let failure = match self.home.in_time(unconstrained(outcome), deadline).await {
+                Some(Ok(Ok(response))) => return Ok(response),
+                Some(Ok(Err(failure))) => failure,
+                Some(Err(_)) | None => Unanswered::Unknown,
+            };
+            // The call may fail at once, and a loop of retries must let other tasks run.
+            consume_budget().await;
+            Err(failure.explain(&*self.route))
         }
     }
 
@@ -118,8 +160,7 @@ impl Sender {
             Sequence::Stream => Unanswered::refused(NotExecuted::Interrupted),
             _ => Unanswered::Waiting,
         };
-        let id = lock(&self.state).queue.open_sequence(sequence, interruption);
-        Ticket { sender: self, id: Some(id) }
+        Ticket { sender: self, id: lock(&self.state).queue.open_sequence(sequence, interruption) }
     }
 
     /// Proposes an entry until there is an answer. The state machine must tolerate duplicates. The
@@ -129,44 +170,26 @@ impl Sender {
         entry: Bytes,
         deadline: Instant,
     ) -> Result<Outcome, ExecuteError> {
-        let mut call = Call::of_entry(entry);
+        let mut progress = Progress::Open;
         loop {
-            let replies = self.route.propose(Proposal::of_entries(call.entries(), deadline)).await;
-            let time_left = deadline - Instant::now();
-            let next = {
-                let client = &mut lock(&self.state).queue.client;
-                client.on_attempt(&mut call, self.now(), replies.results, time_left)
-            };
-            match next {
-                Break(mut only) => return only.remove(0).map_err(|it| self.route.error_of(it)),
-                Continue(pause) => sleep(pause).await,
+            let mut replies = self.route.propose(Proposal::of_entry(entry.clone(), deadline)).await;
+            match replies.results.remove(0) {
+                Ok(answer) => {
+                    lock(&self.state).queue.session.on_answer(self.now(), answer.clock_ms);
+                    return Ok(answer.outcome);
+                }
+                Err(failure) => progress.on_failure(failure, deadline - Instant::now()),
             }
+            if let Progress::Ended(Err(failure)) = progress {
+                return Err(failure.explain(&*self.route));
+            }
+            sleep(RETRY_AFTER).await;
         }
     }
 
     /// Returns whether the session should learn or advance the replicated clock.
     pub(super) fn is_tick_due(&self, is_leader: bool) -> bool {
-        lock(&self.state).queue.client.tick(self.now(), is_leader).is_some()
-    }
-
-    /// Returns the response in the outcome of a command.
-    #[inline]
-    pub(crate) fn response_in(
-        &self,
-        outcome: CommandResult<Unanswered>,
-    ) -> Result<Bytes, ExecuteError> {
-        match outcome {
-            Ok(Outcome::Executed(response)) => Ok(response),
-            Ok(_) => Err(ExecuteError::Unknown),
-            Err(failure) => Err(self.route.error_of(failure)),
-        }
-    }
-
-    /// The task keeps the deadlines, unless its runtime is blocked. So a caller elsewhere needs its own timer.
-    #[inline]
-    fn timer(&self, deadline: Instant) -> Option<Pin<Box<Sleep>>> {
-        let own = tokio::runtime::Handle::try_current().ok()?.id();
-        (own != self.route.runtime().id()).then(|| Box::pin(sleep_until(deadline + REPORT_MAX)))
+        lock(&self.state).queue.session.is_tick_due(self.now(), is_leader)
     }
 
     fn now(&self) -> kontiki_core::Instant {
@@ -183,45 +206,45 @@ impl Sender {
     }
 
     #[inline]
-    fn submission(&self, commands: Commands, format: FormatNumber, at: Instant) -> Submission {
-        Submission { commands, format: format.0, deadline: self.time_of(at) }
-    }
-
-    #[inline]
     fn request_poll(self: &Arc<Self>, mut state: MutexGuard<'_, State>) {
-        if mem::replace(&mut state.is_poll_due, true) {
-            return;
-        }
-        let has_task = mem::replace(&mut state.has_task, true);
+        let next_poll = mem::replace(&mut state.next_poll, NextPoll::AfterYield);
         drop(state);
-        if has_task {
-            self.needs_poll.notify_one();
-        } else {
-            self.route
-                .spawn(Box::pin(Task { sender: Arc::clone(self), has_finished: false }.run()));
+        match next_poll {
+            NextPoll::AfterYield => {}
+            NextPoll::At(_) | NextPoll::AfterReply => self.needs_poll.notify_one(),
+            NextPoll::Never => {
+                self.home.spawn(Task { sender: Arc::clone(self), has_finished: false }.run())
+            }
         }
     }
 
     /// Passes the replies to the queue, and polls it.
-    fn poll_queue(&self, replies: &mut Vec<(u64, Replies)>, effects: &mut Effects) -> NextPoll {
-        let root_clock_ms = self.route.root_clock_ms();
-        let lifetime = self.route.session_lifetime();
-        let can_close = self.route.can_close_sessions();
+    fn poll_queue(
+        &self,
+        replies: &mut Vec<(u64, Replies)>,
+        effects: &mut Effects<Unanswered, Caller>,
+    ) -> NextPoll {
+        let terms = self.route.terms();
         let now = self.now();
-        let State { queue, spans, has_task, is_poll_due } = &mut *lock(&self.state);
+        let State { queue, next_poll } = &mut *lock(&self.state);
         for (batch, replies) in replies.drain(..) {
-            spans.on_reply(queue, batch, &replies);
+            queue.visit_callers(batch, |caller, positions| {
+                if let Some(traced) = &mut caller.traced {
+                    traced.on_reply(&replies, positions);
+                }
+            });
             queue.on_reply(now, batch, replies.results, replies.times);
         }
-        queue.set_lifetime(lifetime, can_close);
-        if let Some(clock_ms) = root_clock_ms {
-            queue.client.on_clock(now, clock_ms);
+        queue.session.set_terms(now, terms);
+        *next_poll = queue.poll(now, effects);
+        for Attempt { batch, .. } in &effects.attempts {
+            queue.visit_callers(*batch, |caller, _| {
+                if let Some(traced) = &mut caller.traced {
+                    traced.on_attempt();
+                }
+            });
         }
-        let next = queue.poll(now, effects);
-        effects.attempts.iter().for_each(|attempt| spans.on_attempt(queue, attempt.batch));
-        *is_poll_due = next == NextPoll::AfterYield;
-        *has_task = next != NextPoll::Never;
-        next
+        *next_poll
     }
 
     async fn propose_attempt(&self, attempt: Attempt) -> (u64, Replies) {
@@ -232,10 +255,11 @@ impl Sender {
     }
 
     /// Closes the session with one attempt. If that fails, the session expires.
-    fn close_session(&self, closing: Bytes) {
+    fn close_session(&self, closing: Option<Bytes>) {
+        let Some(closing) = closing else { return };
         let route = Arc::clone(&self.route);
-        let proposal = Proposal::of_entries(vec![closing], deadline(route.call_timeout()));
-        self.route.spawn(Box::pin(async move { drop(route.propose(proposal).await) }));
+        let proposal = Proposal::of_entry(closing, self.home.deadline());
+        self.home.spawn(async move { drop(route.propose(proposal).await) });
     }
 }
 
@@ -245,35 +269,28 @@ impl Task {
         let mut attempts = FuturesUnordered::new();
         let mut replies = Vec::new();
         let mut effects = Effects::default();
-        loop {
+        while !self.has_finished {
             let next = sender.poll_queue(&mut replies, &mut effects);
-            effects.wakers.drain(..).for_each(|waker| waker.wake());
-            attempts.extend(effects.attempts.drain(..).map(|it| sender.propose_attempt(it)));
-            if let Some(closing) = effects.closing.take() {
-                sender.close_session(closing);
-            }
-            if next == NextPoll::Never {
-                break;
-            }
+            self.has_finished = next == NextPoll::Never;
+            wake_callers(&mut effects);
+            attempts.extend(effects.attempts.drain(..).map(|new| sender.propose_attempt(new)));
+            sender.close_session(effects.closing.take());
             let pause = async {
                 match next {
                     NextPoll::AfterYield => yield_now().await,
                     NextPoll::At(at) => sleep_until(sender.instant_of(at)).await,
-                    NextPoll::AfterReply | NextPoll::Never => std::future::pending().await,
+                    NextPoll::AfterReply => std::future::pending().await,
+                    NextPoll::Never => {}
                 }
             };
             tokio::select! {
                 biased;
                 Some(reply) = attempts.next() => replies.push(reply),
-                () = sender.needs_poll.notified() => {}
                 () = pause => {}
+                () = sender.needs_poll.notified(), if next != NextPoll::AfterYield => {}
             }
-            while let Some(Some(reply)) = attempts.next().now_or_never() {
-                replies.push(reply);
-            }
+            replies.extend(std::iter::from_fn(|| attempts.next().now_or_never()?));
         }
-        drop(attempts);
-        self.has_finished = true;
     }
 }
 
@@ -285,53 +302,19 @@ impl Drop for Task {
         let mut effects = Effects::default();
         let mut state = lock(&self.sender.state);
         state.queue.abort(&mut effects);
-        state.has_task = false;
-        state.is_poll_due = false;
+        state.next_poll = NextPoll::Never;
         drop(state);
-        effects.wakers.into_iter().for_each(|waker| waker.wake());
+        wake_callers(&mut effects);
     }
 }
 
 impl Drop for Sender {
     fn drop(&mut self) {
         // No task can be spawned while the thread ends.
-        let is_ending =
-            tokio::runtime::Handle::try_current().is_err_and(|it| it.is_thread_local_destroyed());
-        let closing = lock(&self.state).queue.close();
-        if let Some(closing) = closing.filter(|_| !is_ending && self.route.can_close_sessions()) {
-            self.close_session(closing);
-        }
-    }
-}
-
-impl Future for Execution<'_> {
-    type Output = Result<Bytes, ExecuteError>;
-
-    #[inline]
-    fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
-        let Self { ticket, unsent, timer } = &mut *self;
-        let sender = ticket.sender;
-        let mut outcome = None;
-        if let Some(submission) = unsent.take() {
-            let traced = Traced::queued(1);
-            let mut state = lock(&sender.state);
-            let (id, needs_poll) = state.queue.submit(submission, context.waker());
-            ticket.id = Some(id);
-            state.spans.add(id, traced);
-            if needs_poll {
-                sender.request_poll(state);
-            }
-        } else if let Some(id) = ticket.id {
-            let State { queue, spans, .. } = &mut *lock(&sender.state);
-            if queue.poll_outcomes(id, context.waker(), |only| outcome = Some(only)).is_ready() {
-                ticket.id = None;
-                spans.remove(id);
-            }
-        }
-        match (outcome, timer) {
-            (Some(outcome), _) => Poll::Ready(sender.response_in(outcome)),
-            (None, Some(timer)) => timer.poll_unpin(context).map(|()| Err(ExecuteError::Unknown)),
-            (None, None) => Poll::Pending,
+        if !runtime::Handle::try_current().is_err_and(|error| error.is_thread_local_destroyed()) {
+            let mut session = mem::take(&mut lock(&self.state).queue.session);
+            session.set_terms(self.now(), self.route.terms());
+            self.close_session(session.close());
         }
     }
 }
@@ -339,52 +322,44 @@ impl Future for Execution<'_> {
 impl Ticket<'_> {
     /// Adds commands to the list or the stream.
     pub(crate) fn extend(&self, commands: Commands, format: FormatNumber, deadline: Instant) {
-        let Some(id) = self.id else { return };
-        let traced = Traced::queued(commands.len());
-        let submission = self.sender.submission(commands, format, deadline);
+        let caller = Caller { reply: None, traced: Traced::queued(commands.len()) };
+        let deadline = self.sender.time_of(deadline);
         let mut state = lock(&self.sender.state);
-        state.queue.extend(id, submission);
-        state.spans.add(id, traced);
+        state.queue.extend(self.id, Submission { commands, format: format.0, deadline }, caller);
         self.sender.request_poll(state);
     }
 
     /// Returns the number of commands that a stream should have in the queue.
     pub(crate) fn share(&self) -> usize {
-        self.id.map_or(0, |id| lock(&self.sender.state).queue.share(id))
+        lock(&self.sender.state).queue.share(self.id)
     }
 
-    /// Waits for further outcomes, and appends them. The oldest command without one has this deadline.
-    /// Returns false if the outcomes are overdue; the caller then gets no further ones.
+    /// Waits for further outcomes of `len` commands, the oldest of which has this deadline. If they are
+    /// overdue, all are unknown, and the list or the stream ends.
     pub(crate) async fn receive(
         &self,
-        outcomes: &mut Vec<CommandResult<Unanswered>>,
+        len: usize,
         deadline: Instant,
-    ) -> bool {
-        let Some(id) = self.id else { return false };
-        let mut timer = self.sender.timer(deadline);
-        poll_fn(|context| {
-            let take = |outcome| outcomes.push(outcome);
-            if lock(&self.sender.state).queue.poll_outcomes(id, context.waker(), take).is_ready() {
-                return Poll::Ready(true);
-            }
-            timer.as_mut().map_or(Poll::Pending, |timer| timer.poll_unpin(context)).map(|()| false)
+    ) -> Vec<CommandResult<Unanswered>> {
+        let Sender { state, home, .. } = &**self.sender;
+        let outcomes = poll_fn(|context| lock(state).queue.poll_outcomes(self.id, context.waker()));
+        home.in_time(outcomes, deadline).await.filter(|all| !all.is_empty()).unwrap_or_else(|| {
+            lock(state).queue.release(self.id);
+            vec![Err(Unanswered::Unknown); len]
         })
-        .await
-    }
-
-    /// Cancels the commands that still wait.
-    pub(crate) fn release(&mut self) {
-        if let Some(id) = self.id.take() {
-            let mut state = lock(&self.sender.state);
-            state.queue.release(id);
-            state.spans.remove(id);
-        }
     }
 }
 
 impl Drop for Ticket<'_> {
-    #[inline]
     fn drop(&mut self) {
-        self.release();
+        lock(&self.sender.state).queue.release(self.id);
+    }
+}
+
+fn wake_callers(effects: &mut Effects<Unanswered, Caller>) {
+    effects.wakers.drain(..).for_each(Waker::wake);
+    for (caller, outcome) in effects.outcomes.drain(..) {
+        // Ignore the error: the caller has left.
+        _ = caller.reply.map(|reply| reply.send(outcome));
     }
 }

@@ -13,7 +13,7 @@ use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use kontiki_core::{NodeId, Term};
 use kontiki_driver::clock::Reading;
-use kontiki_driver::sessions::client::Client;
+use kontiki_driver::sessions::queue::TICK;
 use kontiki_driver::sessions::{Frame, Request};
 use tokio::time::{Instant, timeout, timeout_at};
 
@@ -33,7 +33,7 @@ impl Session {
     pub(crate) async fn keep_time(&self) {
         let link = &self.link;
         let mut ticked_in = None;
-        while link.root_clock_ms().is_none() {
+        while link.terms().clock_ms.is_none() {
             let token = link.fencing_token();
             let is_due = self.sender.is_tick_due(token.is_some());
             if is_due || token > ticked_in {
@@ -45,7 +45,7 @@ impl Session {
             let is_elected = |now: Leadership| {
                 now.is_leader() && token.is_none_or(|token| token.0 != now.term.0)
             };
-            self.pause(Client::TICK / 10, is_elected).await;
+            self.pause(TICK / 10, is_elected).await;
         }
     }
 
@@ -53,7 +53,7 @@ impl Session {
     pub(crate) async fn learn_time(&self) {
         let link = &self.link;
         let mut retry = RETRY_MIN;
-        while link.root_clock_ms().is_none() {
+        while link.terms().clock_ms.is_none() {
             let seen = link.leadership().current();
             let round = async {
                 let is_done = match seen.leader {

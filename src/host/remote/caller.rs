@@ -11,13 +11,13 @@ use kontiki_driver::threshold::Threshold;
 use kontiki_grpc::internal::calls::CallerTransport;
 use kontiki_grpc::{Config, PeerTls};
 use kontiki_platform::Platform;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout_at};
 
-use super::origin::{Origin, Outside};
+use super::origin::{Origin, POLL_PAUSE};
 use super::{Remote, RemoteMachine};
 use crate::app::identity::AppId;
-use crate::engine::link::deadline;
 use crate::error::error_from;
+use crate::handle::sessions::Home;
 use crate::host::replicas::machine::HostedMachine;
 use crate::sync::lock;
 
@@ -43,7 +43,7 @@ const TIMEOUT_MAX: Duration = Duration::from_secs(3600);
 #[doc(alias("client", "SDK"))]
 #[derive(Clone)]
 pub struct Caller {
-    outside: Arc<Outside>,
+    origin: Arc<Origin>,
     groups: Arc<Mutex<BTreeMap<GroupId, Remote<()>>>>,
 }
 
@@ -122,7 +122,7 @@ impl Caller {
         if groups.len() == GROUPS_MAX.get() {
             groups.pop_first();
         }
-        let remote = Remote::new(Origin::Outside(Arc::clone(&self.outside)), group, app, []);
+        let remote = Remote::new(Arc::clone(&self.origin), group, app, []);
         groups.insert(group, remote.for_app());
         remote
     }
@@ -176,7 +176,9 @@ impl CallerBuilder {
         let config = Config { tls, ..Config::for_timing(election_timeout / 10, election_timeout) };
         let transport = CallerTransport::start(&addresses.join(","), config);
         let transport = transport.map_err(|error| ConnectError::Settings(error.to_string()))?;
-        let deadline = deadline(call_timeout);
+        let runtime = tokio::runtime::Handle::current();
+        let home = Home { runtime, platform: Platform::current(), call_timeout };
+        let deadline = home.deadline();
         while transport.members().members().is_empty() {
             if let Some(reason) = transport.refusal() {
                 return Err(ConnectError::Refused(reason));
@@ -184,26 +186,19 @@ impl CallerBuilder {
             if Instant::now() >= deadline {
                 return Err(ConnectError::Unreachable(transport.obstacles().join("; ")));
             }
-            sleep(Duration::from_millis(2)).await;
+            sleep(POLL_PAUSE).await;
         }
-        let outside = Arc::new(Outside {
-            transport,
-            platform: Platform::current(),
-            runtime: tokio::runtime::Handle::current(),
-            call_timeout,
-            election_timeout,
-            format: Mutex::default(),
-            shares: Default::default(),
-        });
+        let origin = Origin::outside(transport, home, election_timeout);
         // The format decides the lifetime of the first session.
-        outside.ask_for_format(election_timeout.min(deadline - Instant::now())).await;
-        outside.platform.spawn(Outside::learn_format(Arc::downgrade(&outside)));
-        Ok(Caller { outside, groups: Arc::default() })
+        _ = timeout_at(deadline.min(Instant::now() + election_timeout), origin.ask_for_format())
+            .await;
+        origin.home.spawn(Origin::learn_format(Arc::downgrade(&origin)));
+        Ok(Caller { origin, groups: Arc::default() })
     }
 }
 
 impl fmt::Debug for Caller {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_tuple("Caller").field(&self.outside.transport.members()).finish()
+        f.debug_tuple("Caller").field(&self.origin.members()).finish()
     }
 }

@@ -9,24 +9,23 @@
 //! An entry is reported as not executed only if no copy of it may have been taken. Otherwise its
 //! outcome is unknown.
 
-use std::future::poll_fn;
-use std::pin::Pin;
+use std::convert::identity;
 use std::sync::Mutex;
-use std::task::Poll;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::StreamExt;
 use futures_util::future::join_all;
+use futures_util::stream::FuturesUnordered;
 use kontiki_core::{Index, NodeId, ReplicaId};
 use kontiki_driver::protocol::FormatNumber;
-use kontiki_driver::sessions::client::queue::ApplyTimes;
-use kontiki_driver::sessions::client::{Client, Failure, NoAnswer, Retry};
+use kontiki_driver::sessions::queue::{ApplyTimes, Failure, LIFETIME, NoAnswer, Retry, Terms};
 use kontiki_driver::sessions::{Answer, Outcome};
 use kontiki_driver::transfer::time_on_slow_link;
 use kontiki_platform::Boxed;
 use tokio::time::{Instant, timeout_at};
 
-use super::{News, RemoteCaller};
+use super::RemoteCaller;
 use crate::app::relay::Attempt;
 use crate::error::{NotExecuted, ReplicaDown};
 use crate::handle::sessions::{Proposal, Replies, Route, Unanswered};
@@ -46,10 +45,7 @@ type Results = Vec<Result<Answer, Unanswered>>;
 /// One attempt of a batch, on its way through the hosts.
 struct Journey<'a> {
     caller: &'a RemoteCaller,
-    entries: Vec<Bytes>,
-    /// The time for which the entries may wait for a group commit.
-    linger: Duration,
-    deadline: Instant,
+    proposal: Proposal,
     /// The hosts whose answers are awaited.
     asked: Mutex<Vec<NodeId>>,
     /// The times in the last reply.
@@ -59,82 +55,62 @@ struct Journey<'a> {
 /// The reasons why hosts have passed entries on.
 #[derive(Default)]
 struct Passes {
-    /// Set if a replica may take them later.
+    /// Set if a replica may take them later, and has named no reason.
     has_replica: bool,
-    /// The reason why such a replica has not taken them now, if it has named one.
+    /// The reason why a replica takes them only later.
     delay: Option<NotExecuted>,
     /// The reason why a replica cannot serve.
     unfit: Option<NotExecuted>,
 }
 
 impl Route for RemoteCaller {
-    fn call_timeout(&self) -> Duration {
-        self.origin.call_timeout()
-    }
-
-    fn root_clock_ms(&self) -> Option<u64> {
-        self.origin.host().map(|host| host.root().clock_ms())
-    }
-
-    fn runtime(&self) -> &tokio::runtime::Handle {
-        self.origin.runtime()
-    }
-
-    fn spawn(&self, task: Boxed<'static, ()>) {
-        self.origin.spawn(task);
-    }
-
-    fn propose(&self, Proposal { entries, linger, deadline, .. }: Proposal) -> Boxed<'_, Replies> {
-        let journey = Journey {
-            caller: self,
-            entries,
-            linger,
-            deadline,
-            asked: Mutex::default(),
-            times: Mutex::default(),
-        };
+    fn propose(&self, proposal: Proposal) -> Boxed<'_, Replies> {
+        let journey =
+            Journey { caller: self, proposal, asked: Mutex::default(), times: Mutex::default() };
         Box::pin(async move {
             let results = journey.run().await;
             Replies { results, times: *lock(&journey.times), indexes: Vec::new() }
         })
     }
 
-    fn session_lifetime(&self) -> Duration {
-        if self.origin.host().is_some() || self.origin.format() < FormatNumber::FIVE {
-            return Client::LIFETIME;
+    fn terms(&self) -> Terms {
+        let origin = &self.origin;
+        let has_format_5 = origin.format() >= FormatNumber::FIVE;
+        let lifetime = origin
+            .home
+            .call_timeout
+            .saturating_mul(LIFETIME_TIMEOUTS)
+            .clamp(LIFETIME_MIN, LIFETIME);
+        Terms {
+            lifetime: (has_format_5 && origin.host().is_none()).then_some(lifetime),
+            can_close: has_format_5 && !origin.has_stopped(),
+            clock_ms: origin.host().map(|host| host.root().clock_ms()),
         }
-        self.call_timeout().saturating_mul(LIFETIME_TIMEOUTS).clamp(LIFETIME_MIN, Client::LIFETIME)
     }
 
-    fn can_close_sessions(&self) -> bool {
-        !self.origin.has_stopped() && self.origin.format() >= FormatNumber::FIVE
-    }
-
-    fn obstacle(&self) -> NotExecuted {
-        let is_recent = |at: Instant| at.elapsed() < 2 * self.origin.election_timeout();
-        match &*lock(&self.news) {
+    fn explain(&self, reason: Option<NotExecuted>) -> NotExecuted {
+        reason.unwrap_or_else(|| match &*lock(&self.last_result) {
             _ if self.origin.has_stopped() => NotExecuted::Stopped,
-            News::Answered(at) if is_recent(*at) => NotExecuted::Overloaded,
-            News::Answered(_) => NotExecuted::Unavailable,
-            News::Postponed(reason) => reason.clone(),
-        }
+            Ok(at) if at.elapsed() < 2 * self.origin.election_timeout => NotExecuted::Overloaded,
+            Ok(_) => NotExecuted::Unavailable,
+            Err(reason) => reason.clone(),
+        })
     }
 }
 
 impl Journey<'_> {
-    /// A host that is late may hang, or its group may just be slow. So the attempt keeps waiting for it,
-    /// and tries the other hosts meanwhile. The first answer counts.
+    /// A host that is late may hang, or its group may just be slow. So its round is not cancelled.
     async fn run(&self) -> Results {
         let order = &self.caller.order;
         // A second copy on the wire would slow the first one down.
-        let sending = time_on_slow_link(self.entries.iter().map(Bytes::len).sum());
-        let mut patience = lock(order).first_hedge_delay();
-        let mut rounds = Vec::new();
+        let sending = time_on_slow_link(self.proposal.entries.iter().map(Bytes::len).sum());
+        let mut hedge_delay = lock(order).first_hedge_delay();
+        let mut rounds = FuturesUnordered::new();
         let mut is_unknown = false;
         loop {
-            rounds.push(Box::pin(self.try_hosts()));
-            let next_at = Instant::now() + patience + sending;
-            while let Ok(mut results) = timeout_at(next_at, first_of(&mut rounds)).await {
+            rounds.push(self.try_hosts());
+            let next_at = Instant::now() + hedge_delay + sending;
+            while let Ok(Some(mut results)) = timeout_at(next_at, rounds.next()).await {
                 if rounds.is_empty() || results.iter().any(Result::is_ok) {
                     // Another round may have taken an entry that this one has not.
                     if is_unknown || !rounds.is_empty() {
@@ -151,17 +127,17 @@ impl Journey<'_> {
             if let Some(&host) = lock(&self.asked).last() {
                 self.caller.on_late(host);
             }
-            patience = lock(order).hedge_delay();
+            hedge_delay = lock(order).hedge_delay();
         }
     }
 
     /// Proposes the entries through one host after the other, until each has a result.
     async fn try_hosts(&self) -> Results {
-        let Self { caller, entries, .. } = self;
-        let obstacle = caller.origin.has_stopped().then_some(NoAnswer::Stopped);
+        let Self { caller, proposal: Proposal { entries, .. }, .. } = self;
+        let stopped = caller.origin.has_stopped().then_some(NoAnswer::Stopped);
         let at_once = |entry: &Bytes| {
             let too_large = caller.origin.is_too_large(entry.len()).then_some(NoAnswer::TooLarge);
-            too_large.or(obstacle).map(|failure| Err(failure.into()))
+            too_large.or(stopped).map(|failure| Err(failure.into()))
         };
         let mut results: Vec<_> = entries.iter().map(at_once).collect();
         let mut passes = Passes::default();
@@ -185,7 +161,7 @@ impl Journey<'_> {
             }
         }
         if results.iter().any(|result| matches!(result, Some(Ok(_)))) {
-            *lock(&caller.news) = News::Answered(Instant::now());
+            *lock(&caller.last_result) = Ok(Instant::now());
         }
         if results.iter().any(Option::is_none) {
             let failure = Box::pin(self.failure_after(passes)).await;
@@ -201,75 +177,64 @@ impl Journey<'_> {
         attempt: Attempt,
         passes: &mut Passes,
     ) -> Option<Result<Answer, Unanswered>> {
-        let group = self.caller.group;
-        Some(Err(match attempt {
+        let RemoteCaller { ref origin, group, .. } = *self.caller;
+        let refuse = |reason| Some(Err(Unanswered::refused(reason)));
+        let on_host = |reason| format!("on host {host:#}, {reason}");
+        match attempt {
             Attempt::Answered(answer) => return Some(Ok(answer)),
-            Attempt::Failed(NoAnswer::Stopped | NoAnswer::NoLeader) => {
-                passes.has_replica = true;
-                return None;
-            }
+            Attempt::Failed(NoAnswer::Stopped | NoAnswer::NoLeader) => passes.has_replica = true,
             Attempt::Behind { applied, committed } => {
-                let behind =
-                    NotExecuted::Behind { applied: Index(applied), committed: Index(committed) };
-                return passes.on_delayed(behind);
+                let [applied, committed] = [applied, committed].map(Index);
+                passes.delay = Some(NotExecuted::Behind { applied, committed });
             }
-            Attempt::Unreachable(reason) => {
-                return passes
-                    .on_delayed(NotExecuted::Unreachable(format!("on host {host:#}, {reason}")));
+            Attempt::Unreachable(why) => {
+                passes.delay = Some(NotExecuted::Unreachable(on_host(why)))
             }
-            Attempt::Overloaded => Unanswered::refused(NotExecuted::Overloaded),
-            Attempt::Diverged(reason) => {
-                passes.unfit = Some(NotExecuted::Diverged(format!("on host {host:#}, {reason}")));
-                return None;
-            }
+            Attempt::Diverged(why) => passes.unfit = Some(NotExecuted::Diverged(on_host(why))),
             Attempt::Down(reason) => {
                 let mut down = ReplicaDown::new(ReplicaId { group, member: host }, reason);
-                down.host = GivenId::of(&self.caller.origin.members(), host).id;
+                down.host = GivenId::of(&origin.members(), host).id;
                 passes.unfit = Some(NotExecuted::ReplicaDown(down));
-                return None;
             }
-            Attempt::Failed(NoAnswer::Overloaded) if self.caller.origin.host().is_none() => {
-                Unanswered::postponed(NotExecuted::Overloaded)
+            Attempt::Failed(NoAnswer::Overloaded) if origin.host().is_none() => {
+                return Some(Err(Unanswered::postponed(NotExecuted::Overloaded)));
             }
-            Attempt::Failed(failure) => failure.into(),
-            Attempt::Refused(reason) => Unanswered::refused(NotExecuted::Refused(reason)),
-            Attempt::OtherApp(app) => Unanswered::refused(NotExecuted::OtherApp { group, app }),
+            Attempt::Failed(failure) => return Some(Err(failure.into())),
+            Attempt::Overloaded => return refuse(NotExecuted::Overloaded),
+            Attempt::Refused(reason) => return refuse(NotExecuted::Refused(reason)),
+            Attempt::OtherApp(app) => return refuse(NotExecuted::OtherApp { group, app }),
             Attempt::Inactive { needed, active } => {
-                Unanswered::refused(NotExecuted::Inactive { needed, active })
+                return refuse(NotExecuted::Inactive { needed, active });
             }
             Attempt::Unreadable { node, reason } => {
-                Unanswered::refused(NotExecuted::Unreadable { node, reason })
+                return refuse(NotExecuted::Unreadable { node, reason });
             }
-        }))
+        }
+        None
     }
 
     /// Returns the failure of the entries that no host has taken.
     async fn failure_after(&self, Passes { has_replica, delay, unfit }: Passes) -> Unanswered {
         let RemoteCaller { origin, group, .. } = self.caller;
-        let mut obstacle = origin
-            .refusal()
-            .map(NotExecuted::Refused)
-            .or_else(|| origin.mismatch().map(NotExecuted::Unreachable));
-        let refusal = match unfit {
-            _ if has_replica => None,
-            None => match self.caller.absence(self.deadline).await {
-                Some(Absence::NoGroup) => Some(NotExecuted::NoGroup(*group)),
-                Some(Absence::Lost) => Some(NotExecuted::Lost(*group)),
+        let mut cause = origin.refusal();
+        match unfit {
+            _ if has_replica || delay.is_some() => {}
+            None => match self.caller.absence(self.proposal.deadline).await {
+                Some(Absence::NoGroup) => return Unanswered::refused(NotExecuted::NoGroup(*group)),
+                Some(Absence::Lost) => return Unanswered::refused(NotExecuted::Lost(*group)),
                 Some(Absence::Elsewhere(host)) => {
-                    obstacle = origin.obstacle(host).map(NotExecuted::Unreachable);
-                    None
+                    cause = origin.never_reached(host).map(NotExecuted::Unreachable)
                 }
-                None => None,
+                None => {}
             },
-            Some(_) if self.caller.candidates().all(|host| origin.is_reachable(host)) => unfit,
+            Some(reason) if self.caller.candidates().all(|host| origin.is_reachable(host)) => {
+                return Unanswered::refused(reason);
+            }
             // A sound replica may come back. If none does, the call ends with this reason.
             Some(reason) => return Unanswered::postponed(reason),
-        };
-        if let Some(refusal) = refusal {
-            return Unanswered::refused(refusal);
         }
-        let reason = obstacle.or(delay).unwrap_or(NotExecuted::Unavailable);
-        *lock(&self.caller.news) = News::Postponed(reason.clone());
+        let reason = cause.or(delay).unwrap_or(NotExecuted::Unavailable);
+        *lock(&self.caller.last_result) = Err(reason.clone());
         Unanswered::postponed(reason) // A replica may be starting or moving, so retry.
     }
 
@@ -278,43 +243,28 @@ impl Journey<'_> {
     /// The entries go one by one if the host has not taken them together: it may run an earlier release,
     /// or have limits that only some of them exceed.
     async fn propose_at(&self, host: NodeId, entries: Vec<Bytes>) -> Vec<Option<Attempt>> {
-        let origin = &self.caller.origin;
         let mut attempts = Vec::new();
-        let mut is_proposed = false;
-        if entries.len() > 1 && !origin.is_too_large(entries.iter().map(Bytes::len).sum()) {
-            match self.ask(host, self.request(&entries)).await {
-                Reply::Proposed(Attempt::Failed(NoAnswer::TooLarge), _) => {}
-                Reply::Proposed(attempt, _) => return vec![Some(attempt); entries.len()],
-                Reply::ProposedRun(first, _) => {
-                    attempts.extend(first.into_iter().take(entries.len()).map(Some));
-                    is_proposed = true;
-                }
-                _ => {}
-            }
+        if entries.len() > 1
+            && !self.caller.origin.is_too_large(entries.iter().map(Bytes::len).sum())
+        {
+            let first = self.ask(host, &entries).await.unwrap_or_default();
+            attempts.extend(first.into_iter().take(entries.len()).map(Some));
         }
-        let rest = entries.into_iter().skip(attempts.len());
-        for attempt in join_all(rest.map(|entry| self.propose_one_at(host, entry))).await {
+        let is_proposed = !attempts.is_empty();
+        let rest = entries[attempts.len()..].chunks(1).map(|entry| self.ask(host, entry));
+        for reply in join_all(rest).await {
+            let attempt = reply.map_or_else(identity, |mut only| only.pop());
             attempts.push(if is_proposed { Some(after_lost_result(attempt)) } else { attempt });
         }
         attempts
     }
 
-    async fn propose_one_at(&self, host: NodeId, entry: Bytes) -> Option<Attempt> {
-        match self.ask(host, self.request(&[entry])).await {
-            Reply::Proposed(attempt, _) => Some(attempt),
-            Reply::ProposedRun(mut attempts, _) => attempts.pop(),
-            Reply::Busy => Some(Attempt::Failed(NoAnswer::Overloaded)),
-            Reply::Invalid(reason) => Some(Attempt::Refused(reason)),
-            _ => None,
-        }
-    }
-
     fn request(&self, entries: &[Bytes]) -> Request {
         let RemoteCaller { group, app, ref origin, .. } = *self.caller;
-        let run = || PackedRun::new(entries, self.linger);
+        let run = || PackedRun::new(entries, self.proposal.linger);
         if origin.format().has_order_and_keys() {
             // The replica gives up a little earlier, so that its reason arrives in time.
-            let time_left = (self.deadline - Instant::now()) / 32 * 31;
+            let time_left = (self.proposal.deadline - Instant::now()) / 32 * 31;
             let time_left_ms = time_left.as_millis().try_into().unwrap_or(u32::MAX);
             if origin.format() >= FormatNumber::FIVE {
                 return Request::ProposeTimed { group, app, run: run(), time_left_ms };
@@ -327,27 +277,28 @@ impl Journey<'_> {
         }
     }
 
-    /// Sends a proposal, and learns from its reply which host to try first.
-    async fn ask(&self, host: NodeId, request: Request) -> Reply {
-        let Self { caller, deadline, .. } = *self;
-        let failed = |failure| Reply::Proposed(Attempt::Failed(failure), None);
-        let permit = caller.origin.permit(host, &request, deadline);
-        let Ok(_permit) = permit.await else {
-            return failed(NoAnswer::Overloaded);
+    /// Sends a proposal, and learns from its reply which host to try first. Returns the results of the first
+    /// entries, or the reason why the host has not taken the request, which is `None` if it has no replica.
+    async fn ask(&self, host: NodeId, entries: &[Bytes]) -> Result<Vec<Attempt>, Option<Attempt>> {
+        let Self { caller, proposal: Proposal { deadline, .. }, .. } = *self;
+        let request = self.request(entries);
+        let permit = timeout_at(deadline, caller.origin.permit(host, &request)).await;
+        let Ok(_permit) = permit else {
+            return Ok(vec![Attempt::Failed(NoAnswer::Overloaded); entries.len()]);
         };
-        let reply = match timeout_at(deadline, caller.origin.ask(host, request)).await {
+        let (attempts, leader) = match timeout_at(deadline, caller.origin.ask(host, request)).await
+        {
             Ok(Ok(Reply::ProposedTimed(attempts, leader, times))) => {
                 *lock(&self.times) = times;
-                Reply::ProposedRun(attempts, leader)
+                (attempts, leader)
             }
-            Ok(Ok(reply)) => reply,
-            Ok(Err(NoReply::TooLarge)) => failed(NoAnswer::TooLarge),
-            Ok(Err(_)) | Err(_) => failed(NoAnswer::Unknown),
-        };
-        let (attempts, leader) = match &reply {
-            Reply::Proposed(attempt, leader) => (std::slice::from_ref(attempt), *leader),
-            Reply::ProposedRun(attempts, leader) => (&attempts[..], *leader),
-            _ => return reply,
+            Ok(Ok(Reply::ProposedRun(attempts, leader))) => (attempts, leader),
+            Ok(Ok(Reply::Proposed(attempt, leader))) => (vec![attempt; entries.len()], leader),
+            Ok(Ok(Reply::Busy)) => return Err(Some(Attempt::Failed(NoAnswer::Overloaded))),
+            Ok(Ok(Reply::Invalid(reason))) => return Err(Some(Attempt::Refused(reason))),
+            Ok(Ok(_)) => return Err(None),
+            Ok(Err(NoReply::TooLarge)) => return Err(Some(Attempt::Failed(NoAnswer::TooLarge))),
+            Ok(Err(_)) | Err(_) => (vec![Attempt::Failed(NoAnswer::Unknown); entries.len()], None),
         };
         let is_failure = |attempt: &Attempt| {
             use Attempt::{Behind, Diverged, Down, Failed, Unreachable};
@@ -358,15 +309,7 @@ impl Journey<'_> {
         } else {
             caller.on_answered(host, leader);
         }
-        reply
-    }
-}
-
-impl Passes {
-    fn on_delayed<T>(&mut self, reason: NotExecuted) -> Option<T> {
-        self.has_replica = true;
-        self.delay = Some(reason);
-        None
+        Ok(attempts)
     }
 }
 
@@ -382,20 +325,6 @@ fn after_lost_result(second: Option<Attempt>) -> Attempt {
         Some(Attempt::Answered(answer)) if covers_copies(&answer) => Attempt::Answered(answer),
         _ => Attempt::Failed(NoAnswer::Unknown),
     }
-}
-
-/// Waits until one of the futures completes, and removes it.
-async fn first_of<F: Future>(futures: &mut Vec<Pin<Box<F>>>) -> F::Output {
-    poll_fn(|context| {
-        for at in 0..futures.len() {
-            if let Poll::Ready(output) = futures[at].as_mut().poll(context) {
-                drop(futures.remove(at));
-                return Poll::Ready(output);
-            }
-        }
-        Poll::Pending
-    })
-    .await
 }
 
 #[cfg(test)]

@@ -14,12 +14,13 @@ use kontiki_driver::protocol::{AnyQuery, decode_value, encode_value};
 use kontiki_driver::{App, Query, Rejected};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use tokio::time::{Instant, timeout_at};
+use tokio::time::{Instant, sleep, timeout_at};
 
+use super::origin::PAUSE_DIVISOR;
 use super::{Remote, RemoteCaller};
 use crate::app::querying::{CAUSE_OF_PANIC, Queried, QueryCall, WAIT_MAX};
 use crate::engine::reads::Consistency;
-use crate::error::{error_from, lost, no_group};
+use crate::error::{NotExecuted, error_from, lost, no_group};
 use crate::host::messages::{Absence, Reply, Request};
 use crate::sync::lock;
 
@@ -144,7 +145,7 @@ impl RemoteCaller {
         wait: Duration,
     ) -> Result<Option<Bytes>, QueryError> {
         let Self { origin, group, .. } = self;
-        let deadline = origin.deadline();
+        let deadline = origin.home.deadline();
         let mut failure = None;
         let mut limit = call.patience;
         let mut first_limit = Some(lock(&self.order).first_hedge_delay());
@@ -183,17 +184,17 @@ impl RemoteCaller {
                 match Box::pin(self.absence(deadline)).await {
                     Some(Absence::NoGroup) => return Err(QueryError::NoGroup(*group)),
                     Some(Absence::Lost) => return Err(QueryError::Lost(*group)),
-                    Some(Absence::Elsewhere(host)) => failure = origin.obstacle(host),
+                    Some(Absence::Elsewhere(host)) => failure = origin.never_reached(host),
                     None => {}
                 }
             }
             limit = limit.saturating_mul(2);
-            origin.pause().await;
+            sleep(origin.election_timeout / PAUSE_DIVISOR).await;
         }
         Err(match origin.refusal() {
-            Some(reason) => QueryError::Refused { name: call.name, reason },
-            None if origin.has_stopped() => QueryError::Stopped,
-            None => QueryError::Unavailable(failure.unwrap_or_else(|| "no replica answers".into())),
+            Some(NotExecuted::Refused(reason)) => QueryError::Refused { name: call.name, reason },
+            _ if origin.has_stopped() => QueryError::Stopped,
+            _ => QueryError::Unavailable(failure.unwrap_or_else(|| "no replica answers".into())),
         })
     }
 

@@ -7,7 +7,6 @@
 //! A caller that finds no replica asks for the reason. A registered group is reported as removed or
 //! lost only if every host says that it has no replica.
 
-use std::future::ready;
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
@@ -15,15 +14,18 @@ use bytes::Bytes;
 use kontiki_core::GroupId;
 use kontiki_driver::codec::decode;
 use kontiki_driver::protocol::{FormatNumber, Registered};
-use kontiki_driver::sessions::client::NoAnswer;
+use kontiki_driver::sessions::linger::LINGER_MAX;
+use kontiki_driver::sessions::queue::NoAnswer;
 use kontiki_grpc::{CallerLimits, GrpcTransport};
 use kontiki_platform::Boxed;
 use tokio::time::{timeout, timeout_at};
 
 use crate::app::Service;
 use crate::app::querying::Queried;
-use crate::app::relay::{Attempt, Relay, Relayed, Sender};
+use crate::app::relay::{Attempt, Relay, Sender};
+use crate::engine::link::deadline;
 use crate::engine::reads::Consistency;
+use crate::handle::sessions::Proposal;
 use crate::host::cluster::Cluster;
 use crate::host::error::HostError;
 use crate::host::groups::locating::locate;
@@ -31,20 +33,13 @@ use crate::host::groups::search::{self, Search};
 use crate::host::groups::status::could_not_start;
 use crate::host::messages::{Absence, Reply, Request, run};
 use crate::host::replicas::LocalHost;
-use kontiki_driver::sessions::linger::LINGER_MAX;
 
 /// Serves the callers that are no members. It does not keep the node running.
 #[derive(Debug)]
 pub(crate) struct CallerService {
     limits: CallerLimits,
-    /// Set when the node has started, which is after its peer port has opened.
-    node: OnceLock<Served>,
-}
-
-#[derive(Debug)]
-struct Served {
-    root: Weak<Service>,
-    host: Option<Weak<LocalHost>>,
+    /// The root, and its host if it has one. Set when the node has started, after its peer port has opened.
+    node: OnceLock<(Weak<Service>, Option<Weak<LocalHost>>)>,
 }
 
 impl CallerService {
@@ -54,39 +49,29 @@ impl CallerService {
 
     pub(crate) fn serve_on(self: Arc<Self>, transport: &GrpcTransport) {
         let limits = self.limits;
-        let answer = Arc::new(move |request: Bytes| self.on_request(&request));
-        transport.serve_callers(limits, Request::count_calls, answer);
+        let answer = move |bytes: Bytes| -> Boxed<'static, Bytes> {
+            let request = decode(&bytes).ok();
+            let this = Arc::clone(&self);
+            let absent = || Reply::Refused("the node is starting or stopping".to_owned());
+            Box::pin(async move { this.answer(request).await.unwrap_or_else(absent).encode() })
+        };
+        transport.serve_callers(limits, Request::count_calls, Arc::new(answer));
     }
 
     pub(crate) fn on_started(&self, root: &Arc<Service>, host: Option<&Arc<LocalHost>>) {
-        self.node
-            .get_or_init(|| Served { root: Arc::downgrade(root), host: host.map(Arc::downgrade) });
+        self.node.get_or_init(|| (Arc::downgrade(root), host.map(Arc::downgrade)));
     }
 
-    fn on_request(self: &Arc<Self>, request: &[u8]) -> Boxed<'static, Bytes> {
-        let Ok(request) = decode::<Request>(request) else {
+    /// `request` is `None` if it cannot be decoded.
+    async fn answer(&self, request: Option<Request>) -> Option<Reply> {
+        let Some(request) = request else {
             let reason = "the node does not know this request; upgrade its release of Kontiki";
-            return Box::pin(ready(Reply::Invalid(reason.to_owned()).encode()));
+            return Some(Reply::Invalid(reason.to_owned()));
         };
-        let this = Arc::clone(self);
-        Box::pin(async move {
-            let absent = || Reply::Refused("the node is starting or stopping".to_owned());
-            this.answer(request).await.unwrap_or_else(absent).encode()
-        })
-    }
-
-    async fn answer(&self, request: Request) -> Option<Reply> {
-        let Served { root, host } = self.node.get()?;
+        let (root, host) = self.node.get()?;
         let format = root.upgrade()?.format_for_calls();
         Some(match (request.group(), host) {
-            _ if matches!(request, Request::Format) => {
-                Reply::Format(format.map(FormatNumber::has_order_and_keys))
-            }
-            _ if matches!(request, Request::FormatNumber) => {
-                Reply::FormatNumber(format.map(|format| format.0))
-            }
             (GroupId::ROOT, _) => {
-                let format = format.unwrap_or_default();
                 answer_with(&*root.upgrade()?, Sender::Outside, format, request).await
             }
             (_, Some(host)) => answer_on_host(&*host.upgrade()?, Sender::Outside, request).await,
@@ -118,31 +103,35 @@ pub(in crate::host) async fn answer_on_host(
             Reply::Refused(HostError::NoGroup(request.group()).to_string())
         }
         Ok(replica) => {
-            answer_with(&*replica.service, sender, local.cluster.registry().format(), request).await
+            answer_with(&*replica.service, sender, Some(local.cluster.registry().format()), request)
+                .await
         }
         Err(HostError::Failed { reason, .. }) => request.reply_if_down(could_not_start(&reason)),
         Err(error) => Reply::Refused(error.to_string()),
     }
 }
 
+/// `format` is that of the root, if this node knows it.
 async fn answer_with(
     replica: &dyn Relay,
     sender: Sender,
-    format: FormatNumber,
+    format: Option<FormatNumber>,
     request: Request,
 ) -> Reply {
     let link = replica.session().link();
-    if let Some(down) = link.down() {
+    let is_for_format = matches!(request, Request::Format | Request::FormatNumber);
+    if let Some(down) = link.down().filter(|_| !is_for_format) {
         return request.reply_if_down(down.reason);
     }
-    // Waiting here for a leader would keep the caller's share of the connection from other groups.
     let leader = || link.leadership().current().leader;
     let is_leaderless = leader().is_none();
     if is_leaderless {
         link.requests.wake(); // A replica with a caller does not wait for its turn to wake.
     }
-    let propose = async |app, (entries, linger), time_left| {
-        replica.propose(Relayed { sender, app, entries, linger, format, time_left }).await
+    let propose = async |app, (entries, linger), time_left: Duration| {
+        let deadline = deadline(link.call_timeout.min(time_left));
+        let proposal = Proposal { entries, has_commands: true, is_relayed: true, linger, deadline };
+        replica.propose(sender, app, format.unwrap_or_default(), proposal).await
     };
     let invalid = || Reply::Invalid("the lengths of its commands are wrong".to_owned());
     let is_timed = matches!(request, Request::ProposeTimed { .. });
@@ -151,21 +140,21 @@ async fn answer_with(
             Reply::Proposed(Attempt::Failed(NoAnswer::NoLeader), None)
         }
         Request::Propose { app, entry, .. } => {
-            let (mut attempts, _) = propose(app, (vec![entry], LINGER_MAX), None).await;
+            let (mut attempts, _) = propose(app, (vec![entry], LINGER_MAX), Duration::MAX).await;
             let attempt = attempts.pop().expect("the entry has a result");
             Reply::Proposed(attempt.before_format_4(), leader())
         }
         Request::ProposeRun { app, run, .. } => {
             let Some(run) = run.unpack() else { return invalid() };
             let attempts =
-                propose(app, run, None).await.0.into_iter().map(Attempt::before_format_4);
+                propose(app, run, Duration::MAX).await.0.into_iter().map(Attempt::before_format_4);
             Reply::ProposedRun(run::fitting(attempts.collect()), leader())
         }
         Request::ProposeWithin { app, run, time_left_ms, .. }
         | Request::ProposeTimed { app, run, time_left_ms, .. } => {
             let Some(run) = run.unpack() else { return invalid() };
-            let time_left = Some(Duration::from_millis(time_left_ms.into()));
-            let (attempts, times) = propose(app, run, time_left).await;
+            let (attempts, times) =
+                propose(app, run, Duration::from_millis(time_left_ms.into())).await;
             if is_timed {
                 return Reply::ProposedTimed(run::fitting(attempts), leader(), times);
             }
@@ -180,8 +169,8 @@ async fn answer_with(
             Reply::Queried(replica.query(sender, app, call).await, leader())
         }
         Request::Absence(_) => Reply::Absence(None),
-        Request::Format => Reply::Format(None),
-        Request::FormatNumber => Reply::FormatNumber(None),
+        Request::Format => Reply::Format(format.map(FormatNumber::has_order_and_keys)),
+        Request::FormatNumber => Reply::FormatNumber(format.map(|format| format.0)),
     }
 }
 

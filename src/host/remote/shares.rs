@@ -45,9 +45,8 @@ struct Connection {
     /// The size of the calls in flight, in each group that has any, and in total.
     held: BTreeMap<GroupId, usize>,
     total: usize,
-    waiting: BTreeMap<GroupId, VecDeque<Waiter>>,
-    /// The keys of `waiting`, in the order in which they are served.
-    turns: VecDeque<GroupId>,
+    /// The groups with waiting calls, in the order in which they are served.
+    turns: VecDeque<(GroupId, VecDeque<Waiter>)>,
 }
 
 struct Waiter {
@@ -68,32 +67,27 @@ impl Shares {
 
 impl Connection {
     fn enqueue(&mut self, group: GroupId, waiter: Waiter) {
-        let queue = self.waiting.entry(group).or_default();
-        if queue.is_empty() {
-            self.turns.push_back(group);
+        match self.turns.iter_mut().find(|(other, _)| *other == group) {
+            Some((_, queue)) => queue.push_back(waiter),
+            None => self.turns.push_back((group, [waiter].into())),
         }
-        queue.push_back(waiter);
     }
 
     /// Removes the next call that may be sent.
     fn next(&mut self) -> Option<(GroupId, Waiter)> {
         let free = BYTES_MAX.get().saturating_sub(self.total);
-        let fits = |group: &GroupId| {
+        let fits = |(group, queue): &(GroupId, VecDeque<Waiter>)| {
             let held = self.held.get(group).copied().unwrap_or(0);
-            let first = &self.waiting[group][0];
+            let first = &queue[0];
             // A very large call may exceed the free bytes. Otherwise it would wait for an idle connection.
             let needed = first.bytes.min(BYTES_MAX.get() / HELD_PER_FREE);
             // A call that was given up takes no bytes, and must not hold up the later ones.
             first.caller.is_closed() || held + needed <= HELD_PER_FREE * free.saturating_sub(needed)
         };
-        let at = self.turns.iter().position(fits)?;
-        let group = self.turns.remove(at)?;
-        let queue = self.waiting.get_mut(&group)?;
+        let (group, mut queue) = self.turns.remove(self.turns.iter().position(fits)?)?;
         let waiter = queue.pop_front()?;
-        if queue.is_empty() {
-            self.waiting.remove(&group);
-        } else {
-            self.turns.push_back(group);
+        if !queue.is_empty() {
+            self.turns.push_back((group, queue));
         }
         Some((group, waiter))
     }

@@ -8,10 +8,11 @@ use kontiki_core::Instant;
 use kontiki_driver::codec::CodecError;
 use kontiki_driver::protocol::{Fingerprint, Format, Prepared, Response};
 use kontiki_driver::sessions::Outcome;
-use kontiki_driver::sessions::client::{Call, Client};
+use kontiki_driver::sessions::queue::ClientSession;
 use kontiki_driver::{App, Rejected, Runner};
 
 use super::checked::CheckedMachine;
+use super::session::SessionCall;
 use super::workload::{CallOutcome, Request, Workload};
 use super::{Cluster, Dice};
 
@@ -40,7 +41,7 @@ impl<A: App> Cluster<Runner<A>> {
         let entry = founding.expect("the first state can be encoded").next_entry(usize::MAX);
         let (entry, _) = entry.expect("the first state can be decoded");
         let clients = AppClients::<A> {
-            session: Client::new(Client::LIFETIME),
+            session: ClientSession::default(),
             calls: Default::default(),
             founding: Some(entry.encode()),
             commands: Box::new(commands),
@@ -61,9 +62,9 @@ type Commands<A> = Box<dyn FnMut(&mut Dice) -> <A as App>::Command>;
 
 /// Clients that found a group and execute commands. They retry each call until it has an answer.
 struct AppClients<A: App> {
-    session: Client,
+    session: ClientSession,
     /// The open call of each client, and its description.
-    calls: [Option<(Call, String)>; CLIENTS],
+    calls: [Option<(SessionCall, String)>; CLIENTS],
     /// The entry that founds the group, until it has been applied.
     founding: Option<bytes::Bytes>,
     commands: Commands<A>,
@@ -72,14 +73,14 @@ struct AppClients<A: App> {
 }
 
 impl<A: App<Command: Debug>> AppClients<A> {
-    fn begin(&mut self, dice: &mut Dice) -> Option<(Call, String)> {
+    fn begin(&mut self, dice: &mut Dice) -> Option<(SessionCall, String)> {
         if let Some(entry) = &self.founding {
-            return Some((Call::of_entry(entry.clone()), String::new()));
+            return Some((SessionCall::of_entry(entry.clone()), String::new()));
         }
         let command = (self.commands)(dice);
         match Prepared::new::<A>(&command, Format::NEWEST).expect("a command can be encoded") {
             Ok(mut prepared) => Some((
-                Call::of_commands(std::mem::take(prepared.encoded())),
+                SessionCall::of_command(std::mem::take(prepared.encoded())),
                 format!("{command:?}"),
             )),
             Err(error) => {
@@ -107,18 +108,17 @@ impl<A: App<Command: Debug>> Workload<Runner<A>> for AppClients<A> {
             self.calls[client] = self.begin(dice);
         }
         let (call, _) = self.calls[client].as_mut()?;
-        self.session.prepare(call, now).then(|| Request::Propose(call.entries().remove(0)))
+        call.send(&mut self.session, now).map(Request::Propose)
     }
 
     fn on_outcome(&mut self, client: u64, now: Instant, end: CallOutcome<'_, Runner<A>>) {
         let Some((call, text)) = &mut self.calls[client as usize] else { return };
         let CallOutcome::Applied(answer) = end else { return };
-        let next = self.session.on_attempt(call, now, vec![Ok(answer)], Duration::MAX);
-        let Break(ends) = next else { return };
-        if matches!(&ends[0], Ok(Outcome::Executed(it)) if Response::panicked_at(it).is_some()) {
+        let next = call.on_result(&mut self.session, now, Ok(answer), Duration::MAX);
+        let Break(outcome) = next else { return };
+        if matches!(&outcome, Ok(Outcome::Executed(it)) if Response::panicked_at(it).is_some()) {
             self.rejected.get_or_insert(format!("{text}: {}", Rejected::Panicked));
         }
-        self.session.end(call);
         self.calls[client as usize] = None;
         self.founding = None;
     }

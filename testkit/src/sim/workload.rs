@@ -6,13 +6,14 @@ use core::time::Duration;
 use bytes::{Buf, Bytes};
 use kontiki_core::Instant;
 use kontiki_driver::StateMachine;
-use kontiki_driver::sessions::client::{self as client, Call, Client, NoAnswer};
+use kontiki_driver::sessions::queue::{self, ClientSession, NoAnswer, Terms};
 use kontiki_driver::sessions::{self, Answer, Frame, Outcome};
 
 use super::checked::{CheckedMachine, typed_response};
 use super::machine::{Lists, SessionLists};
 use super::marks::Mark;
 use super::plan::Settings;
+use super::session::SessionCall;
 use crate::cluster::Dice;
 use crate::history::list::{Input, Output};
 use crate::history::{CallId, History, ListAppend, check};
@@ -156,7 +157,7 @@ pub(super) struct ListClients {
     /// The open call of each client.
     calls: Vec<Option<ListCall>>,
     /// Two clients share each session, like the callers of one node.
-    sessions: Vec<Client>,
+    sessions: Vec<ClientSession>,
     history: History<ListAppend, u64>,
     keys: u64,
     last_number: u64,
@@ -172,7 +173,7 @@ struct ListCall {
 }
 
 enum CallKind {
-    InSession(Call),
+    InSession(SessionCall),
     Plain(Bytes),
     Read { key: u64, lease: bool },
 }
@@ -182,7 +183,12 @@ const RETRIES_MAX: Duration = Duration::from_secs(15);
 
 impl ListClients {
     pub(super) fn new(settings: &Settings) -> Self {
-        let session = |_| Client::new(Duration::from_millis(settings.session_ms));
+        let lifetime = Some(Duration::from_millis(settings.session_ms));
+        let session = |_| {
+            let mut session = ClientSession::default();
+            session.set_terms(Instant(0), Terms { lifetime, ..Terms::default() });
+            session
+        };
         Self {
             calls: (0..=settings.clients).map(|_| None).collect(),
             sessions: (0..=settings.clients / 2).map(session).collect(),
@@ -199,7 +205,7 @@ impl ListClients {
         if client == 0 {
             let clock_ms = self.sessions[0].clock_ms(now);
             let tick = Frame { clock_ms, request: sessions::Request::Tick }.encode();
-            return call(CallKind::InSession(Call::of_entry(tick)), None);
+            return call(CallKind::InSession(SessionCall::of_entry(tick)), None);
         }
         let key = dice.below(self.keys);
         if dice.chance(400) {
@@ -211,7 +217,7 @@ impl ListClients {
         let command = Lists::append(key, self.last_number);
         match sessions {
             true => call(
-                CallKind::InSession(Call::of_commands(client::Commands::one(&[], &command))),
+                CallKind::InSession(SessionCall::of_command(queue::Commands::one(&[], &command))),
                 Some(id),
             ),
             false => call(CallKind::Plain(command), Some(id)),
@@ -220,9 +226,6 @@ impl ListClients {
 
     fn finish(&mut self, client: usize, now: Instant, end: Result<Option<Output>, NoAnswer>) {
         let Some(call) = self.calls[client].take() else { return };
-        if let CallKind::InSession(call) = &call.kind {
-            self.sessions[client / 2].end(call);
-        }
         match (call.id, end) {
             (Some(id), Ok(Some(output))) => self.history.ok(id, now.0, output),
             (Some(id), Err(end)) if end != NoAnswer::Unknown => self.history.refused(id),
@@ -242,13 +245,8 @@ impl ListClients {
         }
         let end = match &mut call.kind {
             CallKind::InSession(call) => {
-                let next = self.sessions[client / 2].on_attempt(
-                    call,
-                    now,
-                    vec![Ok(answer)],
-                    Duration::MAX,
-                );
-                next.break_value().and_then(|mut ends| ends.pop())
+                let session = &mut self.sessions[client / 2];
+                call.on_result(session, now, Ok(answer), Duration::MAX).break_value()
             }
             CallKind::Plain(_) | CallKind::Read { .. } => Some(Ok(answer.outcome)),
         };
@@ -266,8 +264,9 @@ impl ListClients {
         call.has_timed_out |= failure == NoAnswer::Unknown;
         let end = match &mut call.kind {
             CallKind::InSession(it) => {
-                let next = it.on_failure(failure, call.deadline.since(now));
-                next.break_value().and_then(|mut ends| ends.pop()?.err())
+                let session = &mut self.sessions[client / 2];
+                let next = it.on_result(session, now, Err(failure), call.deadline.since(now));
+                next.break_value().and_then(Result::err)
             }
             CallKind::Plain(_) => Some(failure),
             CallKind::Read { .. } => Some(NoAnswer::NoLeader),
@@ -295,9 +294,9 @@ impl<S: ListMachine> Workload<S> for ListClients {
             self.calls[at] = Some(self.new_call(client, S::HAS_SESSIONS, now, dice));
         }
         match &mut self.calls[at].as_mut()?.kind {
-            CallKind::InSession(call) => self.sessions[at / 2]
-                .prepare(call, now)
-                .then(|| Request::Propose(call.entries().remove(0))),
+            CallKind::InSession(call) => {
+                call.send(&mut self.sessions[at / 2], now).map(Request::Propose)
+            }
             CallKind::Plain(command) => Some(Request::Propose(command.clone())),
             CallKind::Read { lease, .. } => Some(Request::Read { lease: *lease }),
         }

@@ -8,8 +8,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use kontiki_core::{Index, Instant, NodeId, Raft, Refusal};
 use kontiki_driver::protocol::{Control, is_active};
-use kontiki_driver::sessions::Answer;
-use kontiki_driver::sessions::client::{self, Client, Commands, NoAnswer};
+use kontiki_driver::sessions::queue::{ClientSession, Commands, NoAnswer};
+use kontiki_driver::sessions::{self, Answer, Frame};
 use kontiki_driver::{Applied, NoSnapshot, RequestResult};
 
 use super::finding::{Finding, FindingKind};
@@ -18,7 +18,7 @@ use super::outcome::{Outcome, Refused};
 use super::release::Instance;
 use super::service::{Command, Kind};
 use super::world::Releases;
-use crate::sim::{GroupKey, Reply, Simulator, Submission};
+use crate::sim::{GroupKey, Reply, SessionCall, Simulator, Submission};
 
 /// The default call timeout of the engine.
 pub(super) const CALL_TIMEOUT: Duration = Duration::from_secs(7);
@@ -30,8 +30,8 @@ pub(super) struct Calls {
     open: BTreeMap<usize, Open>,
     /// The ends of pauses, and the deadlines.
     wakes: BTreeSet<(Instant, usize)>,
-    /// The client of each process, by node and run.
-    clients: BTreeMap<(NodeId, u64), Client>,
+    /// The session of each process, by node and run.
+    sessions: BTreeMap<(NodeId, u64), ClientSession>,
     /// The highest index that a caller has seen.
     acknowledged: Index,
     /// The number of commands that were executed.
@@ -49,7 +49,7 @@ struct Open {
 }
 
 pub(super) enum Request {
-    InSession(client::Call),
+    InSession(SessionCall),
     Once(Submission),
 }
 
@@ -74,10 +74,6 @@ impl Calls {
 
     pub(super) fn next_wake(&self) -> Option<Instant> {
         self.wakes.first().map(|(at, _)| *at)
-    }
-
-    pub(super) fn client(&mut self, node: NodeId, run: u64) -> &mut Client {
-        self.clients.entry((node, run)).or_insert_with(|| Client::new(Client::LIFETIME))
     }
 
     /// Adds a call that has ended at once.
@@ -119,10 +115,10 @@ impl Callers<'_> {
     pub(super) fn keep_time(&mut self, node: NodeId, leads: bool) -> Result<(), Finding> {
         let process = self.simulator.run(self.key, node).filter(|_| self.working(node).is_some());
         let Some((run, now)) = process.filter(|_| !self.calls.is_busy(node)) else { return Ok(()) };
-        let client = self.calls.client(node, run);
-        let (tick, clock_ms) = (client.tick(now, leads), client.clock_ms(now));
-        if let Some(tick) = tick {
-            self.propose(node, tick)?;
+        let session = self.calls.sessions.entry((node, run)).or_default();
+        let clock_ms = session.clock_ms(now);
+        if session.is_tick_due(now, leads) {
+            self.propose(node, Frame { clock_ms, request: sessions::Request::Tick }.encode())?;
         } else if leads {
             let overview = self.look(node, |it| it.overview()).flatten();
             for _ in 0..overview.map_or(0, |it| it.due_timers(clock_ms)) {
@@ -134,7 +130,7 @@ impl Callers<'_> {
 
     /// Proposes an entry that the state machine tolerates twice.
     pub(super) fn propose(&mut self, node: NodeId, entry: Bytes) -> Result<usize, Finding> {
-        self.begin(node, Request::InSession(client::Call::of_entry(entry)), None)
+        self.begin(node, Request::InSession(SessionCall::of_entry(entry)), None)
     }
 
     pub(super) fn begin_command(
@@ -153,7 +149,7 @@ impl Callers<'_> {
         let request = match self.releases.borrow().of(node).kind {
             Kind::Plain => Request::Once(Submission::Propose(bytes)),
             Kind::App | Kind::Sessions => {
-                Request::InSession(client::Call::of_commands(Commands::one(label, &bytes)))
+                Request::InSession(SessionCall::of_command(Commands::one(label, &bytes)))
             }
         };
         self.begin(node, request, Some(command))
@@ -220,7 +216,7 @@ impl Callers<'_> {
     }
 
     fn attempt(&mut self, call: usize) -> Result<(), Finding> {
-        let Calls { open, clients, .. } = &mut self.calls;
+        let Calls { open, sessions, .. } = &mut self.calls;
         let Some(Open { node, run, request, command, .. }) = open.get_mut(&call) else {
             return Ok(());
         };
@@ -232,12 +228,10 @@ impl Callers<'_> {
         let (submission, is_command) = match request {
             Request::Once(submission) => (submission.clone(), true),
             Request::InSession(it) => {
-                let client =
-                    clients.entry((*node, *run)).or_insert_with(|| Client::new(Client::LIFETIME));
-                if !client.prepare(it, now) {
+                let Some(entry) = it.send(sessions.entry((*node, *run)).or_default(), now) else {
                     return self.on_failure(call, NoAnswer::Overloaded);
-                }
-                (Submission::Propose(it.entries().remove(0)), !it.is_waiting())
+                };
+                (Submission::Propose(entry), !it.is_opening())
             }
         };
         if let (Submission::Propose(entry), Some(command), true) =
@@ -250,18 +244,17 @@ impl Callers<'_> {
     }
 
     fn on_applied(&mut self, call: usize, applied: Applied<Reply>) -> Result<(), Finding> {
-        let Calls { open, clients, .. } = &mut self.calls;
+        let Calls { open, sessions, .. } = &mut self.calls;
         let Some(Open { node, run, request, command, floor, .. }) = open.get_mut(&call) else {
             return Ok(());
         };
         let Applied { index, response } = applied;
         if let Request::InSession(it) = request
-            && let Some(client) = clients.get_mut(&(*node, *run))
+            && let Some(session) = sessions.get_mut(&(*node, *run))
             && let Some(answer) = response.downcast_ref::<Answer>()
         {
             let now = self.simulator.run(self.key, *node).map_or(Instant(0), |(_, now)| now);
-            let next = client.on_attempt(it, now, vec![Ok(answer.clone())], CALL_TIMEOUT);
-            match next.break_value().and_then(|mut ends| ends.pop()) {
+            match it.on_result(session, now, Ok(answer.clone()), CALL_TIMEOUT).break_value() {
                 None => return self.attempt(call),
                 Some(Err(end)) => return self.end(call, unanswered(end)),
                 Some(Ok(_)) => {}
@@ -312,11 +305,14 @@ impl Callers<'_> {
     fn on_failure(&mut self, call: usize, failure: NoAnswer) -> Result<(), Finding> {
         let now = self.simulator.now();
         let Some(open) = self.calls.open.get_mut(&call) else { return Ok(()) };
+        let session = self.calls.sessions.entry((open.node, open.run)).or_default();
         let next = match &mut open.request {
-            Request::InSession(it) => match it.on_failure(failure, open.deadline.since(now)) {
-                ControlFlow::Continue(pause) => Ok(pause),
-                ControlFlow::Break(mut ends) => Err(ends.remove(0).expect_err("it has failed")),
-            },
+            Request::InSession(it) => {
+                match it.on_result(session, now, Err(failure), open.deadline.since(now)) {
+                    ControlFlow::Continue(pause) => Ok(pause),
+                    ControlFlow::Break(outcome) => Err(outcome.expect_err("it has failed")),
+                }
+            }
             // A read has no effect, so its outcome is never unknown.
             Request::Once(Submission::Read(_)) if failure == NoAnswer::Unknown => {
                 Err(NoAnswer::NoLeader)
@@ -335,11 +331,8 @@ impl Callers<'_> {
     fn end(&mut self, call: usize, mut outcome: Outcome<Reply>) -> Result<(), Finding> {
         let Some(open) = self.calls.open.remove(&call) else { return Ok(()) };
         self.calls.wakes.remove(&(open.deadline, call));
-        if let Request::InSession(it) = &open.request {
-            self.calls.client(open.node, open.run).end(it);
-            if matches!(outcome, Outcome::NotExecuted(_)) {
-                self.model.lock().on_refusal(call)?;
-            }
+        if matches!((&open.request, &outcome), (Request::InSession(_), Outcome::NotExecuted(_))) {
+            self.model.lock().on_refusal(call)?;
         }
         // Calls also pile up while there is no leader, and that is not overload.
         let raft = self.working(open.node);

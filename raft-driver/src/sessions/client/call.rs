@@ -15,57 +15,18 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use super::NoAnswer;
+use super::{CommandId, Failure, NoAnswer, Retry, Sequence};
 use crate::sessions::commands::{Commands, Records};
+use crate::sessions::failure::RETRY_AFTER;
 use crate::sessions::frame::{Head, Order};
 use crate::sessions::{Answer, Frame, Outcome, RESPONSES_MAX, Request};
-
-/// The pause before entries are proposed again.
-pub(super) const RETRY_AFTER: Duration = Duration::from_millis(20);
 
 /// The ends of all commands of a call, in their order, or the pause before its next attempt. A command
 /// that ends with a failure was not executed and never will be, unless that is [`NoAnswer::Unknown`].
 pub type Next<F> = ControlFlow<Vec<Result<Outcome, F>>, Duration>;
 
-/// The reason why an attempt has no answer: a [`NoAnswer`], or a more exact reason of the engine.
-pub trait Failure: From<NoAnswer> + Clone {
-    /// Returns whether the command gets another attempt.
-    fn retry(&self) -> Retry;
-}
-
-/// The use of another attempt after a failure.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Retry {
-    /// The entry may have been applied, and only another attempt can tell.
-    Needed,
-    /// The entry was not applied, and another attempt may succeed.
-    Useful,
-    /// The entry was not applied. Only the unknown outcome of an earlier attempt is worth another one.
-    IfInDoubt,
-    /// The entry was not applied, and will not be.
-    Never,
-}
-
-/// The dependence of the commands in a call on each other.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
-pub enum Sequence {
-    /// The commands may be executed in any order.
-    Independent,
-    /// The commands are executed in order. One that is certainly not executed is skipped.
-    List,
-    /// A command is executed only after all earlier ones.
-    Stream,
-}
-
-/// The session and the number of a command.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct CommandId {
-    pub(crate) session: u64,
-    pub(crate) number: u64,
-}
-
 /// A batch of commands, or one other entry. Pass it to [`Client::end`](super::Client::end) at last.
+#[deprecated(note = "use `kontiki::sessions::Session`")]
 #[derive(Debug)]
 pub struct Call<F = NoAnswer> {
     contents: Contents,
@@ -110,17 +71,6 @@ enum Progress<F> {
     /// An attempt at the current stage had an unknown outcome, so the log may hold its entry.
     InDoubt,
     Ended(Result<Outcome, F>),
-}
-
-impl Failure for NoAnswer {
-    fn retry(&self) -> Retry {
-        match self {
-            Self::Unknown => Retry::Needed,
-            Self::LeaderChanged | Self::Overloaded => Retry::Useful,
-            Self::NoLeader => Retry::IfInDoubt,
-            Self::TooLarge | Self::Stopped => Retry::Never,
-        }
-    }
 }
 
 impl<F: Failure> Call<F> {
@@ -245,20 +195,12 @@ impl<F: Failure> Call<F> {
         self.commands.len()
     }
 
-    /// Returns the outcomes from this position on, up to the first open command.
-    pub(super) fn outcomes_from(&self, first: usize) -> impl Iterator<Item = &Result<Outcome, F>> {
-        self.commands[first..].iter().map_while(|command| match command {
-            Progress::Ended(outcome) => Some(outcome),
-            Progress::Open | Progress::InDoubt => None,
-        })
-    }
-
     pub(super) fn is_in_doubt(&self) -> bool {
         self.commands.iter().any(Progress::is_in_doubt)
     }
 
     /// Returns whether the table enforces the order of the commands.
-    pub(super) fn is_ordered(&self) -> bool {
+    fn is_ordered(&self) -> bool {
         self.free_order != Order::BeforeFormat4
     }
 
@@ -334,18 +276,6 @@ impl<F: Failure> Call<F> {
             Progress::Open | Progress::InDoubt => unreachable!("no command is open"),
         };
         Break(mem::take(&mut self.commands).into_iter().map(end).collect())
-    }
-}
-
-impl Sequence {
-    /// Returns whether no command may be executed after one that has ended in this way. A command with an
-    /// unknown outcome may still be executed.
-    pub fn is_broken_by(self, failure: &impl Failure) -> bool {
-        match self {
-            Self::Independent => false,
-            Self::List => failure.retry() == Retry::Needed,
-            Self::Stream => true,
-        }
     }
 }
 

@@ -1,4 +1,4 @@
-//! Released items that the engine no longer uses. Its queue orders the batches of a list or a stream itself.
+//! A released order for the calls of a list or a stream. The queue of the engine orders its batches itself.
 
 use super::CommandId;
 

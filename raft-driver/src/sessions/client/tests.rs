@@ -3,8 +3,8 @@ use std::ops::ControlFlow::{Break, Continue};
 use bytes::Bytes;
 
 use super::NoAnswer::{LeaderChanged, NoLeader, Overloaded, Stopped, TooLarge, Unknown};
-use super::call::RETRY_AFTER;
 use super::*;
+use crate::sessions::failure::RETRY_AFTER;
 
 const NOW: Instant = Instant(0);
 const LONG: Duration = Duration::from_secs(5);

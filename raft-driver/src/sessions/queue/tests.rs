@@ -1,12 +1,16 @@
+mod batch;
 mod faults;
 mod load;
 
+use std::cell::RefCell;
+use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::task::Wake;
 
 use kontiki_core::{Entry, Index, Payload, Term};
 
+use super::session::{IDLE_TIME, KEPT_BYTES_MAX};
 use super::*;
 use crate::sessions::linger::Callers;
 use crate::sessions::{Admission, Head, Sessions};
@@ -14,7 +18,27 @@ use crate::sessions::{Admission, Head, Sessions};
 const CALL_TIMEOUT: Duration = Duration::from_secs(7);
 const MILLI: Duration = Duration::from_millis(1);
 
-fn queue() -> Queue<NoAnswer> {
+type Queue = super::Queue<NoAnswer, Mailbox>;
+
+/// Receives the outcome of a single call. Its caller leaves by dropping the other clone.
+#[derive(Clone, Default)]
+struct Mailbox(Rc<RefCell<Option<CommandResult<NoAnswer>>>>);
+
+impl Caller for Mailbox {
+    fn has_left(&self) -> bool {
+        Rc::strong_count(&self.0) == 1
+    }
+}
+
+/// Submits a single call.
+#[must_use]
+fn call(queue: &mut Queue, submission: Submission) -> Mailbox {
+    let mailbox = Mailbox::default();
+    queue.submit(submission, mailbox.clone());
+    mailbox
+}
+
+fn queue() -> Queue {
     Queue::new(Linger::new(Callers::Local), CALL_TIMEOUT)
 }
 
@@ -56,7 +80,7 @@ impl Group {
     }
 
     /// Applies the entries of an attempt, and replies.
-    fn serve(&mut self, queue: &mut Queue<NoAnswer>, now: Instant, attempt: &Attempt) {
+    fn serve(&mut self, queue: &mut Queue, now: Instant, attempt: &Attempt) {
         let results = attempt.entries.iter().map(|entry| Ok(self.apply(entry))).collect();
         queue.on_reply(now, attempt.batch, results, ApplyTimes::default());
     }
@@ -77,23 +101,25 @@ impl Wake for Flag {
 }
 
 /// Polls the queue until it waits, wakes its callers, and returns its attempts.
-fn settle(queue: &mut Queue<NoAnswer>, now: Instant) -> (Effects, NextPoll) {
+fn settle(queue: &mut Queue, now: Instant) -> (Effects<NoAnswer, Mailbox>, NextPoll) {
     let mut effects = Effects::default();
     let mut polls = (0..100).map(|_| queue.poll(now, &mut effects));
     let next = polls.find(|next| *next != NextPoll::AfterYield).expect("the queue does not spin");
     assert!(!matches!(next, NextPoll::At(at) if at <= now), "the timer is in the future");
     effects.wakers.drain(..).for_each(Waker::wake);
+    for (mailbox, outcome) in effects.outcomes.drain(..) {
+        assert_eq!(mailbox.0.replace(Some(outcome)), None, "a call has one outcome");
+    }
     (effects, next)
 }
 
 /// Returns a queue with an open session.
-fn opened(group: &mut Group) -> Queue<NoAnswer> {
+fn opened(group: &mut Group) -> Queue {
     let mut queue = queue();
-    let (id, _) = queue.submit(submission([0], 4, Instant(0)), Waker::noop());
+    let _call = call(&mut queue, submission([0], 4, Instant(0)));
     while let Some(attempt) = settle(&mut queue, Instant(0)).0.attempts.pop() {
         group.serve(&mut queue, Instant(0), &attempt);
     }
-    queue.release(id);
     queue
 }
 
@@ -103,8 +129,9 @@ fn while_all_attempts_fail_one_batch_retries_in_each_pause() {
     let mut queue = opened(&mut group);
     let mut now = Instant(0);
     let mut attempts = Vec::new();
+    let mut calls = Vec::new();
     for number in 1..=5 {
-        queue.submit(submission([number], 4, now), Waker::noop());
+        calls.push(call(&mut queue, submission([number], 4, now)));
         attempts.extend(settle(&mut queue, now).0.attempts);
     }
     assert_eq!(attempts.len(), 5);
@@ -131,14 +158,13 @@ fn the_executed_part_of_a_batch_is_delivered_before_the_rest_is_retried() {
     let mut group = Group::default();
     let mut queue = opened(&mut group);
     let list = queue.open_sequence(Sequence::List, NoAnswer::Overloaded);
-    queue.extend(list, submission(1..=2, 4, Instant(0)));
+    queue.extend(list, submission(1..=2, 4, Instant(0)), Mailbox::default());
     let attempt = settle(&mut queue, Instant(0)).0.attempts.remove(0);
     let results = vec![Ok(group.apply(&attempt.entries[0])), Err(NoAnswer::Unknown)];
     queue.on_reply(Instant(0), attempt.batch, results, ApplyTimes::default());
     settle(&mut queue, Instant(0));
-    let mut outcomes = Vec::new();
-    assert!(queue.poll_outcomes(list, Waker::noop(), |it| outcomes.push(it)).is_ready());
-    assert_eq!(outcomes, [Ok(Outcome::Executed(1_u64.to_le_bytes().to_vec().into()))]);
+    let first = Ok(1_u64.to_le_bytes().to_vec().into());
+    assert_eq!(queue.poll_outcomes(list, Waker::noop()), Poll::Ready(vec![first]));
 }
 
 #[test]
@@ -146,10 +172,10 @@ fn commands_keep_their_room_in_the_window_until_their_reply_although_their_calle
     let mut group = Group::default();
     let mut queue = opened(&mut group);
     let list = queue.open_sequence(Sequence::List, NoAnswer::Overloaded);
-    queue.extend(list, submission(1..=1000, 4, Instant(0)));
+    queue.extend(list, submission(1..=1000, 4, Instant(0)), Mailbox::default());
     let attempt = settle(&mut queue, Instant(0)).0.attempts.remove(0);
     queue.release(list);
-    queue.submit(submission([1001], 4, Instant(0)), Waker::noop());
+    let _call = call(&mut queue, submission([1001], 4, Instant(0)));
     assert!(settle(&mut queue, Instant(0)).0.attempts.is_empty());
     group.serve(&mut queue, Instant(0), &attempt);
     let attempts = settle(&mut queue, Instant(0)).0.attempts;
@@ -165,9 +191,9 @@ fn an_idle_session_closes_only_if_it_has_large_responses_and_the_group_can_close
     ] {
         let mut group = Group::default();
         let mut queue = opened(&mut group);
-        queue.set_lifetime(Client::LIFETIME, can_close);
+        queue.session.set_terms(Instant(0), Terms { can_close, ..Terms::default() });
         let commands = Commands::one(&[], &vec![0; bytes]);
-        queue.submit(Submission { commands, ..submission([], 4, Instant(0)) }, Waker::noop());
+        let _call = call(&mut queue, Submission { commands, ..submission([], 4, Instant(0)) });
         let attempt = settle(&mut queue, Instant(0)).0.attempts.remove(0);
         group.serve(&mut queue, Instant(0), &attempt);
         assert_eq!(settle(&mut queue, Instant(0) + IDLE_TIME / 2).0.closing, None);
@@ -180,10 +206,87 @@ fn an_idle_session_closes_only_if_it_has_large_responses_and_the_group_can_close
 
 #[test]
 fn a_session_that_may_expire_before_a_retry_is_replaced() {
-    for (idle, is_replaced) in [(Client::LIFETIME / 3, false), (Client::LIFETIME * 2 / 3, true)] {
+    for (idle, is_replaced) in [(LIFETIME / 3, false), (LIFETIME * 2 / 3, true)] {
         let mut queue = opened(&mut Group::default());
         let now = Instant(0) + idle;
-        queue.submit(submission([1], 4, now), Waker::noop());
+        let _call = call(&mut queue, submission([1], 4, now));
         assert_eq!(settle(&mut queue, now).0.attempts[0].has_commands, !is_replaced);
     }
+}
+
+#[test]
+fn cancelled_calls_are_neither_sent_nor_kept_while_the_window_is_full() {
+    let mut group = Group::default();
+    let mut queue = opened(&mut group);
+    let list = queue.open_sequence(Sequence::List, NoAnswer::Overloaded);
+    queue.extend(list, submission([0; 128], 4, Instant(0)), Mailbox::default());
+    let attempt = settle(&mut queue, Instant(0)).0.attempts.remove(0);
+    let calls =
+        (1..=100_000).map(|number| (number, call(&mut queue, submission([number], 4, Instant(0)))));
+    let _kept = Vec::from_iter(calls.filter(|(number, _)| [7, 9, 99_999].contains(number)));
+    let waiting: usize = queue.calls.waiting.iter().map(|piece| piece.callers.len()).sum();
+    assert!(waiting < 2048, "{waiting} calls wait");
+
+    group.serve(&mut queue, Instant(0), &attempt);
+    let attempts = settle(&mut queue, Instant(0) + LINGER_MAX).0.attempts;
+    let sent = attempts.iter().flat_map(|attempt| &attempt.entries).map(|entry| number_in(entry));
+    assert_eq!(Vec::from_iter(sent), [7, 9, 99_999]);
+}
+
+#[test]
+fn a_batch_waits_for_most_of_the_answered_callers_across_a_network() {
+    let mut group = Group::default();
+    let mut queue = opened(&mut group);
+    queue.calls.linger = Linger::new(Callers::Remote);
+    let mut calls =
+        Vec::from_iter((0..16).map(|_| call(&mut queue, submission([0], 4, Instant(0)))));
+    let attempt = settle(&mut queue, Instant(0)).0.attempts.remove(0);
+    group.serve(&mut queue, Instant(0), &attempt);
+    settle(&mut queue, Instant(0));
+    let next = (0..16).find_map(|_| {
+        calls.push(call(&mut queue, submission([0], 4, Instant(0))));
+        settle(&mut queue, Instant(0)).0.attempts.pop()
+    });
+    assert_eq!(next.map(|attempt| attempt.entries.len()), Some(12));
+}
+
+#[test]
+fn answered_callers_that_return_over_several_yields_share_one_batch() {
+    let mut group = Group::default();
+    let mut queue = opened(&mut group);
+    let mut calls =
+        Vec::from_iter((0..16).map(|_| call(&mut queue, submission([0], 4, Instant(0)))));
+    let attempt = settle(&mut queue, Instant(0)).0.attempts.remove(0);
+    group.serve(&mut queue, Instant(0), &attempt);
+    let mut effects = Effects::default();
+    for _ in 0..10 {
+        assert_eq!(queue.poll(Instant(0), &mut effects), NextPoll::AfterYield);
+        calls.push(call(&mut queue, submission([0], 4, Instant(0))));
+    }
+    assert_eq!(settle(&mut queue, Instant(0)).0.attempts[0].entries.len(), 10);
+}
+
+#[test]
+fn a_batch_whose_session_has_expired_is_sent_as_soon_as_a_later_one_frees_its_room() {
+    let mut group = Group::default();
+    let mut queue = opened(&mut group);
+    queue.window.on_applied(Instant(0), 1024, MILLI, ApplyTimes::default());
+    let send = |queue: &mut Queue, numbers: Range<u64>| {
+        let list = queue.open_sequence(Sequence::List, NoAnswer::Overloaded);
+        queue.extend(list, submission(numbers, 3, Instant(0)), Mailbox::default());
+        settle(queue, Instant(0)).0.attempts.remove(0)
+    };
+    let early = send(&mut queue, 1..501);
+    let mut later = send(&mut queue, 501..1011);
+    group.table = Sessions::default();
+    for _ in ["expired", "opened"] {
+        group.serve(&mut queue, Instant(0), &later);
+        later = settle(&mut queue, Instant(0)).0.attempts.remove(0);
+    }
+    send(&mut queue, 1011..1111);
+    group.serve(&mut queue, Instant(0), &early);
+    assert!(settle(&mut queue, Instant(0)).0.attempts.is_empty(), "the table is full");
+    group.serve(&mut queue, Instant(0), &later);
+    let attempts = settle(&mut queue, Instant(0)).0.attempts;
+    assert_eq!(Vec::from_iter(attempts.iter().map(|it| it.batch)), [early.batch]);
 }

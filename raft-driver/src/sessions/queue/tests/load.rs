@@ -5,7 +5,7 @@ use super::*;
 /// A group whose commands take `each` after a round trip, and the calls of one session.
 struct Load {
     now: Instant,
-    queue: Queue<NoAnswer>,
+    queue: Queue,
     group: Group,
     round_trip: Duration,
     each: Duration,
@@ -15,7 +15,7 @@ struct Load {
     /// The attempts, with the time of their commit and of their results.
     attempts: VecDeque<(Attempt, Instant, Instant)>,
     /// The waiting calls, with the time at which each caller gives up.
-    calls: Vec<(CallerId, Instant, Arc<Flag>)>,
+    calls: Vec<(Mailbox, Instant)>,
     answered: usize,
     failures: Vec<NoAnswer>,
 }
@@ -38,10 +38,8 @@ impl Load {
     }
 
     fn call(&mut self, timeout: Duration) {
-        let flag = Arc::<Flag>::default();
-        let waker = Waker::from(Arc::clone(&flag));
-        let (id, _) = self.queue.submit(submission([0], 4, self.now), &waker);
-        self.calls.push((id, self.now + timeout, flag));
+        let mailbox = call(&mut self.queue, submission([0], 4, self.now));
+        self.calls.push((mailbox, self.now + timeout));
     }
 
     fn tick(&mut self) {
@@ -61,17 +59,11 @@ impl Load {
             assert!(self.busy_until <= attempt.deadline, "an outcome would be unknown");
             self.attempts.push_back((attempt, committed_at, self.busy_until));
         }
-        self.calls.retain(|(id, gives_up_at, is_woken)| {
-            let take = |outcome: CommandResult<_>| match outcome {
-                Ok(_) => self.answered += 1,
-                Err(failure) => self.failures.push(failure),
-            };
-            if is_woken.0.load(Relaxed) {
-                assert!(queue.poll_outcomes(*id, Waker::noop(), take).is_ready());
-            } else if gives_up_at <= now {
-                queue.release(*id);
-            } else {
-                return true;
+        self.calls.retain(|(mailbox, gives_up_at)| {
+            match mailbox.0.take() {
+                Some(Ok(_)) => self.answered += 1,
+                Some(Err(failure)) => self.failures.push(failure),
+                None => return gives_up_at > now,
             }
             false
         });
@@ -177,7 +169,7 @@ fn a_list_has_its_share_beside_an_overload_of_single_calls() {
     let list = load.queue.open_sequence(Sequence::List, NoAnswer::Overloaded);
     for millis in 0..7000 {
         if millis == 2000 {
-            load.queue.extend(list, submission(1..=200, 4, load.now));
+            load.queue.extend(list, submission(1..=200, 4, load.now), Mailbox::default());
         }
         if millis % 2 == 0 {
             load.call(250 * MILLI);

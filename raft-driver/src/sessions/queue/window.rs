@@ -3,8 +3,7 @@
 //! Each reply says how long its commands have waited for `apply` after their commit. The window is sized so
 //! that this wait is 50 ms plus the times that a smaller window would not shorten: a round trip with its sync,
 //! and a batch with one command. So a slow disk or a long link gets a large window, and a slow state machine
-//! a small one. The wait includes the commands of other sessions, so
-//! all sessions of a group share that time.
+//! a small one. The wait includes the commands of other sessions, so all sessions of a group share that time.
 //!
 //! A new load may be slower than the last one. So the window begins small, and grows only while it is used,
 //! as in TCP's slow start.
@@ -47,15 +46,12 @@ pub struct ApplyTimes {
     pub floor: Duration,
 }
 
-#[derive(Clone, Copy, Default)]
-pub(super) struct Size {
-    pub(super) commands: usize,
-    pub(super) bytes: usize,
-}
-
+#[derive(Default)]
 pub(super) struct Window {
-    call_timeout: Duration,
-    used: Size,
+    pub(super) call_timeout: Duration,
+    /// The number of admitted commands without an outcome, and their size.
+    pub(super) used: usize,
+    pub(super) used_bytes: usize,
     /// The size to which the load has let the window grow, and the last time that it needed a quarter of that.
     grown: usize,
     needed_at: Instant,
@@ -74,29 +70,15 @@ pub(super) struct Window {
 
 impl Window {
     pub(super) fn new(call_timeout: Duration) -> Self {
-        Self {
-            call_timeout,
-            used: Size::default(),
-            grown: 0,
-            needed_at: Instant(0),
-            round_trips: [None; 2],
-            apply_floor: Duration::ZERO,
-            has_timed_out: false,
-            seconds: 0.0,
-            commands: 0.0,
-            last_costs: [0.0; 2],
-        }
-    }
-
-    pub(super) fn commands(&self) -> usize {
-        self.used.commands
+        Self { call_timeout, ..Self::default() }
     }
 
     pub(super) fn size(&self) -> usize {
         if self.has_timed_out {
             return 1;
         }
-        let wait = self.wait_max();
+        let wait = APPLY_WAIT + self.round_trip() + self.apply_floor;
+        let wait = wait.min(self.call_timeout / WAITS_PER_TIMEOUT);
         let factor = 1.0 + self.round_trip().div_duration_f64(APPLY_WAIT);
         let factor = factor.min(FIRST_FACTOR_MAX);
         let tried = self.grown.max((FIRST_COMMANDS.get() as f64 * factor) as usize);
@@ -108,10 +90,10 @@ impl Window {
 
     /// Returns the number of commands that may be admitted.
     pub(super) fn room(&self) -> usize {
-        if self.used.bytes >= BYTES_MAX.get() {
+        if self.used_bytes >= BYTES_MAX.get() {
             return 0;
         }
-        self.size().saturating_sub(self.used.commands)
+        self.size().saturating_sub(self.used)
     }
 
     /// Returns the time that a command needs if it fills the window. A new call always has a third more.
@@ -122,16 +104,6 @@ impl Window {
         let round_trip = self.round_trips[0].map_or(Duration::ZERO, |_| self.round_trip());
         let margin = (APPLY_WAIT + self.apply_floor).min(self.call_timeout / WAITS_PER_TIMEOUT);
         (applying + round_trip.mul_f64(MARGIN) + margin).min(self.call_timeout / 4 * 3)
-    }
-
-    pub(super) fn on_admitted(&mut self, batch: Size) {
-        self.used.commands += batch.commands;
-        self.used.bytes += batch.bytes;
-    }
-
-    pub(super) fn on_ended(&mut self, batch: Size) {
-        self.used.commands -= batch.commands;
-        self.used.bytes -= batch.bytes;
     }
 
     pub(super) fn on_empty(&mut self, now: Instant) {
@@ -172,11 +144,5 @@ impl Window {
 
     fn round_trip(&self) -> Duration {
         self.round_trips.into_iter().flatten().min().unwrap_or_default()
-    }
-
-    /// Returns the wait for `apply` that the window allows.
-    fn wait_max(&self) -> Duration {
-        let wait = APPLY_WAIT + self.round_trip() + self.apply_floor;
-        wait.min(self.call_timeout / WAITS_PER_TIMEOUT)
     }
 }

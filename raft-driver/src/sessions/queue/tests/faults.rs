@@ -10,8 +10,11 @@ use crate::threshold::set_shrunk;
 /// Commands whose numbers are multiples of this are always refused.
 const TOO_LARGE: u64 = 199;
 
-struct Caller {
-    id: CallerId,
+struct Client {
+    /// The id of a list or a stream.
+    id: u64,
+    /// `None` for a list or a stream, and after the release.
+    mailbox: Option<Mailbox>,
     kind: Sequence,
     /// The number and the deadline of each command.
     commands: Vec<(u64, Instant)>,
@@ -26,11 +29,11 @@ struct Run {
     format: u8,
     /// The share of the attempts that fail.
     failures: f64,
-    queue: Queue<NoAnswer>,
+    queue: Queue,
     next_poll: NextPoll,
     needs_poll: bool,
     group: Group,
-    callers: Vec<Caller>,
+    callers: Vec<Client>,
     last_number: u64,
     attempts: Vec<Attempt>,
     /// The entries of attempts with unknown outcomes, which may still be applied.
@@ -88,22 +91,31 @@ impl Run {
         self.poll();
     }
 
-    fn add_caller(&mut self, id: CallerId, kind: Sequence, is_woken: Arc<Flag>) {
+    fn add_caller(&mut self, id: u64, kind: Sequence, mailbox: Option<Mailbox>) {
         let commands = Vec::new();
         let outcomes = Vec::new();
-        self.callers.push(Caller { id, kind, commands, outcomes, is_woken, is_released: false });
+        let is_woken = Arc::new(Flag(true.into()));
+        self.callers.push(Client {
+            id,
+            mailbox,
+            kind,
+            commands,
+            outcomes,
+            is_woken,
+            is_released: false,
+        });
     }
 
     fn call(&mut self) {
         self.last_number += 1;
         // The checks of a call may have taken some of its time.
         let mut submission = submission([self.last_number], self.format, self.now);
-        submission.deadline = self.now + (CALL_TIMEOUT - self.rng.random_range(0..3) * 7 * MILLI);
+        submission.deadline =
+            self.now + (CALL_TIMEOUT - [0, 0, 1, 7, 14][self.rng.random_range(0..5)] * MILLI);
         let deadline = submission.deadline;
-        let flag = Arc::<Flag>::default();
-        let (id, needs_poll) = self.queue.submit(submission, &Waker::from(Arc::clone(&flag)));
-        self.needs_poll |= needs_poll;
-        self.add_caller(id, Sequence::Independent, flag);
+        let mailbox = Mailbox::default();
+        self.needs_poll |= self.queue.submit(submission, mailbox.clone());
+        self.add_caller(CALLS, Sequence::Independent, Some(mailbox));
         self.callers.last_mut().expect("added").commands.push((self.last_number, deadline));
     }
 
@@ -112,11 +124,11 @@ impl Run {
         let is_stream = self.format == 4 && self.rng.random();
         let kind = if is_stream { Sequence::Stream } else { Sequence::List };
         let id = self.queue.open_sequence(kind, NoAnswer::Stopped);
-        self.add_caller(id, kind, Arc::new(Flag(true.into())));
+        self.add_caller(id, kind, None);
     }
 
     fn extend_sequence(&mut self) {
-        let is_open = |it: &&mut Caller| it.kind != Sequence::Independent && !it.is_released;
+        let is_open = |it: &&mut Client| it.kind != Sequence::Independent && !it.is_released;
         let skipped = self.rng.random_range(0..3);
         let Some(caller) = self.callers.iter_mut().rev().filter(is_open).nth(skipped) else {
             return;
@@ -125,7 +137,7 @@ impl Run {
         self.last_number += self.rng.random_range(1..40);
         let submission = submission(first..=self.last_number, self.format, self.now);
         caller.commands.extend((first..=self.last_number).map(|it| (it, submission.deadline)));
-        self.queue.extend(caller.id, submission);
+        self.queue.extend(caller.id, submission, Mailbox::default());
         self.needs_poll = true;
     }
 
@@ -133,7 +145,9 @@ impl Run {
         let skipped = self.rng.random_range(0..20);
         if let Some(caller) = self.callers.iter_mut().filter(|it| !it.is_released).nth(skipped) {
             caller.is_released = true;
-            self.queue.release(caller.id);
+            if caller.mailbox.take().is_none() {
+                self.queue.release(caller.id);
+            }
         }
     }
 
@@ -207,11 +221,13 @@ impl Run {
         }
         for caller in self.callers.iter_mut().filter(|caller| !caller.is_released) {
             let waker = Waker::from(Arc::clone(&caller.is_woken));
-            let mut is_due = caller.is_woken.0.swap(false, Relaxed);
-            while is_due && !caller.is_released {
-                let take = |outcome| caller.outcomes.push(outcome);
-                is_due = self.queue.poll_outcomes(caller.id, &waker, take).is_ready();
-                caller.is_released = is_due && caller.kind == Sequence::Independent;
+            if let Some(mailbox) = &caller.mailbox {
+                caller.outcomes.extend(mailbox.0.take());
+                caller.is_released = !caller.outcomes.is_empty();
+            } else if caller.is_woken.0.swap(false, Relaxed) {
+                while let Poll::Ready(outcomes) = self.queue.poll_outcomes(caller.id, &waker) {
+                    caller.outcomes.extend(outcomes);
+                }
             }
             let next = caller.commands.get(caller.outcomes.len());
             assert!(next.is_none_or(|(_, deadline)| *deadline > self.now), "{next:?} is overdue");
@@ -224,17 +240,17 @@ impl Run {
             self.apply_delayed();
         }
         assert_eq!(settle(&mut self.queue, self.now).1, NextPoll::Never);
-        assert!(self.queue.calls.is_empty() && self.queue.client.in_flight.is_empty());
-        assert_eq!(self.queue.window.commands(), 0);
+        assert!(self.queue.calls.waiting.is_empty() && self.queue.session.in_flight.is_empty());
+        assert_eq!(self.queue.window.used, 0);
     }
 
-    fn check(&self, caller: &Caller) {
+    fn check(&self, caller: &Client) {
         let mut positions = Vec::new();
         for (at, (number, _)) in caller.commands.iter().enumerate() {
             let executed = self.group.executed.iter().enumerate().filter(|(_, it)| *it == number);
             let executed = Vec::from_iter(executed.map(|(position, _)| position));
             let counts = match caller.outcomes.get(at) {
-                Some(Ok(Outcome::Executed(response))) if number_in(response) == *number => 1..=1,
+                Some(Ok(response)) if number_in(response) == *number => 1..=1,
                 Some(Ok(other)) => panic!("command {number} has the outcome {other:?}"),
                 Some(Err(NoAnswer::Unknown)) | None => 0..=1,
                 Some(Err(_)) => 0..=0,

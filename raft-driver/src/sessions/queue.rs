@@ -1,0 +1,485 @@
+//! The send queue of a session, as in Kafka's idempotent producer. It decides batching, admission, order
+//! and retries for a node, a remote and a caller alike. It is not a stable API.
+//!
+//! ```text
+//!   calls, lists, streams ──▶ waiting ──admit──▶ batches, numbered and in flight ──▶ outcomes
+//!                                │                  ▲                │
+//!                 refused or cancelled              └─ resend after a failure
+//! ```
+//! 1. **Waiting.** `execute` encodes its command, and [submits](Queue::submit) it. Until its admission, it is
+//!    certainly not executed if its caller leaves. It is refused once its deadline is nearer than the time that
+//!    a full window takes. In a busy session, single [`calls`] linger for up to 2 ms, to share a batch. They
+//!    go in order, but each call that is lost to an overload lets some of the newest go first.
+//! 2. **Admission.** The [`window`] limits the commands in flight, so that they wait about 50 ms for `apply`.
+//!    The window begins small, as in TCP's slow start, and is one command from a missed deadline to the next answer.
+//!    While it has room, the sources take turns to fill a batch. The single calls together are one source,
+//!    and each list or stream is [another](sequences).
+//! 3. **Attempts.** A [`batch`] takes a range of numbers from the [`session`], which it opens if there is none.
+//!    It keeps them until that session expires, so the session table executes each command once. In a list or a
+//!    stream, each command names the one before it, and from format 4 on the table enforces that order.
+//! 4. **Retries.** An attempt can fail, as when the leader changes or a replica sheds load. The batch then sends
+//!    its open commands again while any of them has a caller, and a list or a stream resumes at its first gap.
+//!    While all attempts fail, only one batch retries in each pause of 20 ms. A final failure ends its command,
+//!    and in a stream all later ones.
+//! 5. **Outcomes.** By its deadline, each command is *executed*, *not executed*, or *unknown* if the log may
+//!    hold it. A poll hands out the outcomes of single calls, and wakes the lists and streams that have some.
+//!
+//! The queue does no I/O, and reads no clock. Its owner calls [`Queue::poll`] after a submission, after a
+//! reply, and at the time that the last poll has named. It proposes the attempts that come out, and passes
+//! each reply to [`Queue::on_reply`].
+
+mod batch;
+mod calls;
+mod sequences;
+mod session;
+mod window;
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::mem;
+use std::ops::Range;
+use std::task::{Poll, Waker};
+use std::time::Duration;
+
+use bytes::Bytes;
+use kontiki_core::Instant;
+
+use super::Answer;
+pub use super::commands::Commands;
+pub use super::failure::{CommandResult, Failure, NoAnswer, Progress, RETRY_AFTER, Retry};
+pub use super::frame::CommandId;
+use super::linger::{LINGER_MAX, Linger};
+pub use batch::Batch;
+use calls::{Calls, Piece};
+pub use sequences::Sequence;
+use sequences::{Predecessor, Sequenced};
+pub use session::{ClientSession, LIFETIME, TICK, Terms};
+pub use window::ApplyTimes;
+use window::Window;
+
+/// The commands of one session, from their call to their outcome.
+pub struct Queue<F, C> {
+    pub session: ClientSession,
+    window: Window,
+    calls: Calls<C>,
+    sequences: BTreeMap<u64, Sequenced<F, C>>,
+    /// The ids of those that may have waiting commands. A poll ignores the others.
+    backlogged: BTreeSet<u64>,
+    /// The source that has filled the last batch.
+    turn: u64,
+    /// In the order of their admission.
+    admitted: VecDeque<Admitted<F, C>>,
+    /// The newest id of a batch or a sequence.
+    last_id: u64,
+    /// The earliest time of the next retry, if the last attempt has got no answer.
+    retry_at: Option<Instant>,
+    /// True if a batch opens the session, or waits for room in the table. Later batches then wait too, so
+    /// that a large one is not starved, and no further one is admitted.
+    is_blocked: bool,
+}
+
+/// Commands of one caller that have no numbers yet.
+pub struct Submission {
+    pub commands: Commands,
+    /// The `App` format of the commands. A batch has only one.
+    pub format: u8,
+    pub deadline: Instant,
+}
+
+/// The owner's handle of a single call, or of a list or a stream.
+pub trait Caller {
+    /// Returns true once a single call is cancelled. It is then not admitted.
+    fn has_left(&self) -> bool;
+}
+
+/// The effects of a [poll](Queue::poll).
+pub struct Effects<F, C> {
+    /// To be proposed in this order.
+    pub attempts: Vec<Attempt>,
+    /// The single calls that have ended.
+    pub outcomes: Vec<(C, CommandResult<F>)>,
+    /// The lists and streams that have new outcomes.
+    pub wakers: Vec<Waker>,
+    /// The entry that closes an idle session with large responses. One attempt is enough.
+    pub closing: Option<Bytes>,
+}
+
+/// Entries to propose once. The owner must [reply](Queue::on_reply) by the deadline.
+pub struct Attempt {
+    pub batch: u64,
+    pub entries: Vec<Bytes>,
+    /// False if the only entry opens the session.
+    pub has_commands: bool,
+    /// The time for which the replica may still hold the entries for a group commit.
+    pub linger: Duration,
+    pub deadline: Instant,
+}
+
+/// The reason to poll the queue again, apart from a reply or a submission.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum NextPoll {
+    /// Other tasks have run. They may submit further commands.
+    AfterYield,
+    At(Instant),
+    /// Only attempts are pending.
+    AfterReply,
+    /// The queue has no work.
+    Never,
+}
+
+/// The source that the single calls are together. Each other source is the id of a sequence.
+const CALLS: u64 = 0;
+
+/// A batch that has its place in the window.
+struct Admitted<F, C> {
+    id: u64,
+    source: u64,
+    batch: Batch<F>,
+    /// The single calls that have no outcome yet. Empty for a list or a stream.
+    callers: VecDeque<C>,
+    /// The number of its commands, and their size.
+    size: (usize, usize),
+    linger: Duration,
+    deadline: Instant,
+    state: State<F>,
+}
+
+enum State<F> {
+    Due,
+    /// The time of the attempt, and the number of commands that all batches had then.
+    Sent(Instant, usize),
+    Failed(Instant, F),
+}
+
+impl Submission {
+    fn split_to(&mut self, len: usize) -> Self {
+        Self { commands: self.commands.split_to(len), ..*self }
+    }
+}
+
+impl<F, C> Default for Effects<F, C> {
+    fn default() -> Self {
+        Self { attempts: Vec::new(), outcomes: Vec::new(), wakers: Vec::new(), closing: None }
+    }
+}
+
+impl<F: Failure, C: Caller> Queue<F, C> {
+    pub fn new(linger: Linger, call_timeout: Duration) -> Self {
+        Self {
+            session: ClientSession::default(),
+            window: Window::new(call_timeout),
+            calls: Calls::new(linger),
+            sequences: BTreeMap::new(),
+            backlogged: BTreeSet::new(),
+            turn: CALLS,
+            admitted: VecDeque::new(),
+            last_id: CALLS,
+            retry_at: None,
+            is_blocked: false,
+        }
+    }
+
+    /// Adds a call with one command. Returns whether the queue needs a poll now.
+    #[inline]
+    pub fn submit(&mut self, submission: Submission, caller: C) -> bool {
+        // The deadline tells when the call began, which saves a reading of the clock.
+        let began = Instant(0) + submission.deadline.since(Instant(0) + self.window.call_timeout);
+        self.calls.submit(submission, began, caller)
+    }
+
+    /// Begins a list or a stream, and returns its id. After a failure that breaks it, its commands fail with
+    /// `interruption`.
+    pub fn open_sequence(&mut self, sequence: Sequence, interruption: F) -> u64 {
+        self.last_id += 1;
+        self.sequences.insert(self.last_id, Sequenced::new(sequence, interruption));
+        self.last_id
+    }
+
+    /// Adds up to 1,024 commands to a list or a stream. The queue then needs a poll.
+    pub fn extend(&mut self, id: u64, submission: Submission, caller: C) {
+        let Some(sequence) = self.sequences.get_mut(&id) else { return };
+        sequence.caller.get_or_insert(caller);
+        sequence.waiting.push_back(submission);
+        self.backlogged.insert(id);
+    }
+
+    /// Returns the number of commands that a stream should have in the queue: its share of the window, or
+    /// all that others do not use.
+    pub fn share(&self, id: u64) -> usize {
+        let others = self.window.used - self.sequences.get(&id).map_or(0, |own| own.admitted);
+        let has_calls = self.calls.linger.in_flight > 0 || !self.calls.waiting.is_empty();
+        let sources = 1 + self.backlogged.len() + usize::from(has_calls);
+        let size = self.window.size();
+        size.saturating_sub(others).max(size / sources).max(1)
+    }
+
+    /// Takes the new outcomes of a list or a stream, in their order. It has none after its release.
+    pub fn poll_outcomes(&mut self, id: u64, waker: &Waker) -> Poll<Vec<CommandResult<F>>> {
+        let Some(sequence) = self.sequences.get_mut(&id) else { return Poll::Ready(Vec::new()) };
+        if sequence.outcomes.is_empty() {
+            sequence.waker = Some(waker.clone());
+            return Poll::Pending;
+        }
+        Poll::Ready(mem::take(&mut sequence.outcomes))
+    }
+
+    /// Notes that the caller of a list or a stream has left. Its waiting commands are never executed.
+    pub fn release(&mut self, id: u64) {
+        self.sequences.remove(&id);
+    }
+
+    /// Visits the callers of the open commands in a batch, each with the positions of its commands among them.
+    pub fn visit_callers(&mut self, batch: u64, mut visit: impl FnMut(&mut C, Range<usize>)) {
+        let position = self.position_of(batch);
+        let Admitted { batch, callers, source, .. } = &mut self.admitted[position];
+        if let Some(caller) = self.sequences.get_mut(source).and_then(|list| list.caller.as_mut()) {
+            visit(caller, 0..batch.commands.iter().filter(|command| command.is_open()).count());
+        }
+        let open = callers.iter_mut().zip(&batch.commands).filter(|(_, command)| command.is_open());
+        open.enumerate().for_each(|(at, (caller, _))| visit(caller, at..at + 1));
+    }
+
+    /// Handles the result of each entry of an attempt. The queue then needs a poll.
+    pub fn on_reply(
+        &mut self,
+        now: Instant,
+        batch: u64,
+        results: Vec<Result<Answer, F>>,
+        times: ApplyTimes,
+    ) {
+        self.retry_at = self.retry_at.or(Some(now)).filter(|_| results.iter().all(Result::is_err));
+        let position = self.position_of(batch);
+        let Admitted { source, batch, deadline, state, .. } = &mut self.admitted[position];
+        let State::Sent(at, in_flight) = *state else { panic!("the batch has no attempt") };
+        let time_left = deadline.since(now);
+        match results.last() {
+            Some(Ok(_)) if !batch.is_numbered() => self.window.on_round_trip(now.since(at)),
+            Some(Ok(_)) => self.window.on_applied(now, in_flight, now.since(at), times),
+            Some(Err(failure)) if time_left <= RETRY_AFTER && failure.retry() == Retry::Needed => {
+                self.window.on_timeout()
+            }
+            _ => {}
+        }
+        let failure = results.iter().find_map(|result| result.as_ref().err()).cloned();
+        *state = failure.map_or(State::Due, |failure| State::Failed(now, failure));
+        batch.on_results(&mut self.session, now, results, time_left);
+
+        let source = *source;
+        let Some(sequence) = self.sequences.get(&source) else { return };
+        batch.interrupt(&sequence.interruption);
+        if batch.has_open_commands() {
+            // The table refuses the later batches as early, so no new one should follow them.
+            let later = self.admitted.range_mut(position..).filter(|other| other.source == source);
+            later.for_each(|other| other.batch.last = None);
+        }
+    }
+
+    /// Does all that is due.
+    pub fn poll(&mut self, now: Instant, effects: &mut Effects<F, C>) -> NextPoll {
+        if self.admitted.is_empty() {
+            self.session.on_empty(now);
+            self.window.on_empty(now);
+        }
+        self.advance_all(now, effects);
+        if self.is_blocked {
+            self.advance_all(now, effects); // A later batch may have freed the room in the table.
+        }
+        let limit = now + self.window.time_needed();
+        self.refuse_waiting(limit, NoAnswer::Overloaded.into(), effects);
+        let lingers_until = self.calls.linger.deadline().filter(|_| !self.calls.linger.is_full());
+        if self.calls.linger.is_due(now) {
+            self.calls.linger.end();
+        }
+        let linger = lingers_until.map_or(Duration::ZERO, |at| at.since(now));
+        while let Some(mut admitted) = self.admit(limit, linger) {
+            if self.advance(&mut admitted, now, effects) {
+                self.admitted.push_back(admitted);
+            }
+        }
+        self.next_poll(now, limit, effects)
+    }
+
+    /// Ends all commands, because the owner cannot propose any more. It must not reply to earlier attempts.
+    pub fn abort(&mut self, effects: &mut Effects<F, C>) {
+        for Admitted { batch, state, .. } in &mut self.admitted {
+            let is_in_doubt = matches!(state, State::Sent(..)) && batch.is_numbered();
+            let failure = if is_in_doubt { NoAnswer::Unknown } else { NoAnswer::Stopped };
+            batch.on_failure(failure.into(), Duration::ZERO);
+        }
+        let never = Instant(u64::MAX);
+        self.advance_all(never, effects);
+        self.refuse_waiting(never, NoAnswer::Stopped.into(), effects);
+        self.calls.linger.end();
+    }
+
+    /// Refuses the waiting commands whose deadlines are not after `limit`.
+    fn refuse_waiting(&mut self, limit: Instant, failure: F, effects: &mut Effects<F, C>) {
+        self.calls.refuse_until(limit, &failure, effects);
+        self.backlogged.retain(|id| {
+            let Some(sequence) = self.sequences.get_mut(id) else { return false };
+            sequence.refuse_until(limit, &failure, &mut effects.wakers);
+            !sequence.waiting.is_empty()
+        });
+    }
+
+    /// Fills a batch from the next source with commands that are due, if the window has room.
+    fn admit(&mut self, limit: Instant, linger: Duration) -> Option<Admitted<F, C>> {
+        if self.is_blocked || self.window.room() == 0 {
+            return None;
+        }
+        let later = self.backlogged.range(self.turn + 1..);
+        let mut sources = later.chain([&CALLS]).chain(self.backlogged.range(..=self.turn));
+        let (source, kind, Piece { submission, callers }) = sources.find_map(|source| {
+            let Some(sequence) = self.sequences.get_mut(source) else {
+                return Some((CALLS, Sequence::Independent, self.calls.take(&self.window)?));
+            };
+            let submission = sequence.take(self.window.room(), limit)?;
+            Some((*source, sequence.kind, Piece { submission, callers: VecDeque::new() }))
+        })?;
+        let Submission { commands, format, deadline } = submission;
+        let size = (commands.len(), commands.size_bytes());
+        self.window.used += size.0;
+        self.window.used_bytes += size.1;
+        self.turn = source;
+        self.last_id += 1;
+        let id = self.last_id;
+        let batch = Batch::new(commands, format, kind);
+        let linger = if source == CALLS { linger } else { LINGER_MAX };
+        Some(Admitted { id, source, batch, callers, size, linger, deadline, state: State::Due })
+    }
+
+    fn advance_all(&mut self, now: Instant, effects: &mut Effects<F, C>) {
+        let mut all = mem::take(&mut self.admitted);
+        self.is_blocked = false;
+        for admitted in &all {
+            if let Some(sequence) = self.sequences.get_mut(&admitted.source) {
+                sequence.predecessor = Predecessor::None;
+            }
+        }
+        all.retain_mut(|admitted| self.advance(admitted, now, effects));
+        self.admitted = all;
+    }
+
+    /// Sends a batch if it is due, and delivers its known outcomes. Returns whether it has further ones.
+    fn advance(
+        &mut self,
+        admitted: &mut Admitted<F, C>,
+        now: Instant,
+        effects: &mut Effects<F, C>,
+    ) -> bool {
+        self.send_or_end(admitted, now, effects);
+        let Admitted { source, batch, callers, size: (len, size_bytes), .. } = admitted;
+        self.is_blocked |= !batch.is_numbered() && batch.has_open_commands();
+        let mut sequence = self.sequences.get_mut(source);
+        let predecessor = sequence.as_ref().map_or(Predecessor::None, |list| list.predecessor);
+        while predecessor == Predecessor::None
+            && let Some(outcome) = batch.take_outcome(&mut self.session)
+        {
+            match (callers.pop_front(), &mut sequence) {
+                (Some(caller), _) => self.calls.deliver(caller, outcome, effects),
+                (None, Some(sequence)) => sequence.deliver(outcome, &mut effects.wakers),
+                (None, None) => {} // The caller has left.
+            }
+        }
+        if !batch.commands.is_empty() {
+            if let Some(sequence) = sequence.filter(|_| predecessor != Predecessor::Blocking) {
+                sequence.predecessor = batch.last.map_or(Predecessor::Blocking, Predecessor::Sent);
+            }
+            return true;
+        }
+        self.window.used -= *len;
+        self.window.used_bytes -= *size_bytes;
+        match sequence {
+            Some(sequence) => sequence.admitted -= *len,
+            None if *source == CALLS => self.calls.linger.on_answered(*len),
+            None => {}
+        }
+        false
+    }
+
+    fn send_or_end(
+        &mut self,
+        admitted: &mut Admitted<F, C>,
+        now: Instant,
+        effects: &mut Effects<F, C>,
+    ) {
+        let Some(due_at) = self.due_at(admitted) else { return };
+        let Admitted { id, source, batch, callers, linger, deadline, state, .. } = admitted;
+        let sequence = self.sequences.get(source);
+        if let Some(broken) = sequence.filter(|sequence| sequence.is_broken) {
+            return batch.on_failure(broken.interruption.clone(), Duration::ZERO);
+        }
+        let has_caller = sequence.is_some() || !callers.iter().all(Caller::has_left);
+        if *deadline <= now || !has_caller {
+            // A failure that puts some commands in doubt does not apply to the others.
+            let failure = match state {
+                State::Failed(_, failure) if failure.retry() == Retry::Useful => failure.clone(),
+                _ => NoAnswer::Overloaded.into(),
+            };
+            return batch.on_failure(failure, Duration::ZERO);
+        }
+        let earlier = match sequence.map(|sequence| sequence.predecessor) {
+            _ if due_at > now || (self.is_blocked && !batch.is_numbered()) => return,
+            Some(Predecessor::Blocking) => return,
+            Some(Predecessor::Sent(earlier)) => Some(earlier),
+            Some(Predecessor::None) | None => None,
+        };
+        let Some(entries) = batch.send(&mut self.session, now, earlier) else { return };
+        if let State::Failed(..) = mem::replace(state, State::Sent(now, self.window.used)) {
+            self.retry_at = self.retry_at.and(Some(now + RETRY_AFTER));
+        }
+        effects.attempts.push(Attempt {
+            batch: *id,
+            entries,
+            has_commands: batch.is_numbered(),
+            linger: mem::take(linger),
+            deadline: *deadline,
+        });
+    }
+
+    /// Returns the time of the next attempt of a batch, unless one is in flight or all commands have ended.
+    fn due_at(&self, admitted: &Admitted<F, C>) -> Option<Instant> {
+        let due_at = match admitted.state {
+            State::Due => Instant(0),
+            State::Sent(..) => return None,
+            State::Failed(at, _) => (at + RETRY_AFTER).max(self.retry_at.unwrap_or(at)),
+        };
+        admitted.batch.has_open_commands().then_some(due_at)
+    }
+
+    fn next_poll(&mut self, now: Instant, limit: Instant, effects: &mut Effects<F, C>) -> NextPoll {
+        let should_yield = self.calls.linger.awaits_callers() || self.calls.linger.is_released();
+        self.calls.linger.begin_turn();
+        if should_yield {
+            return NextPoll::AfterYield;
+        }
+        let of_lists = self.backlogged.iter().filter_map(|id| self.sequences[id].next_deadline());
+        let of_calls = self.calls.waiting.front().map(|first| first.submission.deadline);
+        let refusals = of_lists.chain(of_calls).map(|deadline| now + deadline.since(limit));
+        let attempts = self.admitted.iter().filter_map(|admitted| {
+            let due_at = self.due_at(admitted)?;
+            Some(if due_at > now { due_at.min(admitted.deadline) } else { admitted.deadline })
+        });
+        if let Some(at) = attempts.chain(refusals).chain(self.calls.linger.deadline()).min() {
+            return NextPoll::At(at);
+        }
+        if !self.admitted.is_empty() {
+            return NextPoll::AfterReply;
+        }
+        // Most sessions of a host stay idle.
+        self.admitted = VecDeque::new();
+        self.calls.waiting = VecDeque::new();
+        match self.session.closes_at() {
+            Some(at) if now < at => return NextPoll::At(at),
+            Some(_) => effects.closing = self.session.close(),
+            None => {}
+        }
+        NextPoll::Never
+    }
+
+    fn position_of(&self, batch: u64) -> usize {
+        self.admitted.partition_point(|admitted| admitted.id < batch)
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,156 @@
+//! The calls with one command each, which may be executed in any order. They wait in an adaptive LIFO queue.
+//!
+//! Calls that begin at about the same time wait together, as a *piece*. Only the newest piece lingers. Pieces
+//! are admitted in the order of their deadlines, so none starves while all can end in time. Under a lasting
+//! overload, that order would admit only calls whose callers are about to leave. So each call that is lost
+//! lets some *fresh* calls, the newest ones, go first.
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use kontiki_core::Instant;
+
+use super::window::Window;
+use super::{Caller, Effects, Submission};
+use crate::sessions::failure::{CommandResult, Failure, Retry};
+use crate::sessions::linger::{FULL_BYTES, FULL_REQUESTS, LINGER_MAX, Linger};
+
+/// The fresh calls that go first for each call that was sent in vain. At most one in 17 is then wasted.
+const FRESH_PER_WASTED: usize = 16;
+/// The same for a refused call, which costs the group nothing. With more, the calls that fresh ones displace
+/// would keep the queue in this order after the overload has ended.
+const FRESH_PER_REFUSED: usize = 1;
+/// The most time that a call loses to the deadline of its piece. Timeouts of calls are far longer.
+const LOSS_MAX: Duration = Duration::from_millis(10);
+/// The time by which threads overtake each other on their way to the queue. Timers are no more exact.
+const OVERTAKING_MAX: Duration = Duration::from_millis(1);
+
+pub(super) struct Calls<C> {
+    pub(super) waiting: VecDeque<Piece<C>>,
+    /// The size of the new commands after which cancelled calls are removed: that of the commands which the
+    /// last sweep has kept. So cancelled calls take about as much memory as others have taken before.
+    sweep_in_bytes: usize,
+    /// The number of fresh calls that may go first.
+    fresh: usize,
+    pub(super) linger: Linger,
+}
+
+pub(super) struct Piece<C> {
+    pub(super) submission: Submission,
+    /// The caller of each command. Empty for a list or a stream.
+    pub(super) callers: VecDeque<C>,
+}
+
+impl<C: Caller> Calls<C> {
+    pub(super) fn new(linger: Linger) -> Self {
+        Self { waiting: VecDeque::new(), sweep_in_bytes: 0, fresh: 0, linger }
+    }
+
+    /// Adds a call that has begun at this time. Returns whether the queue needs a poll.
+    #[inline]
+    pub(super) fn submit(&mut self, mut call: Submission, began: Instant, caller: C) -> bool {
+        let size_bytes = call.commands.size_bytes();
+        self.sweep_in_bytes = self.sweep_in_bytes.saturating_sub(size_bytes);
+        let latest = call.deadline + OVERTAKING_MAX;
+        let at = self.waiting.partition_point(|piece| piece.submission.deadline <= latest);
+        if let Some(piece) =
+            self.waiting.range_mut(..at).next_back().filter(|piece| piece.takes(&call))
+        {
+            piece.submission.deadline = piece.submission.deadline.min(call.deadline);
+            piece.submission.commands.append(&mut call.commands);
+            piece.callers.push_back(caller);
+        } else {
+            self.waiting.insert(at, Piece { submission: call, callers: [caller].into() });
+            if self.sweep_in_bytes == 0 || self.waiting.len() == 1 {
+                self.waiting.retain_mut(Piece::remove_cancelled);
+                self.sweep_in_bytes =
+                    self.waiting.iter().map(|it| it.submission.commands.size_bytes()).sum();
+            }
+            if !self.linger.is_empty() {
+                self.linger.end();
+            }
+        }
+        let is_first = self.linger.is_empty();
+        self.linger.on_arrived(began + LINGER_MAX, 1, size_bytes);
+        is_first || self.linger.is_released() || self.linger.is_full()
+    }
+
+    /// Admits calls that no longer linger, and that still have their callers. The window must have room.
+    pub(super) fn take(&mut self, window: &Window) -> Option<Piece<C>> {
+        let at = loop {
+            let newest =
+                self.waiting.len().checked_sub(if self.linger.is_empty() { 1 } else { 2 })?;
+            let at = if self.fresh > 0 { newest } else { 0 };
+            if self.waiting[at].remove_cancelled() {
+                break at;
+            }
+            self.waiting.remove(at);
+        };
+        let Piece { submission, callers } = &mut self.waiting[at];
+        let len = callers.len().min(window.room());
+        let taken =
+            Piece { submission: submission.split_to(len), callers: callers.drain(..len).collect() };
+        if callers.is_empty() {
+            self.waiting.remove(at);
+        }
+        let fresh_max = if self.waiting.is_empty() { 0 } else { FRESH_PER_WASTED * window.size() };
+        self.fresh = self.fresh.min(fresh_max).saturating_sub(len);
+        self.linger.on_sent(len);
+        Some(taken)
+    }
+
+    /// Ends an admitted call.
+    #[inline]
+    pub(super) fn deliver<F: Failure>(
+        &mut self,
+        caller: C,
+        outcome: CommandResult<F>,
+        effects: &mut Effects<F, C>,
+    ) {
+        let is_unknown = outcome.as_ref().is_err_and(|failure| failure.retry() == Retry::Needed);
+        if !self.waiting.is_empty() && (is_unknown || caller.has_left()) {
+            self.fresh += FRESH_PER_WASTED;
+        }
+        effects.outcomes.push((caller, outcome));
+    }
+
+    /// Refuses the waiting calls whose deadlines are not after `limit`.
+    pub(super) fn refuse_until<F: Clone>(
+        &mut self,
+        limit: Instant,
+        failure: &F,
+        effects: &mut Effects<F, C>,
+    ) {
+        while let Some(piece) =
+            self.waiting.pop_front_if(|piece| piece.submission.deadline <= limit)
+        {
+            for caller in piece.callers.into_iter().filter(|caller| !caller.has_left()) {
+                effects.outcomes.push((caller, Err(failure.clone())));
+                self.fresh += FRESH_PER_REFUSED;
+            }
+        }
+    }
+}
+
+impl<C: Caller> Piece<C> {
+    /// A large command is not copied, and does not make a request too large for others.
+    #[inline]
+    fn takes(&self, call: &Submission) -> bool {
+        let Submission { commands, format, deadline } = &self.submission;
+        let is_large = commands.size_bytes().max(call.commands.size_bytes()) >= FULL_BYTES;
+        let is_near = call.deadline < *deadline + LOSS_MAX;
+        !is_large && is_near && commands.len() < FULL_REQUESTS && *format == call.format
+    }
+
+    /// Removes the calls whose callers have left. Returns whether any call remains.
+    fn remove_cancelled(&mut self) -> bool {
+        if self.callers.iter().any(Caller::has_left) {
+            let mut all = std::mem::take(&mut self.callers).into_iter();
+            self.submission.commands.retain(|| {
+                let present = all.next().filter(|caller| !caller.has_left());
+                present.map(|caller| self.callers.push_back(caller)).is_some()
+            });
+        }
+        !self.callers.is_empty()
+    }
+}
