@@ -9,6 +9,7 @@
 use std::collections::BTreeSet;
 
 use rmpv::ValueRef;
+use rmpv::decode::read_value_ref_with_max_depth;
 
 use crate::app::App;
 use crate::app::command::{Prepared, decode_command};
@@ -19,17 +20,20 @@ const COMMAND_BYTES_MAX: usize = 16 << 10;
 /// The lengths to which values are shortened. Values of a fixed length are rarely longer.
 const TEXT_BYTES_MAX: usize = 256;
 const ITEMS_MAX: usize = 64;
+/// The deepest recursion of `rmpv`, which counts each level twice. Its default overflows the stack of a debug
+/// build on Arm.
+const RECURSION_MAX: usize = 256;
 
 impl Prepared {
-    /// Returns a shorter command that uses the same fields. `None` if this one is short, or if its type
-    /// accepts no shortened one.
+    /// Returns a shorter command that uses the same fields. `None` if this one is short or very deep, or
+    /// if its type accepts no shortened one.
     pub fn sample<A: App>(&self) -> Option<Self> {
         if self.command().len() <= COMMAND_BYTES_MAX {
             return None;
         }
         let whole =
             Encoding::MessagePack.encode(&decode_command::<A>(&self.labelled()).ok()?).ok()?;
-        let mut value = rmpv::decode::read_value_ref(&mut &whole[..]).ok()?;
+        let mut value = read_value_ref_with_max_depth(&mut &whole[..], RECURSION_MAX).ok()?;
         shorten(&mut value);
         let mut short = Vec::new();
         rmpv::encode::write_value_ref(&mut short, &value).ok()?;
