@@ -41,6 +41,7 @@ mod request;
 #[cfg(feature = "grpc-plaintext")]
 mod servers;
 mod settings;
+mod unused;
 
 pub use builder::Builder;
 pub use directory::OWN_LOG_FOLDER;

@@ -16,6 +16,7 @@ use kontiki_storage::{Access, Archive, Disk, Identity, Options, Recovered, Wal, 
 use super::causes::{open_error, restore_error, storage_error};
 use super::disaster::time_for_term;
 use super::plan::Plan;
+use super::unused;
 use crate::error::{StartError, StartErrorKind as Kind};
 
 /// The prefix of the marker's name. The checksum of the backup follows.
@@ -69,8 +70,13 @@ pub(super) async fn finish_restore(plan: &Plan, found: Identity) -> Result<(), S
     .await
 }
 
-/// Removes the marker, and then the staged backup. Call this once the log is complete.
-pub(super) fn remove_restore_files(plan: &Plan) -> Result<(), StartError> {
+/// Removes the markers, and then the staged backup. Call this once the log is complete. `log_dir`
+/// is the directory with its snapshots.
+pub(super) fn remove_restore_files(plan: &Plan, log_dir: &Path) -> Result<(), StartError> {
+    if plan.settings.own_log.is_some() {
+        let dir = &plan.settings.data_dir;
+        unused::clear(&*plan.options.disk, dir, log_dir).map_err(failed(dir))?;
+    }
     let remove = |prefix| remove_all(&*plan.options.disk, &plan.settings.data_dir, prefix);
     [MARKER, Archive::STAGED]
         .into_iter()

@@ -6,7 +6,7 @@
 //!
 //! The start is refused if the directory belongs to the other kind of log (built-in, or the
 //! user's). An empty log of the user's beside such a folder counts as lost, and must not bootstrap
-//! a group.
+//! a group. The exception is the [unused] folder of an interrupted restore.
 
 use std::path::PathBuf;
 
@@ -21,6 +21,7 @@ use super::disaster::{restore_beside_own_log, restore_log};
 use super::log::Log;
 use super::own_log::OwnLog;
 use super::plan::{Plan, Program};
+use super::unused;
 use crate::database::{FILE_NAME, OpenDatabase};
 use crate::error::{StartError, StartErrorKind as Kind, advice};
 
@@ -46,7 +47,7 @@ impl Directory {
         let built_in = identity(plan)?;
         let Some(own) = &plan.settings.own_log else {
             if built_in.is_none()
-                && let Some(folder) = find_folder(plan)?
+                && let Some(folder) = find_folder(plan, |_, _| true)?
             {
                 return Err(StartError::Settings(format!(
                     "{dir} contains {folder}, so its node has a log of its own; pass that to \
@@ -63,13 +64,18 @@ impl Directory {
         }
         let (log, recovered) = own.open()?;
         let found = recovered.as_ref().map(|recovered| recovered.identity);
-        if plan.intent.has_backup && found.is_some() && find_folder(plan)?.is_none() {
+        // An unused folder counts only beside the log that was created for it.
+        let own_folder = found.map(folder_name);
+        let folder = find_folder(plan, |folder, names| {
+            own_folder.as_deref() == Some(folder) || !unused::is_marked(folder, names)
+        })?;
+        if plan.intent.has_backup && found.is_some() && folder.is_none() {
             return Err(StartError::Settings(format!(
                 "{dir} is ready for a restore, but the log of Builder::log is not empty; pass an empty \
                  log, or the directory that belongs to this one"
             )));
         }
-        let lost_log = find_folder(plan)?.filter(|_| found.is_none()).map(|folder| {
+        let lost_log = folder.filter(|_| found.is_none()).map(|folder| {
             Kind::NoLog.error(format!(
                 "the log of Builder::log is empty, but {dir} contains {folder} of an earlier one; to \
                  give up its group, delete that folder; otherwise {}",
@@ -189,15 +195,24 @@ fn with_folder(plan: &Plan, log: OwnLog, recovered: Recovered) -> Result<OpenLog
 }
 
 fn folder(plan: &Plan, identity: Identity) -> PathBuf {
-    plan.settings.data_dir.join(format!("{OWN_LOG_FOLDER}{:016x}", identity.incarnation))
+    plan.settings.data_dir.join(folder_name(identity))
 }
 
-/// Returns the name of a folder for a user's log.
-fn find_folder(plan: &Plan) -> Result<Option<String>, StartError> {
+fn folder_name(identity: Identity) -> String {
+    format!("{OWN_LOG_FOLDER}{:016x}", identity.incarnation)
+}
+
+/// Returns the name of a folder for a user's log. `counts` gets the name of each folder, and all
+/// names in the data directory.
+fn find_folder(
+    plan: &Plan,
+    counts: impl Fn(&str, &[String]) -> bool,
+) -> Result<Option<String>, StartError> {
     let dir = &plan.settings.data_dir;
     let names = list_or_empty(&*plan.options.disk, dir)
         .map_err(|error| storage_error(format!("cannot list {}: {error}", dir.display())))?;
-    Ok(names.into_iter().filter(|name| name.starts_with(OWN_LOG_FOLDER)).min())
+    let folders = names.iter().filter(|name| name.starts_with(OWN_LOG_FOLDER));
+    Ok(folders.filter(|folder| counts(folder, &names)).min().cloned())
 }
 
 /// Notes that a new log lacks the entries up to `last`, so that its state machine may keep their effects.

@@ -19,6 +19,7 @@ use tokio::time::sleep;
 
 use super::causes::{recover_error, restore_error, storage_error};
 use super::plan::Plan;
+use super::unused;
 use crate::error::StartError;
 
 /// The pause before the clock is read for the first term. The derived term grows by one every 100
@@ -57,8 +58,10 @@ pub(super) async fn restore_beside_own_log(
     let now = time_for_term().await;
     let file = backup.to_owned();
     let options = plan.options.clone();
+    let data_dir = plan.settings.data_dir.clone();
     let restored = spawn_blocking(move || {
-        restore_snapshot(&dir, identity, &founders, Restore::new(&file, now), &options)
+        let mark = || unused::mark(&*options.disk, &data_dir, identity.incarnation);
+        restore_snapshot(&dir, identity, &founders, Restore::new(&file, now), &options, mark)
     });
     let (identity, saved) = restored.await.map_err(storage_error)?.map_err(restore_error)?;
     tracing::info!(backup = %backup.display(), %identity, last = ?saved.snapshot,

@@ -269,7 +269,7 @@ impl Start<'_> {
 fn finish(plan: &Plan, intent: Intent, entered: Entered) -> Result<Opened, StartError> {
     let settings = &plan.settings;
     let (mut log, recovered) = entered.log;
-    archive::remove_restore_files(plan)?;
+    archive::remove_restore_files(plan, log.dir())?;
     // Refuse before the state machine is opened, so that nothing on this disk changes.
     if let Some(contradiction) = log.knowledge().contradiction {
         return Err(StartError::Contradiction(contradiction));

@@ -9,6 +9,7 @@
 //! The snapshot is durable before the log exists, and the first segment already names it. After a
 //! crash, the directory therefore has either no log or the complete one.
 
+use std::io;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
@@ -97,6 +98,8 @@ impl Wal {
 /// Restores a backup for a log that is stored elsewhere: writes the snapshot into `dir`, which it creates. Returns
 /// the identity and the state with which that log must begin. They equal those of [`Wal::restore`].
 ///
+/// Calls `prepare` after it has verified the backup, and before it creates `dir`.
+///
 /// # Errors
 /// See [`BackupError`]. Nothing is changed unless the backup is intact.
 pub fn restore_snapshot(
@@ -105,6 +108,7 @@ pub fn restore_snapshot(
     founders: &Membership,
     restore: Restore<'_>,
     options: &Options,
+    prepare: impl FnOnce() -> io::Result<()>,
 ) -> Result<(Identity, Saved), BackupError> {
     let source = restore.open(options)?;
     let backup = Backup::of(&source);
@@ -121,6 +125,7 @@ pub fn restore_snapshot(
     };
     let cluster_id =
         successor_id(identity.cluster_id, fingerprint(&backup, founders, identity.cluster_id));
+    prepare().map_err(|error| DiskError::new("prepare", dir, 0, error))?;
     options.disk.create_dir(dir).map_err(|error| DiskError::new("create", dir, 0, error))?;
     write_snapshot(&source, dir, cluster_id, Arc::new(founders.clone()), options)?;
     Ok((Identity { cluster_id, ..identity }, saved))

@@ -1,10 +1,13 @@
 //! A log of the user's under the built-in transport.
 
 use std::convert::Infallible;
+use std::io;
 
-use kontiki::storage::{LogStore, RecoverableLog, Saved, Snapshot, Write};
+use kontiki::machine::Entry;
+use kontiki::storage::{Knowledge, LogReader, LogStore, RecoverableLog, Saved, Snapshot, Write};
 use kontiki::{App, Caller, CallerLimits, Context, Index, StartErrorKind as Kind, Table, Tables};
 use kontiki_grpc::internal::operator::{InspectRequest, OperatorClient};
+use kontiki_storage::{Disk, list_or_empty};
 use kontiki_testkit::conformance::writes::{at, founders};
 use serde::{Deserialize, Serialize};
 
@@ -268,4 +271,97 @@ fn a_backup_founds_a_group_on_own_logs_and_a_built_in_one() {
         let error = on_log(founder(1), &logs[0]).open().await.expect_err("refused").to_string();
         assert!(error.contains("RecoverableLog::create"), "{error}");
     });
+}
+
+/// An empty log whose `create` fails. If `is_stored`, it fails after the log was created.
+#[derive(Clone)]
+struct FailingLog {
+    log: MemoryLog,
+    is_stored: bool,
+}
+
+impl LogStore for FailingLog {
+    type Error = io::Error;
+    type Reader = Self;
+
+    fn persist(&mut self, _: &[Write]) -> io::Result<()> {
+        panic!("the log is written")
+    }
+
+    fn remember(&mut self, knowledge: &Knowledge) -> io::Result<()> {
+        self.log.remember(knowledge).map_err(io::Error::other)
+    }
+
+    fn knowledge(&self) -> Knowledge {
+        self.log.knowledge()
+    }
+
+    fn reader(&self) -> Self {
+        self.clone()
+    }
+}
+
+impl LogReader for FailingLog {
+    type Error = io::Error;
+
+    fn read(&self, _: Index, _: Index, _: usize, _: &mut Vec<Entry>) -> io::Result<()> {
+        panic!("the log is read")
+    }
+}
+
+impl RecoverableLog for FailingLog {
+    fn recover(&mut self) -> io::Result<Option<(Vec<u8>, Saved)>> {
+        self.log.recover().map_err(io::Error::other)
+    }
+
+    fn create(&mut self, label: &[u8], saved: &Saved) -> io::Result<()> {
+        if self.is_stored {
+            let Ok(()) = self.log.create(label, saved);
+        }
+        Err(io::Error::other("the database is down"))
+    }
+}
+
+#[test]
+fn an_interrupted_restore_can_be_repeated() {
+    for is_stored in [false, true] {
+        simulate(async move {
+            let site = Site::new(1);
+            let backup = site.path("backup");
+            let old_log = MemoryLog::default();
+            let one = Running::start(on_log(site.node(1), &old_log)).await;
+            one.add("a").await;
+            one.node.backup(&backup).await.expect("written");
+            stop(vec![one]).await;
+            site.lose_disk(1);
+            let founder = || site.node(1).found_from_backup(&backup);
+            let count = |prefix: &str| {
+                let disk = site.machine(1).expect("simulated").disk();
+                let names = list_or_empty(&disk as &dyn Disk, &site.path(1)).expect("listed");
+                names.iter().filter(|name| name.starts_with(prefix)).count()
+            };
+
+            let log = MemoryLog::default();
+            let missing = on_log(site.node(1).found_from_backup("/missing"), &log);
+            assert_fails(missing.open().await, Kind::Backup, "/missing");
+            assert!(!site.has_directory(1), "the backup is verified first");
+
+            for is_stored in [false, is_stored] {
+                let failing = FailingLog { log: log.clone(), is_stored };
+                let opened = founder().log(move || Ok(failing.clone())).open().await;
+                assert_fails(opened, Kind::Storage, "the database is down");
+                assert_eq!(count("kontiki-log-"), 1, "an attempt removes the earlier folder");
+            }
+            let opened = on_log(founder(), &old_log).open().await;
+            assert_fails(opened, Kind::Settings, "pass an empty log");
+
+            let one = Running::start(on_log(founder(), &log)).await;
+            assert_eq!(one.read().await, ["a"]);
+            assert_eq!((count("kontiki-log-"), count("kontiki-unused-")), (1, 0));
+            stop(vec![one]).await;
+
+            let opened = on_log(founder(), &MemoryLog::default()).open().await;
+            assert_fails(opened, Kind::NoLog, "of an earlier one");
+        });
+    }
 }
