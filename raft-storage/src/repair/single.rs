@@ -12,7 +12,7 @@
 
 pub(crate) mod former;
 mod log_end;
-mod repair;
+pub(crate) mod repair;
 pub(crate) mod replay;
 
 use std::path::Path;

@@ -11,6 +11,7 @@ use std::path::Path;
 use crate::disk::{Disk, DiskError, list_dir, remove_file, sync_dir};
 use crate::files::meta;
 use crate::logs::shared::{catalog_file, segments};
+use crate::repair::single::repair::parse_quarantine_name;
 use crate::snapshots::format::Name;
 use crate::snapshots::groups;
 use crate::wal::Wal;
@@ -90,6 +91,14 @@ fn is_of_log(name: &str) -> bool {
         || catalog_file::NAMES.contains(&name)
         || segments::number_in(name).is_some()
         || Name::parse(name).is_some()
+        || is_quarantined(name)
+}
+
+/// Returns whether the log has quarantined this file. The next log numbers its segments and repairs
+/// from the start again, so it would take the file for its own.
+fn is_quarantined(name: &str) -> bool {
+    parse_quarantine_name(name).is_some_and(|(segment, _)| segment.ends_with(".wal"))
+        || name.strip_suffix(".damaged").is_some_and(is_of_log)
 }
 
 /// Moves the chosen files and directories. A [`Disk`] renames only files.

@@ -80,3 +80,27 @@ fn a_crash_at_any_moment_leaves_nothing_to_the_successor() {
         }
     }
 }
+
+#[test]
+fn quarantined_files_move_with_their_log() {
+    let of_log = [
+        "0000000000000001-0000000000000001.wal.1.damaged",
+        "0000000000000002.seg.damaged",
+        "0000000000000003-0000000000000001.snap.damaged",
+    ];
+    let others = ["tables.db.1.damaged", "notes.damaged"];
+    let (disk, _) = used_disk();
+    for name in of_log.iter().chain(&others) {
+        disk.put_file(&dir().join(name), b"quarantined");
+    }
+    replace(&disk).expect("a healthy disk");
+
+    let files = BTreeMap::from_iter(disk.files());
+    for name in of_log {
+        assert!(!files.contains_key(&dir().join(name)), "the successor has {name}");
+        assert!(files.contains_key(&aside().join(name)), "{name} is lost");
+    }
+    for name in others {
+        assert!(files.contains_key(&dir().join(name)), "{name} was moved");
+    }
+}

@@ -195,7 +195,7 @@ fn quarantine_name(name: &str, number: u64) -> String {
 }
 
 /// Returns the name of a quarantined segment, and the number of its repair.
-pub(super) fn parse_quarantine_name(file: &str) -> Option<(&str, u64)> {
+pub(crate) fn parse_quarantine_name(file: &str) -> Option<(&str, u64)> {
     let (name, number) = file.strip_suffix(".damaged")?.rsplit_once('.')?;
     Some((name, u64::from_str_radix(number, 16).ok()?))
 }
