@@ -14,11 +14,13 @@ pub(crate) mod recovered;
 pub(crate) mod set_aside;
 pub(crate) mod take_back;
 
+use std::io;
 use std::path::Path;
 use std::sync::{Arc, Mutex};
 
 use kontiki_core::{GroupWrite, Index, Knowledge, LogStore, Membership, RepairTarget, Write};
 
+use crate::disk::DiskError;
 use crate::error::{OpenError, WalError};
 use crate::files::meter::WriteMeter;
 use crate::files::store::Store;
@@ -42,6 +44,7 @@ use reader::WalReader;
 /// # Panics
 /// `persist` panics, before writing anything, if a write does not fit the log: it leaves a gap,
 /// decreases the term, truncates before the start of the log, or changes the vote within a term.
+/// After a panic in a write, `persist` and `remember` panic too.
 #[doc(alias("write-ahead log", "RaftLog", "LogStore"))]
 #[derive(Debug)]
 pub struct Wal {
@@ -148,11 +151,16 @@ impl Wal {
     /// detectable.
     ///
     /// # Errors
-    /// Returns an error if the disk fails now or failed earlier. Acknowledged writes are durable in
-    /// either case.
+    /// Returns an error if the disk fails now or failed earlier, or if an earlier write has
+    /// panicked. Acknowledged writes are durable in each case.
     pub fn close(mut self) -> Result<(), WalError> {
         if let Some(error) = self.poison.take() {
             return Err(error);
+        }
+        // `check_usable` would panic again, which aborts the process if the caller is unwinding.
+        if self.is_writing {
+            let cause = io::Error::other("an earlier write has panicked; open the log again");
+            return Err(DiskError::new("close", self.dir(), 0, cause).into());
         }
         match &mut self.writer {
             Writer::Single(log) => Ok(self.store.mark_synced(log.state.batch)?),
@@ -234,9 +242,7 @@ impl LogStore for Wal {
 
     /// Writes the knowledge to the meta files. Keeps an earlier repair target that is further.
     fn remember(&mut self, knowledge: &Knowledge) -> Result<(), WalError> {
-        if let Some(error) = &self.poison {
-            return Err(error.clone());
-        }
+        self.check_usable()?;
         *self.store.meta.knowledge = knowledge.clone();
         let targets =
             [self.store.meta.repair_target, self.store.meta.knowledge.repair_target.take()];

@@ -3,7 +3,7 @@
 
 use std::path::Path;
 
-use kontiki_core::{Index, LogStore, NodeId};
+use kontiki_core::{Index, Knowledge, LogStore, NodeId};
 use kontiki_storage::{
     CreateError, OpenError, Options, OptionsError, Owner, Verdict, Wal, inspect,
 };
@@ -223,6 +223,33 @@ fn cannot_be_used_after_a_panic() {
     let gap = std::panic::AssertUnwindSafe(|| persist(3));
     assert!(std::panic::catch_unwind(gap).is_err());
     let _ = persist(1);
+}
+
+/// Returns a log with one entry, whose next write has panicked.
+fn after_a_panic(disk: &SimDisk) -> Wal {
+    let mut wal = create(disk);
+    wal.persist(&[one_entry()]).expect("a healthy disk");
+    let gap = std::panic::AssertUnwindSafe(|| wal.persist(&[entries([command(3, 1, b"")])]));
+    assert!(std::panic::catch_unwind(gap).is_err());
+    wal
+}
+
+#[test]
+#[should_panic = "cannot be used after an earlier panic"]
+fn remembers_nothing_after_a_panic() {
+    let _ = after_a_panic(&SimDisk::new()).remember(&Knowledge::default());
+}
+
+#[test]
+fn closes_without_a_write_after_a_panic() {
+    let disk = SimDisk::new();
+    let wal = after_a_panic(&disk);
+    let before = disk.files();
+    let closed = wal.close();
+    assert!(disk.files() == before, "the files have changed");
+    let error = closed.expect_err("the log is not closed cleanly").to_string();
+    assert!(error.contains("an earlier write has panicked"), "{error}");
+    assert_eq!(try_open(&disk).expect("the log opens").1.log.last_index(), Index(1));
 }
 
 #[test]
