@@ -59,7 +59,8 @@ pub struct Config {
     pub recent_bytes_max: usize,
     /// The time for which entries stay in the log after they were written, even if a snapshot
     /// covers them. A follower that was away for a shorter time receives entries instead of a
-    /// snapshot. The log is compacted only when a snapshot is taken. Default 60 s.
+    /// snapshot. The log is compacted only when a snapshot is taken, or by
+    /// [`Raft::compact`](crate::Raft::compact). Default 60 s.
     #[doc(alias("TrailingLogs", "SnapshotCatchUpEntries"))]
     pub log_retention: Duration,
     /// The maximum size of the log that [`log_retention`](Self::log_retention) keeps. Entries that

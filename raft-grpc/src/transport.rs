@@ -282,7 +282,7 @@ impl GrpcTransport {
     /// bytes.
     ///
     /// # Errors
-    /// Returns an error if the listener fails.
+    /// Never returns an error. The server logs a failed accept, and retries after a pause.
     pub fn serve(
         &self,
         listener: TcpListener,
@@ -295,7 +295,7 @@ impl GrpcTransport {
     /// with the scheme `http`.
     ///
     /// # Errors
-    /// Returns an error if the listener fails.
+    /// Never returns an error. The server logs a failed accept, and retries after a pause.
     pub fn serve_unencrypted(
         &self,
         listener: TcpListener,

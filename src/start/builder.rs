@@ -110,6 +110,8 @@ impl Builder {
     /// Use this for a state machine with files of its own: open them afterwards, when no other process
     /// can run this node. With [`rejoin`](Self::rejoin), name their [`applied`](Self::applied) index.
     ///
+    /// Opening the log blocks the calling thread while the log is read and verified.
+    ///
     /// # Errors
     /// See [`StartError`]. Nothing is changed on disk unless the settings are in order.
     pub async fn open(self) -> Result<Opened, StartError> {
