@@ -38,7 +38,7 @@ pub(crate) struct QueryCall {
     #[serde(with = "ConsistencyOnWire")]
     pub(crate) consistency: Consistency,
     /// The time that the replica has to reach this consistency.
-    pub(crate) patience: Duration,
+    pub(crate) timeout: Duration,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -104,7 +104,7 @@ impl Service {
         let mut leadership = self.link.leadership();
         let before = leadership.current();
         let mut open = OpenQuery { query, argument: call.argument.clone(), seen: None };
-        let max_wait = call.patience.min(self.link.call_timeout);
+        let max_wait = call.timeout.min(self.link.call_timeout);
         if let Some(end) = self.ask(&mut open, call.consistency, Instant::now() + max_wait).await? {
             return Ok(end);
         }

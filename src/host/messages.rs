@@ -49,7 +49,7 @@ pub(super) enum Rpc {
     /// Relays an RPC from one replica to another.
     ForReplica {
         address: Address,
-        question: Bytes,
+        request: Bytes,
     },
     Offer {
         address: Address,

@@ -173,9 +173,9 @@ impl HostService {
                 None => Reply::Placement(None),
             },
             Rpc::Backup(id, step) => Box::pin(backup::answer(local, backups, id, step)).await?,
-            Rpc::ForReplica { address, question } => {
+            Rpc::ForReplica { address, request } => {
                 let answerer = self.receiver(from, address)?.answerer().clone();
-                Reply::OfReplica(answerer.answer(address.from, question).await)
+                Reply::OfReplica(answerer.answer(address.from, request).await)
             }
             Rpc::Offer { address, offer } | Rpc::PipelinedOffer { address, offer } => {
                 let replica = self.receiver(from, address)?;

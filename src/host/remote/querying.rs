@@ -104,7 +104,7 @@ impl<A: App> Remote<A> {
             name: query.name().to_owned(),
             argument: encode_value(&argument).map_err(QueryError::Codec)?.into(),
             consistency,
-            patience: lock(&self.caller.order).hedge_delay(),
+            timeout: lock(&self.caller.order).hedge_delay(),
         };
         let wait = if query.may_wait() { WAIT_MAX } else { Duration::ZERO };
         loop {
@@ -127,7 +127,7 @@ impl RemoteCaller {
             name: CAUSE_OF_PANIC.to_owned(),
             argument: Bytes::new(),
             consistency: Consistency::Stale { at_least: index },
-            patience: Duration::ZERO,
+            timeout: Duration::ZERO,
         };
         let host = self.candidates().next()?;
         let request = Request::Query { group: self.group, app: self.app, call };
@@ -147,7 +147,7 @@ impl RemoteCaller {
         let Self { origin, group, .. } = self;
         let deadline = origin.home.deadline();
         let mut failure = None;
-        let mut limit = call.patience;
+        let mut limit = call.timeout;
         let mut first_limit = Some(lock(&self.order).first_hedge_delay());
         while Instant::now() < deadline && !origin.has_stopped() {
             let mut has_replica = false;
@@ -157,7 +157,7 @@ impl RemoteCaller {
                 if began >= deadline {
                     break;
                 }
-                call.patience = first_limit.take().unwrap_or(limit).min(deadline - began);
+                call.timeout = first_limit.take().unwrap_or(limit).min(deadline - began);
                 match self.query_at(host, &call, deadline, wait).await {
                     None => continue,
                     Some(Queried::Answered(answer)) => return Ok(Some(answer)),
@@ -169,7 +169,7 @@ impl RemoteCaller {
                     Some(Queried::Refused(reason)) => refusal = Some(reason),
                     Some(Queried::Failed(reason)) => {
                         failure = Some(format!("on node {host:#}, {reason}"));
-                        if began.elapsed() >= call.patience {
+                        if began.elapsed() >= call.timeout {
                             self.on_late(host);
                         }
                     }
@@ -222,7 +222,7 @@ impl RemoteCaller {
             Ok(Ok(_)) => return None,
             // The read has succeeded within its timeout, and the connection broke during the long
             // poll.
-            Ok(Err(_)) if !wait.is_zero() && began.elapsed() > call.patience => Queried::Waiting,
+            Ok(Err(_)) if !wait.is_zero() && began.elapsed() > call.timeout => Queried::Waiting,
             Ok(Err(error)) => Queried::Failed(error.to_string()),
             Err(_) => Queried::Failed("there is no answer".to_owned()),
         })

@@ -88,10 +88,10 @@ impl Peers for GroupPeers {
         lock(&self.transfers).clear();
     }
 
-    fn ask(&self, peer: NodeId, question: Bytes) -> Asking {
+    fn ask(&self, peer: NodeId, request: Bytes) -> Asking {
         let (cluster, address) = (Arc::clone(&self.cluster), self.address(peer));
         Box::pin(async move {
-            match cluster.ask(peer.host(), Rpc::ForReplica { address, question }).await {
+            match cluster.ask(peer.host(), Rpc::ForReplica { address, request }).await {
                 Ok(Reply::OfReplica(reply)) => Ok(reply),
                 Ok(_) => Err(AskError::NotAnswering(peer)),
                 Err(error) => {
