@@ -84,6 +84,7 @@ const START: Layers = Layers {
         "log",
         "archive",
         "disaster",
+        "unused",
         "listen",
         "servers",
         "plan",
