@@ -7,9 +7,8 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use bytes::Bytes;
 use kontiki_driver::protocol::ids_in;
-use kontiki_driver::sessions::queue::CommandId;
+use kontiki_driver::sessions::queue::{CommandId, Proposal};
 use tokio::time::timeout;
 
 use crate::sync::watch;
@@ -24,15 +23,16 @@ const PROPOSALS_MAX: usize = 64;
 pub(crate) struct Arrivals(watch::Sender<VecDeque<CommandId>>);
 
 impl Arrivals {
-    /// Waits until the command that these entries follow was proposed. Returns their last command.
-    pub(super) async fn wait_for_turn(&self, entries: &[Bytes]) -> Option<CommandId> {
-        if let (_, Some(earlier)) = ids_in(entries.first()?)? {
+    /// Waits until the command that relayed entries follow was proposed. Returns their last command.
+    pub(super) async fn wait_for_turn(&self, proposal: &Proposal) -> Option<CommandId> {
+        let first = proposal.entries.first().filter(|_| proposal.is_relayed)?;
+        if let (_, Some(earlier)) = ids_in(first)? {
             let mut arrivals = self.0.subscribe();
             // Ignore the error: the session table enforces the order.
             _ = timeout(WAIT_MAX, arrivals.wait_for(|recent| recent.contains(&earlier))).await;
             self.0.send_modify(|recent| recent.retain(|last| *last != earlier));
         }
-        Some(ids_in(entries.last()?)?.0)
+        Some(ids_in(proposal.entries.last()?)?.0)
     }
 
     pub(super) fn on_proposed(&self, last: CommandId) {

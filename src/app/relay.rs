@@ -15,7 +15,7 @@ use kontiki_core::NodeId;
 use kontiki_driver::protocol::{
     FormatNumber, Stamp, admit_key, has_key, is_command, is_in_format_4,
 };
-use kontiki_driver::sessions::queue::{ApplyTimes, NoAnswer, Retry};
+use kontiki_driver::sessions::queue::{ApplyTimes, NoAnswer, Proposal, Retry};
 use kontiki_driver::sessions::{Answer, needs_format_5};
 use kontiki_platform::Boxed;
 use serde::{Deserialize, Serialize};
@@ -26,7 +26,7 @@ use super::identity::AppId;
 use super::querying::{Queried, QueryCall};
 use super::service::Service;
 use crate::error::{ActivateError, NotExecuted};
-use crate::handle::sessions::{Proposal, Session, Unanswered};
+use crate::handle::sessions::{Session, Unanswered};
 
 /// The result of a proposal on behalf of another process: an answer, or an [`Unanswered`] on the wire. It
 /// travels in bincode, so append variants.
@@ -160,12 +160,13 @@ impl dyn Relay {
         app: AppId,
         format: FormatNumber,
         proposal: Proposal,
+        deadline: Instant,
     ) -> (Vec<Attempt>, ApplyTimes) {
         if !sender.accepts(app, self.app_id()) {
             let refusal = Attempt::OtherApp(self.rust_type().1.to_owned());
             return (vec![refusal; proposal.entries.len()], ApplyTimes::default());
         }
-        let mut admitted = self.admit_all(sender, proposal.entries, proposal.deadline).await;
+        let mut admitted = self.admit_all(sender, proposal.entries, deadline).await;
         for entry in admitted.iter_mut().filter(|_| format < FormatNumber::FIVE) {
             if entry.as_ref().is_ok_and(|entry| needs_format_5(entry)) {
                 *entry = Err(NotExecuted::Unavailable); // The sender knows the format from another node.
@@ -173,8 +174,8 @@ impl dyn Relay {
         }
         let entries: Vec<_> = admitted.iter_mut().flatten().map(std::mem::take).collect();
         let has_commands = entries.first().is_some_and(|entry| is_command(entry));
-        let proposal = Proposal { entries, has_commands, ..proposal };
-        let replies = self.session().sender.route.propose(proposal).await;
+        let proposal = Proposal { entries, has_commands, is_relayed: true, ..proposal };
+        let replies = self.session().sender.route.propose(proposal, deadline).await;
         let mut results = replies.results.into_iter();
         let attempts = admitted.into_iter().map(|admitted| match admitted {
             Ok(_) => results

@@ -9,7 +9,7 @@ use std::sync::atomic::Ordering::{Acquire, Relaxed};
 use std::sync::{Arc, Weak};
 
 use kontiki_driver::protocol::{FormatNumber, Response, Standing};
-use kontiki_driver::sessions::queue::Terms;
+use kontiki_driver::sessions::queue::{Proposal, Terms};
 use kontiki_driver::sessions::{Answer, Outcome};
 use kontiki_platform::Boxed;
 use tokio::time::{Instant, sleep_until};
@@ -18,7 +18,7 @@ use tracing::Instrument;
 use super::service::{Facts, Service};
 use crate::engine::link::Link;
 use crate::error::NotExecuted;
-use crate::handle::sessions::{Proposal, Replies, Route, Unanswered};
+use crate::handle::sessions::{Replies, Route, Unanswered};
 
 /// Members before format 5 let their commands wait for this part of the call timeout. A session that aimed
 /// at less would leave `apply` to them.
@@ -40,23 +40,19 @@ enum Verdict {
 }
 
 impl Route for ReplicaRoute {
-    fn propose(&self, proposal: Proposal) -> Boxed<'_, Replies> {
+    fn propose(&self, proposal: Proposal, deadline: Instant) -> Boxed<'_, Replies> {
         Box::pin(async move {
             let Some(service) = self.service.upgrade() else {
                 return Replies::refusing(&proposal, NotExecuted::Stopped);
             };
             let host = &service.host;
-            let Proposal { deadline, is_relayed, .. } = proposal;
-            let last = if is_relayed {
-                service.arrivals.wait_for_turn(&proposal.entries).await
-            } else {
-                None
-            };
+            let is_relayed = proposal.is_relayed;
+            let last = service.arrivals.wait_for_turn(&proposal).await;
             // The state can be replaced between two entries of one proposal.
             let discarded = host.discarded_states.load(Relaxed);
             let noting = async { last.map(|last| service.arrivals.on_proposed(last)) };
-            let (mut replies, _) =
-                tokio::join!(biased; Route::propose(&self.link, proposal), noting);
+            let proposing = Route::propose(&self.link, proposal, deadline);
+            let (mut replies, _) = tokio::join!(biased; proposing, noting);
             let results = &mut replies.results;
             if (host.is_in_doubt.load(Acquire) || host.discarded_states.load(Relaxed) != discarded)
                 && results.iter().any(|result| response_in(result).is_some())

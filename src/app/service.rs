@@ -156,7 +156,7 @@ impl Unstarted {
         let service = Arc::new_cyclic(|service| Service {
             app,
             id,
-            session: Session::idle_on(
+            session: Session::idle(
                 Arc::new(ReplicaRoute { link: link.clone(), service: service.clone() }),
                 link.clone(),
             ),

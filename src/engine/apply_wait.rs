@@ -8,6 +8,8 @@ use kontiki_driver::sessions::queue::ApplyTimes;
 
 /// The most commits that are timed apart. Further entries count as committed with the last of them.
 const COMMITS_MAX: usize = 256;
+/// The weight of a batch beside the next one. Single times vary, because several batches may end in one turn.
+const DECAY: f64 = 0.875;
 
 #[derive(Default)]
 pub(super) struct ApplyWait {
@@ -15,6 +17,9 @@ pub(super) struct ApplyWait {
     commits: VecDeque<(Index, Instant)>,
     /// The time of the last batch with one entry, or of a quicker one since.
     shortest_batch: Duration,
+    /// The time of recent batches, and their number of entries. Each batch counts less than the next one.
+    seconds: f64,
+    entries: f64,
 }
 
 impl ApplyWait {
@@ -39,8 +44,15 @@ impl ApplyWait {
         if last == before.next() || time < self.shortest_batch {
             self.shortest_batch = time;
         }
+        self.seconds = DECAY * self.seconds + time.as_secs_f64();
+        self.entries = DECAY * self.entries + (last.0 - before.0) as f64;
         // An entry waits for its own batch, and for the one that is running.
         ApplyTimes { wait: self.after(before, now), floor: 2 * self.shortest_batch }
+    }
+
+    /// Returns an estimate of the time in which so many entries are applied.
+    pub(super) fn time_for(&self, entries: u64) -> Duration {
+        Duration::from_secs_f64(entries as f64 * self.seconds / self.entries.max(1.0))
     }
 
     /// Returns the time since the commit of the first entry after `applied`.

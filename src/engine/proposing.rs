@@ -6,12 +6,9 @@
 //! alone. If the deadline passes before the run is sent, its commands are refused as overloaded. If
 //! it passes afterwards, their outcomes are unknown.
 
-use std::time::Duration;
-
 use bytes::Bytes;
 use kontiki_driver::Applied;
-use kontiki_driver::sessions::linger::LINGER_MAX;
-use kontiki_driver::sessions::queue::ApplyTimes;
+use kontiki_driver::sessions::queue::{ApplyTimes, Proposal};
 use slab::Slab;
 use tokio::sync::{OwnedSemaphorePermit, oneshot};
 use tokio::time::{Instant, timeout_at};
@@ -20,18 +17,6 @@ use crate::engine::link::{Link, NoAnswer, Request, answer_of};
 use crate::error::{ProposeError, Refused};
 
 pub(crate) type Proposed<R> = Result<Applied<R>, ProposeError>;
-
-/// The entries of one attempt.
-pub(crate) struct Proposal {
-    pub(crate) entries: Vec<Bytes>,
-    /// False for the entries of the engine itself, which are never refused for overload.
-    pub(crate) has_commands: bool,
-    /// True if the entries belong to a session in another process.
-    pub(crate) is_relayed: bool,
-    /// The time for which the entries may wait for a group commit.
-    pub(crate) linger: Duration,
-    pub(crate) deadline: Instant,
-}
 
 /// A proposal on its way to the engine, which keeps it, with its permits, until each entry has a result.
 pub(crate) struct Run<R> {
@@ -65,30 +50,15 @@ pub(crate) struct Seat {
     position: u32,
 }
 
-impl Proposal {
-    /// Returns the proposal of an entry that belongs to no batch of a session.
-    pub(crate) fn of_entry(entry: Bytes, deadline: Instant) -> Self {
-        let entries = vec![entry];
-        Self { entries, has_commands: false, is_relayed: false, linger: LINGER_MAX, deadline }
-    }
-}
-
-impl<R> Run<R> {
-    pub(super) fn may_be_shed(&self) -> bool {
-        self.proposal.is_relayed && self.proposal.has_commands
-    }
-}
-
 impl<R: Send + 'static> Link<R> {
     pub(crate) async fn propose(&self, command: Bytes) -> Proposed<R> {
-        let mut run = self.propose_run(Proposal::of_entry(command, self.deadline())).await;
+        let mut run = self.propose_run(Proposal::of_entry(command), self.deadline()).await;
         run.results.pop().expect("each command has a result").map_err(|error| self.explain(error))
     }
 
     /// Proposes entries once. Returns their results in the same order.
-    pub(crate) async fn propose_run(&self, proposal: Proposal) -> RunResults<R> {
+    pub(crate) async fn propose_run(&self, proposal: Proposal, deadline: Instant) -> RunResults<R> {
         let len = proposal.entries.len();
-        let deadline = proposal.deadline;
         let proposing = async {
             let _permits = self.reserve_bytes(&proposal.entries, deadline).await?;
             let request = |answer| Request::Propose(Run { proposal, answer, _permits });
@@ -137,7 +107,7 @@ impl<R> OpenRuns<R> {
         let entries = std::mem::take(&mut run.proposal.entries);
         let missing = entries.len();
         let results = RunResults::of_failure(missing, &NoAnswer::Dropped);
-        self.relayed += if run.may_be_shed() { missing } else { 0 };
+        self.relayed += if run.proposal.is_relayed { missing } else { 0 };
         // The mailbox and the driver limit the number of runs.
         let run = self.runs.insert(OpenRun { results, missing, run }) as u32;
         (0..).map(move |position| Seat { run, position }).zip(entries)
@@ -152,7 +122,7 @@ impl<R> OpenRuns<R> {
         *missing -= 1;
         if *missing == 0 {
             let OpenRun { results, run, .. } = self.runs.remove(seat.run as usize);
-            self.relayed -= if run.may_be_shed() { results.results.len() } else { 0 };
+            self.relayed -= if run.proposal.is_relayed { results.results.len() } else { 0 };
             if self.runs.is_empty() {
                 self.runs = Slab::new(); // Most replicas of a host stay idle.
             }

@@ -76,7 +76,6 @@ pub use kontiki_driver::sessions::{Answer, DamagedSessions, Outcome, Sessions};
 use tokio::time::Instant;
 
 use crate::engine::link::Link;
-pub(crate) use crate::engine::proposing::Proposal;
 use crate::error::ExecuteError;
 use crate::handle::Handle;
 pub(crate) use failure::Unanswered;
@@ -104,7 +103,7 @@ impl Session {
     /// # Panics
     /// Outside of a tokio runtime.
     pub fn new(node: &Handle<Answer>) -> Self {
-        let session = Self::idle(node.link());
+        let session = Self::idle(Arc::new(node.link()), node.link());
         let (keeper, stopped) = (session.clone(), node.stopped());
         node.link().platform.spawn(async move {
             tokio::select! {
@@ -116,14 +115,9 @@ impl Session {
         session
     }
 
-    /// Creates a session that proposes nothing by itself. Its owner must [learn](Self::learn_time)
-    /// and [keep](Self::keep_time) the time.
-    pub(crate) fn idle(link: Link<Answer>) -> Self {
-        Self::idle_on(Arc::new(link.clone()), link)
-    }
-
-    /// Works like [`idle`](Self::idle), with a route that ends at `link`.
-    pub(crate) fn idle_on(route: Arc<dyn Route>, link: Link<Answer>) -> Self {
+    /// Creates a session that proposes nothing by itself, on a route that ends at `link`. Its owner must
+    /// [learn](Self::learn_time) and [keep](Self::keep_time) the time.
+    pub(crate) fn idle(route: Arc<dyn Route>, link: Link<Answer>) -> Self {
         link.time.start(link.host.get().and_then(|host| host.root_clock()).cloned());
         link.rpcs.answer_for_clock(&link.time, link.clock);
         let linger = Linger::new(link.callers).within(link.host_load.clone());

@@ -184,6 +184,8 @@ pub(super) enum Request {
         app: AppId,
         run: PackedRun,
         time_left_ms: u32,
+        /// The work for `apply` at which the replica sheds the run.
+        backlog_max: Option<Duration>,
     },
     /// Asks for the format of the root. Releases before format 5 reply [`Reply::Invalid`].
     FormatNumber,
@@ -281,6 +283,10 @@ impl Request {
             Self::Propose { entry, .. } => entry.len(),
             _ => self.run().map_or(0, PackedRun::size_bytes),
         }
+    }
+
+    pub(super) fn backlog_max(&self) -> Option<Duration> {
+        if let Self::ProposeTimed { backlog_max, .. } = self { *backlog_max } else { None }
     }
 
     fn run(&self) -> Option<&PackedRun> {

@@ -5,6 +5,7 @@ use std::task::{self, Waker};
 use std::time::Duration;
 
 use futures_util::{StreamExt, stream};
+use kontiki::host::Remote;
 use kontiki::{App, Caller, CallerLimits, Context, ExecuteError, Node, NotExecuted, ReadError};
 use kontiki_testkit::world::{World, compute};
 use serde::{Deserialize, Serialize};
@@ -260,5 +261,54 @@ fn one_slow_command_does_not_fail_the_quick_ones_that_wait_behind_it() {
         };
         let (slow, quick) = tokio::join!(node.execute(3 * SECOND), quick);
         assert_eq!((slow, quick.into_iter().find_map(Result::err)), (Ok(()), None));
+    });
+}
+
+/// Starts three nodes in the newest format, and connects so many callers.
+async fn many_callers(world: &World, count: u64) -> (Node<Worker>, Vec<Remote<Worker>>) {
+    let program =
+        |builder: kontiki::Builder| builder.serve_callers(CallerLimits::default()).start(Worker(0));
+    let node = world.start(3, program).await.get(1).await;
+    node.execute(Duration::ZERO).await.expect("executed");
+    sleep(15 * SECOND).await; // The first comparison begins that format.
+    let mut remotes = Vec::new();
+    for at in 0..count {
+        let connecting = Caller::connect([world.machine(1).address()]);
+        let caller = world.machine(9 + at / 20).spawn(connecting).await.expect("runs");
+        remotes.push(caller.expect("connects").root::<Worker>());
+    }
+    (node, remotes)
+}
+
+#[test]
+fn most_commands_of_an_overload_from_many_sessions_are_answered() {
+    World::run(0, async |world| {
+        let (node, remotes) = many_callers(&world, 60).await;
+        let time = 5 * COMMAND_TIME;
+        let mut calls = JoinSet::new();
+        for remote in remotes.iter().cycle().take(2000).cloned() {
+            calls.spawn(timeout(SECOND / 4, async move { remote.execute(time).await }));
+            sleep(time / 2).await;
+        }
+        let answered = calls.join_all().await.into_iter().flatten().flatten().count() as u64;
+        let executed = node.read(|worker| worker.0).await.expect("read");
+        assert!(executed >= 950 && 10 * answered >= 8 * executed, "{answered} of {executed}");
+    });
+}
+
+#[test]
+fn many_sessions_whose_callers_wait_take_turns() {
+    World::run(0, async |world| {
+        let (_node, remotes) = many_callers(&world, 30).await;
+        let mut callers = JoinSet::new();
+        for remote in remotes {
+            callers.spawn(async move {
+                for _ in 0..10 {
+                    let outcome = timeout(SECOND / 2, remote.execute(5 * COMMAND_TIME)).await;
+                    assert_eq!(outcome, Ok(Ok(())));
+                }
+            });
+        }
+        callers.join_all().await;
     });
 }

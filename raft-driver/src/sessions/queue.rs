@@ -106,12 +106,22 @@ pub struct Effects<F, C> {
 /// Entries to propose once. The owner must [reply](Queue::on_reply) by the deadline.
 pub struct Attempt {
     pub batch: u64,
+    pub proposal: Proposal,
+    pub deadline: Instant,
+}
+
+/// The entries of one attempt, on their whole way to the log.
+#[derive(Default)]
+pub struct Proposal {
     pub entries: Vec<Bytes>,
-    /// False if the only entry opens the session.
+    /// False for the entries of the engine itself, such as an opening, which are never refused for overload.
     pub has_commands: bool,
+    /// True once the entries have reached the replica of another process.
+    pub is_relayed: bool,
     /// The time for which the replica may still hold the entries for a group commit.
     pub linger: Duration,
-    pub deadline: Instant,
+    /// The work for `apply` at which such a replica sheds them. Set while the session's callers give up.
+    pub backlog_max: Option<Duration>,
 }
 
 /// The reason to poll the queue again, apart from a reply or a submission.
@@ -148,6 +158,13 @@ enum State<F> {
     /// The time of the attempt, and the number of commands that all batches had then.
     Sent(Instant, usize),
     Failed(Instant, F),
+}
+
+impl Proposal {
+    /// Returns the proposal of an entry that belongs to no batch.
+    pub fn of_entry(entry: Bytes) -> Self {
+        Self { entries: vec![entry], linger: LINGER_MAX, ..Self::default() }
+    }
 }
 
 impl Submission {
@@ -424,16 +441,17 @@ impl<F: Failure, C: Caller> Queue<F, C> {
             Some(Predecessor::None) | None => None,
         };
         let Some(entries) = batch.send(&mut self.session, now, earlier) else { return };
+        let mut retry_time_left = None;
         if let State::Failed(..) = mem::replace(state, State::Sent(now, self.window.used)) {
+            retry_time_left = Some(deadline.since(now));
             self.retry_at = self.retry_at.and(Some(now + RETRY_AFTER));
         }
-        effects.attempts.push(Attempt {
-            batch: *id,
-            entries,
-            has_commands: batch.is_numbered(),
-            linger: mem::take(linger),
-            deadline: *deadline,
-        });
+        let is_wary = *source == CALLS && self.calls.wary > 0;
+        let backlog_max = is_wary.then(|| self.window.backlog_max(retry_time_left));
+        let has_commands = batch.is_numbered();
+        let linger = mem::take(linger);
+        let proposal = Proposal { entries, has_commands, is_relayed: false, linger, backlog_max };
+        effects.attempts.push(Attempt { batch: *id, proposal, deadline: *deadline });
     }
 
     /// Returns the time of the next attempt of a batch, unless one is in flight or all commands have ended.

@@ -5,8 +5,8 @@
 //!
 //! Proposals are refused as overloaded while too many entries of the host wait for the disk. A
 //! *run* (a batch of commands) from another process is also refused while too many such commands
-//! are pending, or while `apply` is far behind, unless no other such run is pending. During a
-//! shutdown, all new calls are refused.
+//! are pending, or while `apply` is far behind, unless no other such run is pending. A session
+//! whose callers give up names a shorter backlog. During a shutdown, all new calls are refused.
 
 use std::mem;
 
@@ -104,12 +104,19 @@ impl<R: Send + 'static> Replica<R> {
     }
 
     /// Load shedding. Each session limits its own commands, but nothing limits the number of sessions in
-    /// other processes, and those of earlier releases ignore the speed of `apply`. One run is always taken.
+    /// other processes, and those of earlier releases ignore the speed of `apply`.
     fn sheds(&self, now: Instant, run: &Run<R>) -> bool {
-        let wait = || self.apply_wait.after(self.driver.raft().applied_index(), now);
+        if !(run.proposal.is_relayed && run.proposal.has_commands) {
+            return false;
+        }
+        let raft = self.driver.raft();
+        let applied = raft.applied_index();
+        let pending = raft.last().index.0.saturating_sub(applied.0) + self.proposed.len() as u64;
         let wait_max = self.config().call_timeout / RELAYED_WAIT_DIVISOR;
-        let relayed = self.runs.relayed;
-        run.may_be_shed() && relayed > 0 && (relayed >= RELAYED_MAX.get() || wait() > wait_max)
+        let is_behind = self.runs.relayed > 0 && self.apply_wait.after(applied, now) > wait_max;
+        is_behind
+            || self.runs.relayed >= RELAYED_MAX.get()
+            || run.proposal.backlog_max.is_some_and(|max| self.apply_wait.time_for(pending) > max)
     }
 
     /// Adds a run to the next proposal, without its commands that are too large: the core would refuse

@@ -5,18 +5,18 @@
 
 use kontiki_core::Index;
 use kontiki_driver::sessions::Answer;
-use kontiki_driver::sessions::queue::{ApplyTimes, Terms};
+use kontiki_driver::sessions::queue::{ApplyTimes, Proposal, Terms};
 use kontiki_platform::Boxed;
+use tokio::time::Instant;
 
 use super::failure::Unanswered;
 use crate::engine::link::Link;
-use crate::engine::proposing::Proposal;
 use crate::error::NotExecuted;
 
 /// The way on which the entries of a session reach its group.
 pub(crate) trait Route: Send + Sync {
     /// Makes one attempt, and returns a result for each entry. Proposals leave in the order of their first polls.
-    fn propose(&self, proposal: Proposal) -> Boxed<'_, Replies>;
+    fn propose(&self, proposal: Proposal, deadline: Instant) -> Boxed<'_, Replies>;
 
     fn terms(&self) -> Terms;
 
@@ -43,12 +43,12 @@ impl Replies {
 }
 
 impl Route for Link<Answer> {
-    fn propose(&self, proposal: Proposal) -> Boxed<'_, Replies> {
+    fn propose(&self, proposal: Proposal, deadline: Instant) -> Boxed<'_, Replies> {
         Box::pin(async move {
-            if proposal.has_commands && !self.can_answer_by(proposal.deadline).await {
+            if proposal.has_commands && !self.can_answer_by(deadline).await {
                 return Replies::refusing(&proposal, self.delay_cause());
             }
-            let run = self.propose_run(proposal).await;
+            let run = self.propose_run(proposal, deadline).await;
             let indexes =
                 run.results.iter().map(|it| it.as_ref().map_or(Index::ZERO, |it| it.index));
             Replies {

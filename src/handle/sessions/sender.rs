@@ -17,8 +17,8 @@ use kontiki_driver::protocol::FormatNumber;
 use kontiki_driver::sessions::Outcome;
 use kontiki_driver::sessions::linger::Linger;
 use kontiki_driver::sessions::queue::{
-    self, Attempt, CommandResult, Commands, Effects, NextPoll, Progress, Queue, RETRY_AFTER,
-    Sequence, Submission,
+    self, Attempt, CommandResult, Commands, Effects, NextPoll, Progress, Proposal, Queue,
+    RETRY_AFTER, Sequence, Submission,
 };
 use kontiki_platform::Platform;
 use tokio::runtime;
@@ -28,7 +28,7 @@ use tokio::task::yield_now;
 use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 
 use super::spans::Traced;
-use super::{Proposal, Replies, Route, Unanswered};
+use super::{Replies, Route, Unanswered};
 use crate::engine::link::deadline;
 use crate::error::{ExecuteError, NotExecuted};
 use crate::sync::lock;
@@ -172,7 +172,7 @@ impl Sender {
     ) -> Result<Outcome, ExecuteError> {
         let mut progress = Progress::Open;
         loop {
-            let mut replies = self.route.propose(Proposal::of_entry(entry.clone(), deadline)).await;
+            let mut replies = self.route.propose(Proposal::of_entry(entry.clone()), deadline).await;
             match replies.results.remove(0) {
                 Ok(answer) => {
                     lock(&self.state).queue.session.on_answer(self.now(), answer.clock_ms);
@@ -248,18 +248,19 @@ impl Sender {
     }
 
     async fn propose_attempt(&self, attempt: Attempt) -> (u64, Replies) {
-        let Attempt { batch, entries, has_commands, linger, deadline } = attempt;
-        let deadline = self.instant_of(deadline);
-        let proposal = Proposal { entries, has_commands, is_relayed: false, linger, deadline };
-        (batch, self.route.propose(proposal).await)
+        (
+            attempt.batch,
+            self.route.propose(attempt.proposal, self.instant_of(attempt.deadline)).await,
+        )
     }
 
     /// Closes the session with one attempt. If that fails, the session expires.
     fn close_session(&self, closing: Option<Bytes>) {
         let Some(closing) = closing else { return };
         let route = Arc::clone(&self.route);
-        let proposal = Proposal::of_entry(closing, self.home.deadline());
-        self.home.spawn(async move { drop(route.propose(proposal).await) });
+        let deadline = self.home.deadline();
+        let closing = Proposal::of_entry(closing);
+        self.home.spawn(async move { drop(route.propose(closing, deadline).await) });
     }
 }
 

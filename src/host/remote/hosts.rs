@@ -19,7 +19,9 @@ use futures_util::future::join_all;
 use futures_util::stream::FuturesUnordered;
 use kontiki_core::{Index, NodeId, ReplicaId};
 use kontiki_driver::protocol::FormatNumber;
-use kontiki_driver::sessions::queue::{ApplyTimes, Failure, LIFETIME, NoAnswer, Retry, Terms};
+use kontiki_driver::sessions::queue::{
+    ApplyTimes, Failure, LIFETIME, NoAnswer, Proposal, Retry, Terms,
+};
 use kontiki_driver::sessions::{Answer, Outcome};
 use kontiki_driver::transfer::time_on_slow_link;
 use kontiki_platform::Boxed;
@@ -28,7 +30,7 @@ use tokio::time::{Instant, timeout_at};
 use super::RemoteCaller;
 use crate::app::relay::Attempt;
 use crate::error::{NotExecuted, ReplicaDown};
-use crate::handle::sessions::{Proposal, Replies, Route, Unanswered};
+use crate::handle::sessions::{Replies, Route, Unanswered};
 use crate::host::cluster::NoReply;
 use crate::host::messages::run::PackedRun;
 use crate::host::messages::{Absence, Reply, Request};
@@ -46,6 +48,7 @@ type Results = Vec<Result<Answer, Unanswered>>;
 struct Journey<'a> {
     caller: &'a RemoteCaller,
     proposal: Proposal,
+    deadline: Instant,
     /// The hosts whose answers are awaited.
     asked: Mutex<Vec<NodeId>>,
     /// The times in the last reply.
@@ -64,10 +67,11 @@ struct Passes {
 }
 
 impl Route for RemoteCaller {
-    fn propose(&self, proposal: Proposal) -> Boxed<'_, Replies> {
-        let journey =
-            Journey { caller: self, proposal, asked: Mutex::default(), times: Mutex::default() };
+    fn propose(&self, proposal: Proposal, deadline: Instant) -> Boxed<'_, Replies> {
         Box::pin(async move {
+            let asked = Mutex::default();
+            let times = Mutex::default();
+            let journey = Journey { caller: self, proposal, deadline, asked, times };
             let results = journey.run().await;
             Replies { results, times: *lock(&journey.times), indexes: Vec::new() }
         })
@@ -219,7 +223,7 @@ impl Journey<'_> {
         let mut cause = origin.refusal();
         match unfit {
             _ if has_replica || delay.is_some() => {}
-            None => match self.caller.absence(self.proposal.deadline).await {
+            None => match self.caller.absence(self.deadline).await {
                 Some(Absence::NoGroup) => return Unanswered::refused(NotExecuted::NoGroup(*group)),
                 Some(Absence::Lost) => return Unanswered::refused(NotExecuted::Lost(*group)),
                 Some(Absence::Elsewhere(host)) => {
@@ -244,9 +248,7 @@ impl Journey<'_> {
     /// or have limits that only some of them exceed.
     async fn propose_at(&self, host: NodeId, entries: Vec<Bytes>) -> Vec<Option<Attempt>> {
         let mut attempts = Vec::new();
-        if entries.len() > 1
-            && !self.caller.origin.is_too_large(entries.iter().map(Bytes::len).sum())
-        {
+        if entries.len() > 1 {
             let first = self.ask(host, &entries).await.unwrap_or_default();
             attempts.extend(first.into_iter().take(entries.len()).map(Some));
         }
@@ -261,13 +263,14 @@ impl Journey<'_> {
 
     fn request(&self, entries: &[Bytes]) -> Request {
         let RemoteCaller { group, app, ref origin, .. } = *self.caller;
-        let run = || PackedRun::new(entries, self.proposal.linger);
+        let Proposal { linger, backlog_max, .. } = self.proposal;
+        let run = || PackedRun::new(entries, linger);
         if origin.format().has_order_and_keys() {
             // The replica gives up a little earlier, so that its reason arrives in time.
-            let time_left = (self.proposal.deadline - Instant::now()) / 32 * 31;
+            let time_left = (self.deadline - Instant::now()) / 32 * 31;
             let time_left_ms = time_left.as_millis().try_into().unwrap_or(u32::MAX);
             if origin.format() >= FormatNumber::FIVE {
-                return Request::ProposeTimed { group, app, run: run(), time_left_ms };
+                return Request::ProposeTimed { group, app, run: run(), time_left_ms, backlog_max };
             }
             return Request::ProposeWithin { group, app, run: run(), time_left_ms };
         }
@@ -280,7 +283,7 @@ impl Journey<'_> {
     /// Sends a proposal, and learns from its reply which host to try first. Returns the results of the first
     /// entries, or the reason why the host has not taken the request, which is `None` if it has no replica.
     async fn ask(&self, host: NodeId, entries: &[Bytes]) -> Result<Vec<Attempt>, Option<Attempt>> {
-        let Self { caller, proposal: Proposal { deadline, .. }, .. } = *self;
+        let Self { caller, deadline, .. } = *self;
         let request = self.request(entries);
         let permit = timeout_at(deadline, caller.origin.permit(host, &request)).await;
         let Ok(_permit) = permit else {

@@ -15,7 +15,7 @@ use kontiki_core::GroupId;
 use kontiki_driver::codec::decode;
 use kontiki_driver::protocol::{FormatNumber, Registered};
 use kontiki_driver::sessions::linger::LINGER_MAX;
-use kontiki_driver::sessions::queue::NoAnswer;
+use kontiki_driver::sessions::queue::{NoAnswer, Proposal};
 use kontiki_grpc::{CallerLimits, GrpcTransport};
 use kontiki_platform::Boxed;
 use tokio::time::{timeout, timeout_at};
@@ -25,7 +25,6 @@ use crate::app::querying::Queried;
 use crate::app::relay::{Attempt, Relay, Sender};
 use crate::engine::link::deadline;
 use crate::engine::reads::Consistency;
-use crate::handle::sessions::Proposal;
 use crate::host::cluster::Cluster;
 use crate::host::error::HostError;
 use crate::host::groups::locating::locate;
@@ -128,13 +127,14 @@ async fn answer_with(
     if is_leaderless {
         link.requests.wake(); // A replica with a caller does not wait for its turn to wake.
     }
+    let is_timed = matches!(request, Request::ProposeTimed { .. });
+    let backlog_max = request.backlog_max();
     let propose = async |app, (entries, linger), time_left: Duration| {
         let deadline = deadline(link.call_timeout.min(time_left));
-        let proposal = Proposal { entries, has_commands: true, is_relayed: true, linger, deadline };
-        replica.propose(sender, app, format.unwrap_or_default(), proposal).await
+        let proposal = Proposal { entries, linger, backlog_max, ..Proposal::default() };
+        replica.propose(sender, app, format.unwrap_or_default(), proposal, deadline).await
     };
     let invalid = || Reply::Invalid("the lengths of its commands are wrong".to_owned());
-    let is_timed = matches!(request, Request::ProposeTimed { .. });
     match request {
         _ if request.is_proposal() && is_leaderless => {
             Reply::Proposed(Attempt::Failed(NoAnswer::NoLeader), None)

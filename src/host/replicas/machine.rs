@@ -139,7 +139,7 @@ impl MachineService {
         let version = Bytes::copy_from_slice(&machine.version.to_le_bytes());
         let _answer: Arc<AnswerFn> = Arc::new(move |_, _| Box::pin(ready(version.clone())));
         handle.link().rpcs.answer_for_replica(&_answer);
-        let session = Session::idle(handle.link());
+        let session = Session::idle(Arc::new(handle.link()), handle.link());
         Self { machine, handle, session, reader, active: 1.into(), _answer }
     }
 

@@ -3,7 +3,8 @@
 //! Calls that begin at about the same time wait together, as a *piece*. Only the newest piece lingers. Pieces
 //! are admitted in the order of their deadlines, so none starves while all can end in time. Under a lasting
 //! overload, that order would admit only calls whose callers are about to leave. So each call that is lost
-//! lets some *fresh* calls, the newest ones, go first.
+//! lets some *fresh* calls, the newest ones, go first. Many sessions can overload a group with one call each,
+//! so the next calls also ask their replica to shed them unless its backlog is short.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -32,6 +33,8 @@ pub(super) struct Calls<C> {
     sweep_in_bytes: usize,
     /// The number of fresh calls that may go first.
     fresh: usize,
+    /// The number of further calls that accept only a short backlog, because one was sent in vain.
+    pub(super) wary: usize,
     pub(super) linger: Linger,
 }
 
@@ -43,7 +46,7 @@ pub(super) struct Piece<C> {
 
 impl<C: Caller> Calls<C> {
     pub(super) fn new(linger: Linger) -> Self {
-        Self { waiting: VecDeque::new(), sweep_in_bytes: 0, fresh: 0, linger }
+        Self { waiting: VecDeque::new(), sweep_in_bytes: 0, fresh: 0, wary: 0, linger }
     }
 
     /// Adds a call that has begun at this time. Returns whether the queue needs a poll.
@@ -108,8 +111,10 @@ impl<C: Caller> Calls<C> {
         effects: &mut Effects<F, C>,
     ) {
         let is_unknown = outcome.as_ref().is_err_and(|failure| failure.retry() == Retry::Needed);
-        if !self.waiting.is_empty() && (is_unknown || caller.has_left()) {
-            self.fresh += FRESH_PER_WASTED;
+        self.wary = self.wary.saturating_sub(1);
+        if is_unknown || caller.has_left() {
+            self.wary = FRESH_PER_WASTED;
+            self.fresh += if self.waiting.is_empty() { 0 } else { FRESH_PER_WASTED };
         }
         effects.outcomes.push((caller, outcome));
     }

@@ -81,7 +81,7 @@ impl Group {
 
     /// Applies the entries of an attempt, and replies.
     fn serve(&mut self, queue: &mut Queue, now: Instant, attempt: &Attempt) {
-        let results = attempt.entries.iter().map(|entry| Ok(self.apply(entry))).collect();
+        let results = attempt.proposal.entries.iter().map(|entry| Ok(self.apply(entry))).collect();
         queue.on_reply(now, attempt.batch, results, ApplyTimes::default());
     }
 }
@@ -160,7 +160,7 @@ fn the_executed_part_of_a_batch_is_delivered_before_the_rest_is_retried() {
     let list = queue.open_sequence(Sequence::List, NoAnswer::Overloaded);
     queue.extend(list, submission(1..=2, 4, Instant(0)), Mailbox::default());
     let attempt = settle(&mut queue, Instant(0)).0.attempts.remove(0);
-    let results = vec![Ok(group.apply(&attempt.entries[0])), Err(NoAnswer::Unknown)];
+    let results = vec![Ok(group.apply(&attempt.proposal.entries[0])), Err(NoAnswer::Unknown)];
     queue.on_reply(Instant(0), attempt.batch, results, ApplyTimes::default());
     settle(&mut queue, Instant(0));
     let first = Ok(1_u64.to_le_bytes().to_vec().into());
@@ -179,7 +179,10 @@ fn commands_keep_their_room_in_the_window_until_their_reply_although_their_calle
     assert!(settle(&mut queue, Instant(0)).0.attempts.is_empty());
     group.serve(&mut queue, Instant(0), &attempt);
     let attempts = settle(&mut queue, Instant(0)).0.attempts;
-    assert_eq!(Vec::from_iter(attempts.iter().map(|it| number_in(&it.entries[0]))), [1001]);
+    assert_eq!(
+        Vec::from_iter(attempts.iter().map(|it| number_in(&it.proposal.entries[0]))),
+        [1001]
+    );
 }
 
 #[test]
@@ -210,7 +213,7 @@ fn a_session_that_may_expire_before_a_retry_is_replaced() {
         let mut queue = opened(&mut Group::default());
         let now = Instant(0) + idle;
         let _call = call(&mut queue, submission([1], 4, now));
-        assert_eq!(settle(&mut queue, now).0.attempts[0].has_commands, !is_replaced);
+        assert_eq!(settle(&mut queue, now).0.attempts[0].proposal.has_commands, !is_replaced);
     }
 }
 
@@ -229,7 +232,8 @@ fn cancelled_calls_are_neither_sent_nor_kept_while_the_window_is_full() {
 
     group.serve(&mut queue, Instant(0), &attempt);
     let attempts = settle(&mut queue, Instant(0) + LINGER_MAX).0.attempts;
-    let sent = attempts.iter().flat_map(|attempt| &attempt.entries).map(|entry| number_in(entry));
+    let sent =
+        attempts.iter().flat_map(|attempt| &attempt.proposal.entries).map(|entry| number_in(entry));
     assert_eq!(Vec::from_iter(sent), [7, 9, 99_999]);
 }
 
@@ -247,7 +251,7 @@ fn a_batch_waits_for_most_of_the_answered_callers_across_a_network() {
         calls.push(call(&mut queue, submission([0], 4, Instant(0))));
         settle(&mut queue, Instant(0)).0.attempts.pop()
     });
-    assert_eq!(next.map(|attempt| attempt.entries.len()), Some(12));
+    assert_eq!(next.map(|attempt| attempt.proposal.entries.len()), Some(12));
 }
 
 #[test]
@@ -263,7 +267,7 @@ fn answered_callers_that_return_over_several_yields_share_one_batch() {
         assert_eq!(queue.poll(Instant(0), &mut effects), NextPoll::AfterYield);
         calls.push(call(&mut queue, submission([0], 4, Instant(0))));
     }
-    assert_eq!(settle(&mut queue, Instant(0)).0.attempts[0].entries.len(), 10);
+    assert_eq!(settle(&mut queue, Instant(0)).0.attempts[0].proposal.entries.len(), 10);
 }
 
 #[test]

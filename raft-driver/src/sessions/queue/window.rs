@@ -77,13 +77,11 @@ impl Window {
         if self.has_timed_out {
             return 1;
         }
-        let wait = APPLY_WAIT + self.round_trip() + self.apply_floor;
-        let wait = wait.min(self.call_timeout / WAITS_PER_TIMEOUT);
         let factor = 1.0 + self.round_trip().div_duration_f64(APPLY_WAIT);
         let factor = factor.min(FIRST_FACTOR_MAX);
         let tried = self.grown.max((FIRST_COMMANDS.get() as f64 * factor) as usize);
         // Rounding up lets a session with a small window gain on the others.
-        let in_time = (wait.as_secs_f64() * self.commands / self.seconds).ceil();
+        let in_time = (self.wait_max().as_secs_f64() * self.commands / self.seconds).ceil();
         let size = if self.seconds > 0.0 { tried.min(in_time as usize) } else { tried };
         size.clamp(1, COMMANDS_MAX.get())
     }
@@ -140,6 +138,18 @@ impl Window {
         if 4 * in_flight >= self.grown {
             self.needed_at = now;
         }
+    }
+
+    /// Returns the backlog behind which an attempt is still useful: twice the wait that the window allows. A
+    /// retry, with so much time left, accepts less at first, so that the fresh calls of other sessions go first.
+    pub(super) fn backlog_max(&self, retry: Option<Duration>) -> Duration {
+        let age = retry.map(|time_left| self.call_timeout.saturating_sub(time_left));
+        age.map_or(2 * self.wait_max(), |age| age / WAITS_PER_TIMEOUT)
+    }
+
+    fn wait_max(&self) -> Duration {
+        let wait = APPLY_WAIT + self.round_trip() + self.apply_floor;
+        wait.min(self.call_timeout / WAITS_PER_TIMEOUT)
     }
 
     fn round_trip(&self) -> Duration {

@@ -153,11 +153,11 @@ impl Run {
 
     fn reply(&mut self, attempt: &Attempt) {
         let is_too_large = |entry: &Bytes| {
-            attempt.has_commands
+            attempt.proposal.has_commands
                 && self.failures > 0.0
                 && number_in(entry).is_multiple_of(TOO_LARGE)
         };
-        let len = attempt.entries.len();
+        let len = attempt.proposal.entries.len();
         let (answered, applied, rest) = match self.rng.random_bool(self.failures) {
             false => (len, len, NoAnswer::Unknown),
             true => {
@@ -169,7 +169,7 @@ impl Run {
         };
         let mut results = Vec::new();
         let mut delayed = Vec::new();
-        for (position, entry) in attempt.entries.iter().enumerate() {
+        for (position, entry) in attempt.proposal.entries.iter().enumerate() {
             results.push(if is_too_large(entry) {
                 Err(NoAnswer::TooLarge)
             } else if position < applied {

@@ -46,14 +46,19 @@ impl Load {
         self.now = self.now + MILLI;
         let Self { now, queue, group, .. } = self;
         while let Some((attempt, committed_at, _)) = self.attempts.pop_front_if(|it| it.2 <= *now) {
-            let results = attempt.entries.iter().map(|entry| Ok(group.apply(entry))).collect();
+            let results =
+                attempt.proposal.entries.iter().map(|entry| Ok(group.apply(entry))).collect();
             let floor = 2 * (self.each_batch + self.each);
             let times = ApplyTimes { wait: now.since(committed_at), floor };
             queue.on_reply(*now, attempt.batch, results, times);
         }
         for attempt in settle(queue, *now).0.attempts {
             let committed_at = *now + self.round_trip;
-            let commands = if attempt.has_commands { attempt.entries.len() as u32 } else { 0 };
+            let commands = if attempt.proposal.has_commands {
+                attempt.proposal.entries.len() as u32
+            } else {
+                0
+            };
             self.busy_until =
                 self.busy_until.max(committed_at) + self.each_batch + self.each * commands;
             assert!(self.busy_until <= attempt.deadline, "an outcome would be unknown");
