@@ -36,25 +36,27 @@ impl App for Worker {
 enum Via {
     OneNode,
     AllNodes,
-    Caller,
+    /// So many callers with a session each.
+    Callers(usize),
 }
 
 #[tokio::main]
 async fn main() -> Result<(), Error> {
-    let mut runs = Vec::new();
-    for via in [Via::OneNode, Via::AllNodes, Via::Caller] {
-        for (load, timeout_ms) in [(2, 2000), (2, 250), (6, 2000), (6, 250)] {
-            let run = measure(runs.len(), via, load, Duration::from_millis(timeout_ms));
-            runs.push((via, load, timeout_ms, tokio::spawn(run)));
-        }
-    }
     println!("| via | load | timeout, ms | executed per second | answered, % |");
     println!("|---|--:|--:|--:|--:|");
-    for (via, load, timeout_ms, run) in runs {
-        let (executed, answered) = run.await.expect("the run does not panic")?;
-        let rate = executed as f64 / MEASURED_TIME.as_secs_f64();
-        let share = 100.0 * answered as f64 / executed as f64;
-        println!("| {via:?} | {load} | {timeout_ms} | {rate:.0} | {share:.0} |");
+    let mut number = 0;
+    for via in [Via::OneNode, Via::AllNodes, Via::Callers(1), Via::Callers(100)] {
+        let runs = [(2, 2000), (2, 250), (6, 2000), (6, 250)].map(|(load, timeout_ms)| {
+            number += 1;
+            let run = measure(number, via, load, Duration::from_millis(timeout_ms));
+            (load, timeout_ms, tokio::spawn(run))
+        });
+        for (load, timeout_ms, run) in runs {
+            let (executed, answered) = run.await.expect("the run does not panic")?;
+            let rate = executed as f64 / MEASURED_TIME.as_secs_f64();
+            let share = 100.0 * answered as f64 / executed as f64;
+            println!("| {via:?} | {load} | {timeout_ms} | {rate:.0} | {share:.0} |");
+        }
     }
     Ok(())
 }
@@ -62,7 +64,7 @@ async fn main() -> Result<(), Error> {
 /// Returns the number of commands that were executed in the measured time, and of those that were answered.
 async fn measure(run: usize, via: Via, load: u32, limit: Duration) -> Result<(u64, usize), Error> {
     let dir = tempfile::tempdir().expect("a temporary directory");
-    let address = |id: u64| format!("127.0.89.{}:{}", run + 1, 7100 + id);
+    let address = |id: u64| format!("127.0.89.{run}:{}", 7100 + id);
     let start = |id: u64| {
         let builder = Node::builder(id).members([1, 2, 3].map(|id| (id, address(id))));
         let builder = builder.data_dir(dir.path().join(id.to_string()));
@@ -70,7 +72,10 @@ async fn measure(run: usize, via: Via, load: u32, limit: Duration) -> Result<(u6
     };
     let nodes = <[_; 3]>::from(tokio::try_join!(start(1), start(2), start(3))?);
     nodes[0].execute(()).await?;
-    let remote = Caller::connect([address(1)]).await?.root::<Worker>();
+    let mut remotes = Vec::new();
+    while matches!(via, Via::Callers(count) if remotes.len() < count) {
+        remotes.push(Caller::connect([address(1)]).await?.root::<Worker>());
+    }
 
     let mut calls = JoinSet::new();
     let mut ticks = interval(COMMAND_TIME);
@@ -82,11 +87,11 @@ async fn measure(run: usize, via: Via, load: u32, limit: Duration) -> Result<(u6
             for _ in 0..load {
                 let at = if matches!(via, Via::AllNodes) { calls.len() % 3 } else { 0 };
                 let node = nodes[at].clone();
-                let remote = remote.clone();
+                let remote = remotes.get(calls.len() % remotes.len().max(1)).cloned();
                 calls.spawn(async move {
-                    match via {
-                        Via::Caller => timeout(limit, remote.execute(())).await.ok()?.ok(),
-                        _ => timeout(limit, node.execute(())).await.ok()?.ok(),
+                    match remote {
+                        Some(remote) => timeout(limit, remote.execute(())).await.ok()?.ok(),
+                        None => timeout(limit, node.execute(())).await.ok()?.ok(),
                     }
                 });
             }
