@@ -44,7 +44,7 @@ mod settings;
 mod unused;
 
 pub use builder::Builder;
-pub use directory::OWN_LOG_FOLDER;
 pub use opened::Opened;
 pub use own_log::RecoverableLog;
 pub use settings::JoinAs;
+pub use unused::OWN_LOG_FOLDER;

@@ -21,12 +21,9 @@ use super::disaster::{restore_beside_own_log, restore_log};
 use super::log::Log;
 use super::own_log::OwnLog;
 use super::plan::{Plan, Program};
-use super::unused;
+use super::unused::{self, OWN_LOG_FOLDER};
 use crate::database::{FILE_NAME, OpenDatabase};
 use crate::error::{StartError, StartErrorKind as Kind, advice};
-
-/// The prefix of the name of the folder for a user's log.
-pub const OWN_LOG_FOLDER: &str = "kontiki-log-";
 
 /// An open log and its content.
 pub(super) type OpenLog = (Log, Recovered);

@@ -10,8 +10,8 @@ use std::path::Path;
 
 use kontiki_storage::{Disk, list_or_empty};
 
-use super::directory::OWN_LOG_FOLDER;
-
+/// The prefix of the name of the folder for a user's log.
+pub const OWN_LOG_FOLDER: &str = "kontiki-log-";
 /// The prefix of the marker's name. The incarnation follows, as in the name of the folder.
 const MARKER: &str = "kontiki-unused-";
 
