@@ -3,7 +3,8 @@
 //!
 //!   cargo bench --bench overload
 //!
-//! Three nodes run in one process, with synced logs. `apply` sleeps, so the cores do not limit it.
+//! Three nodes run in one process, with synced logs. `apply` sleeps, so the cores do not limit it. The
+//! connections of the callers need a limit of 4,096 open files.
 
 use std::time::{Duration, Instant};
 

@@ -286,7 +286,8 @@ fn most_commands_of_an_overload_from_many_sessions_are_answered() {
         let (node, remotes) = many_callers(&world, 60).await;
         let time = 5 * COMMAND_TIME;
         let mut calls = JoinSet::new();
-        for remote in remotes.iter().cycle().take(2000).cloned() {
+        for at in 0..2000 {
+            let remote = remotes[at % remotes.len()].clone();
             calls.spawn(timeout(SECOND / 4, async move { remote.execute(time).await }));
             sleep(time / 2).await;
         }
