@@ -155,6 +155,7 @@ async fn a_backup_keeps_a_history_beyond_the_retained_bytes_until_a_restart() {
     // Otherwise the log of a node that restarts after each backup would grow for ever.
     let node = start::<1>(builder()).await;
     add_and(&node, 21, node.backup(site.path("backup"))).await;
+    node.shutdown().await; // The status shows the snapshot before the log on disk has it.
     assert_eq!(commands::<1>(site.path(1)), [21]);
 }
 
