@@ -8,13 +8,13 @@
 //! ```
 //! 1. **Waiting.** `execute` encodes its command, and [submits](Queue::submit) it. Until its admission, it is
 //!    certainly not executed if its caller leaves. It is refused once its deadline is nearer than the time that
-//!    a full window takes. In a busy session, single [`calls`] linger for up to 2 ms, to share a batch. They
+//!    a full window takes. In a busy session, single `calls` linger for up to 2 ms, to share a batch. They
 //!    go in order, but each call that is lost to an overload lets some of the newest go first.
-//! 2. **Admission.** The [`window`] limits the commands in flight, so that they wait about 50 ms for `apply`.
+//! 2. **Admission.** The `window` limits the commands in flight, so that they wait about 50 ms for `apply`.
 //!    The window begins small, as in TCP's slow start, and is one command from a missed deadline to the next answer.
 //!    While it has room, the sources take turns to fill a batch. The single calls together are one source,
-//!    and each list or stream is [another](sequences).
-//! 3. **Attempts.** A [`batch`] takes a range of numbers from the [`session`], which it opens if there is none.
+//!    and each list or stream is another (`sequences`).
+//! 3. **Attempts.** A `batch` takes a range of numbers from the `session`, which it opens if there is none.
 //!    It keeps them until that session expires, so the session table executes each command once. In a list or a
 //!    stream, each command names the one before it, and from format 4 on the table enforces that order.
 //! 4. **Retries.** An attempt can fail, as when the leader changes or a replica sheds load. The batch then sends
