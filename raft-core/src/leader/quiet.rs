@@ -2,13 +2,13 @@
 //!
 //! The leader may stop if the whole log is committed, every peer on a live host has that log and the
 //! commit index, a quorum has replied within an election timeout, and no read, membership change or
-//! leadership transfer is pending or due.
+//! leadership transfer is pending or due. It wakes by itself only to poll a preferred voter again.
 
 use super::Leader;
-use crate::NodeId;
 use crate::membership::MemberFacts;
 use crate::node::Node;
 use crate::progress::Progress;
+use crate::{Instant, NodeId};
 
 impl Leader {
     /// Returns whether every live peer has the whole log and the commit index, and no request or
@@ -39,11 +39,18 @@ impl Leader {
             && !self.has_duties(node, is_live)
     }
 
+    /// Returns when a voter that has failed its poll is due for another. No event tells the leader
+    /// that the links or the probation of that voter have changed.
+    pub(crate) fn quiet_deadline(&self, node: &Node) -> Option<Instant> {
+        let times = self.peers.iter().map(|(_, peer)| peer.passed_over_until.0);
+        times.filter(|until| node.now.0 < *until).min()
+    }
+
     /// Returns whether a timer will change the members, or transfer the leadership.
     fn has_duties(&self, node: &Node, is_live: impl Fn(NodeId) -> bool) -> bool {
         let membership = &node.membership;
         let priority = |id| membership.member(id).map(|member| member.priority);
-        // A voter that has failed its poll may do so for minutes. It is asked again when the group wakes.
+        // A voter that has failed its poll may do so for minutes, so the group sleeps between polls.
         let is_preferred = |id| {
             priority(id) > priority(node.id()) && is_live(id) && !self.is_passed_over(node, id)
         };

@@ -38,6 +38,13 @@ impl Raft {
             }
     }
 
+    /// Returns when a leader that sleeps should get a timer, to try a transfer by priority again.
+    #[doc(hidden)]
+    pub fn quiet_deadline(&self) -> Option<Instant> {
+        let Role::Leader(role) = &self.role else { return None };
+        role.quiet_deadline(&self.node)
+    }
+
     /// Counts each peer as heard at the time that `heard` returns for it. Call this before timers,
     /// and before any event after sleep. Otherwise a leader steps down for lack of a quorum, and a
     /// follower campaigns.

@@ -24,7 +24,9 @@ impl<W> Driver<W> {
 
     /// Returns when [`Input::Timer`](super::Input::Timer) is due even during sleep.
     pub(crate) fn quiet_deadline(&self, now: Instant) -> Option<Instant> {
-        self.snapshot_deadline(now)
+        // Before the usual deadline, a turn would pass no timer to the core.
+        let raft = self.raft.quiet_deadline().and_then(|at| Some(at).max(self.deadline(now)));
+        raft.into_iter().chain(self.snapshot_deadline(now)).min()
     }
 
     /// Returns the core, for calls that have no effects.

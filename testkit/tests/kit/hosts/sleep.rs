@@ -30,6 +30,26 @@ fn a_sleeping_voter_that_alone_can_win_is_elected() {
 }
 
 #[test]
+fn a_sleeping_leader_polls_its_preferred_voter_again() {
+    let (mut hosts, group) = one_group(simulation().hosts(5), &[1, 2, 3, 4, 5]);
+    hosts.isolate(1);
+    hosts.run_for(secs(10));
+    let leader = hosts.leader(group);
+    let others: Vec<_> = (2..=5).filter(|host| *host != leader).collect();
+    hosts.heal();
+    hosts.partition(&[1], &others);
+    hosts.run_for(secs(30));
+    hosts.wait_for_sleep();
+    assert_eq!(hosts.current_leader(group), Some(leader), "host 1 reaches no majority");
+
+    // The leader's host cannot see these links return.
+    hosts.heal();
+    hosts.run_for(secs(13));
+    assert_eq!(hosts.current_leader(group), Some(1));
+    assert!(hosts.is_asleep(group));
+}
+
+#[test]
 #[ignore = "slow: simulates hundreds of groups"]
 fn at_most_512_elections_are_open_at_once_and_the_others_follow() {
     let groups = led_by_1(THREE, 520);
