@@ -125,10 +125,10 @@ impl Run<'_> {
             }
             self.roll_out()?;
         }
-        match self.world.guard(World::converge) {
+        self.world.guard(|world| match world.converge() {
             Err(finding) if finding.kind != FindingKind::Unavailable => Err(finding),
-            _ => self.world.guard(World::check_copies),
-        }
+            _ => world.check_copies(),
+        })
     }
 
     fn pace_of_root(&mut self, plan: &Plan) -> Pace {

@@ -15,6 +15,11 @@ fn groups_are_safe_and_converge() {
     assert!(summary.commands > 100 && summary.faults > 50, "{summary}");
 }
 
+#[test]
+fn a_host_that_damage_has_stopped_does_not_fail_a_correct_service() {
+    assert_eq!(HostSearch::new(counter, commands).check_seed(80), Ok(()));
+}
+
 /// `KONTIKI_SEEDS=101-200` selects the seeds.
 #[test]
 #[ignore = "takes minutes"]
