@@ -16,6 +16,10 @@
 //! A later agreement does not end a divergence: after the same mistake in all nodes, they would
 //! agree with each other, but not with the state that was acknowledged.
 //!
+//! A replica reports only on its newest check. If a majority differs at a check that it has passed
+//! over, its later reports still decide whether it differs from its previous run, which no repair
+//! would help. It counts as disputed while it computes the digests for those reports.
+//!
 //! A voter that has not reported yet counts itself as agreeing. Two operator actions override the
 //! table. After a `Force` entry, every replica except the named one has diverged. While the group
 //! has not decided on a command that this replica has skipped, a sound replica counts as disputed.
@@ -54,6 +58,8 @@ pub struct Divergence {
     advice: &'static str,
     /// The action that resolves the difference.
     pub remedy: Remedy,
+    /// True if it was found at a check that has no report of this replica.
+    lacks_own_report: bool,
 }
 
 /// The action that resolves a divergence.
@@ -80,6 +86,7 @@ impl Divergence {
             advice: "start all members, and skip the entry on each that ends; removing a member gives up \
                      what it has executed",
             remedy: Remedy::Adopt,
+            lacks_own_report: false,
         }
     }
 
@@ -100,7 +107,7 @@ impl Divergence {
                  file back, or restore a backup"
             }
         };
-        Self { finding, advice, remedy }
+        Self { finding, advice, remedy, lacks_own_report: false }
     }
 }
 
@@ -198,9 +205,8 @@ impl Comparison {
         state: OwnDigest,
     ) {
         // A check that waits for its digest is kept: it may be the only evidence of the past.
-        let is_done = |check: &Check| !matches!(check.state, OwnDigest::Pending);
         if self.checks.len() >= CHECKS_MAX.get()
-            && let Some(at) = self.checks.iter().position(is_done)
+            && let Some(at) = self.checks.iter().position(|check| !check.is_pending())
             && let Some(oldest) = self.checks.remove(at)
         {
             self.earlier = oldest.evaluate(self.node, self.naming, self.earlier.clone());
@@ -216,6 +222,14 @@ impl Comparison {
             check.state = state;
             self.update();
         }
+    }
+
+    /// Stops waiting for the digests that another thread should have computed.
+    pub(crate) fn skip_pending(&mut self) {
+        for check in self.checks.iter_mut().filter(|check| check.is_pending()) {
+            check.state = OwnDigest::Skipped;
+        }
+        self.update();
     }
 
     pub(crate) fn on_report(&mut self, index: Index, node: u64, digests: Digests) {
@@ -235,9 +249,7 @@ impl Comparison {
         while self.node.is_some() && self.checks.len() > 1 {
             let oldest = &self.checks[0];
             let has_reported = |id| self.checks.iter().any(|check| check.has_report(id));
-            if matches!(oldest.state, OwnDigest::Pending)
-                || !oldest.roster.members().all(has_reported)
-            {
+            if oldest.is_pending() || !oldest.roster.members().all(has_reported) {
                 return;
             }
             self.earlier = oldest.evaluate(self.node, self.naming, self.earlier.clone());
@@ -294,9 +306,21 @@ impl Comparison {
 
     fn update(&mut self) {
         self.result = self.result_before(Index(u64::MAX));
-        if let (Standing::Sound, Some(index)) = (&self.result.0, self.open_skip) {
-            self.result.0 = Standing::Disputed(Divergence::of_skip(index));
+        let doubt = match &self.result.0 {
+            Standing::Sound => self.open_skip.map(Divergence::of_skip),
+            Standing::Diverged(it) if it.lacks_own_report && self.awaits_own_report() => {
+                Some(it.clone())
+            }
+            Standing::Disputed(_) | Standing::Diverged(_) => None,
+        };
+        if let Some(doubt) = doubt {
+            self.result.0 = Standing::Disputed(doubt);
         }
+    }
+
+    /// Returns whether a report of this replica waits for the digest with which it is compared.
+    fn awaits_own_report(&self) -> bool {
+        self.checks.iter().any(|check| check.is_pending() && check.has_own_report(self.node))
     }
 
     fn result_before(&self, end: Index) -> Verdict {
@@ -313,9 +337,7 @@ impl Comparison {
 
     /// Returns whether the digest of a check up to this index is still being computed.
     pub(crate) fn is_pending(&self, last: Index) -> bool {
-        self.checks
-            .iter()
-            .any(|check| check.index <= last && matches!(check.state, OwnDigest::Pending))
+        self.checks.iter().any(|check| check.index <= last && check.is_pending())
     }
 
     /// Returns whether this replica had other digests at a check that it still keeps.
@@ -361,10 +383,32 @@ impl Check {
         self.report(node).is_some()
     }
 
+    fn has_own_report(&self, node: Option<u64>) -> bool {
+        node.is_some_and(|id| self.has_report(id))
+    }
+
+    fn is_pending(&self) -> bool {
+        matches!(self.state, OwnDigest::Pending)
+    }
+
     /// Returns the standing and the last confirmed check after this check.
     fn evaluate(&self, node: Option<u64>, naming: Naming, before: Verdict) -> Verdict {
+        let Standing::Diverged(earlier) = &before.0 else {
+            return self.compare(node, naming, before);
+        };
+        if earlier.lacks_own_report {
+            let verdict = self.compare(node, naming, (Standing::Sound, before.1));
+            if matches!(&verdict.0, Standing::Diverged(it) if it.remedy == Remedy::Release) {
+                return verdict;
+            }
+        }
+        before
+    }
+
+    /// Applies the table of this module to a replica that has not diverged yet.
+    fn compare(&self, node: Option<u64>, naming: Naming, before: Verdict) -> Verdict {
         let (standing, confirmed) = before;
-        if matches!(standing, Standing::Diverged(_)) || matches!(self.state, OwnDigest::Pending) {
+        if self.is_pending() {
             return (standing, confirmed);
         }
         let voters = &self.roster.voters;
@@ -393,7 +437,8 @@ impl Check {
             return (standing, confirmed);
         };
         let others: Vec<String> = differing.iter().map(|id| naming.of(*id)).collect();
-        let divergence = found(what, others.join(" and "), Remedy::Repair);
+        let mut divergence = found(what, others.join(" and "), Remedy::Repair);
+        divergence.lacks_own_report = !self.has_own_report(node);
         match differing.len() >= majority {
             true => (Standing::Diverged(divergence), confirmed),
             false => (Standing::Disputed(divergence), confirmed),
@@ -419,6 +464,7 @@ impl Check {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::values::digest::Rules;
 
     #[test]
     fn findings_still_name_hosts_after_the_state_was_replaced() {
@@ -430,5 +476,49 @@ mod tests {
             panic!("the state of another member was forced");
         };
         assert_eq!(divergence.finding, "entry 7 made the state of host 2 that of the group");
+    }
+
+    fn digester(state: u64) -> Digester {
+        Digester::of(&state, Rules::Fields).expect("encodable")
+    }
+
+    /// Returns node 1, whose state 1 differs from the others' at check 5. It has reported the state 0
+    /// on check 6, whose digest is pending.
+    fn replaying() -> Comparison {
+        let roster = || Roster { voters: vec![1, 2, 3], learners: Vec::new() };
+        let report = || Digests { responses: digester(0).digest, state: digester(0).digest };
+        let mut comparison = Comparison::default();
+        comparison.identify(1);
+        comparison.on_check(Index(5), roster(), digester(0), OwnDigest::Taken(digester(1)));
+        comparison.on_check(Index(6), roster(), digester(0), OwnDigest::Pending);
+        comparison.on_report(Index(5), 2, report());
+        comparison.on_report(Index(5), 3, report());
+        comparison.on_report(Index(6), 1, report());
+        comparison
+    }
+
+    fn remedy(comparison: &Comparison) -> Option<Remedy> {
+        match &comparison.result().0 {
+            Standing::Sound => panic!("a majority differs"),
+            Standing::Disputed(_) => None,
+            Standing::Diverged(divergence) => Some(divergence.remedy),
+        }
+    }
+
+    #[test]
+    fn no_repair_begins_before_the_own_report_is_compared() {
+        assert_eq!(remedy(&replaying()), None);
+        for (state, expected) in [(0, Remedy::Repair), (1, Remedy::Release)] {
+            let mut comparison = replaying();
+            comparison.on_digest(Index(6), OwnDigest::Taken(digester(state)));
+            assert_eq!(remedy(&comparison), Some(expected));
+        }
+    }
+
+    #[test]
+    fn a_digest_that_never_comes_does_not_prevent_the_repair() {
+        let mut comparison = replaying();
+        comparison.skip_pending();
+        assert_eq!(remedy(&comparison), Some(Remedy::Repair));
     }
 }

@@ -115,6 +115,7 @@ impl Replica<dyn AnyApp> {
         // The replica still executes commands, and `force_state` may keep its state.
         if let Ok(savepoint) = Savepoint::new(&self.app.state, self.app.state_bytes, None) {
             self.app.savepoint = savepoint;
+            self.comparison.skip_pending(); // The old standby had them in its queue.
         }
     }
 }

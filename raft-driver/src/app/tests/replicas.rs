@@ -157,6 +157,33 @@ fn a_release_that_changes_the_past_on_all_nodes_is_noticed() {
 }
 
 #[test]
+fn a_release_that_changes_the_past_is_noticed_after_a_check_that_the_node_has_passed_over() {
+    for code in [Code::Adds(1), Code::WrongResponse] {
+        let (mut log, mut nodes) = group([Code::Usual; 3]);
+        log.command::<Sum>(Op::Add(5));
+        log.compare(&mut nodes[1..]);
+        log.command::<Sum>(Op::Add(5));
+        log.compare(&mut nodes[..1]);
+        let mut changed = Node::restarted(1, sum(code), &log);
+        changed.follow(&log);
+        assert_says(&changed.standing(), &["diverged", "its previous run"]);
+    }
+}
+
+#[test]
+fn a_divergence_that_the_previous_run_had_too_is_repaired_again() {
+    let (mut log, mut nodes) = group([Code::WrongResponse, Code::Usual, Code::Usual]);
+    log.command::<Sum>(Op::Add(5));
+    log.compare(&mut nodes);
+    let mut repaired = [Node::new(1, sum(Code::Usual))];
+    log.command::<Sum>(Op::Add(5));
+    log.compare(&mut repaired);
+    let mut restarted = Node::restarted(1, sum(Code::WrongResponse), &log);
+    restarted.follow(&log);
+    assert_says(&restarted.standing(), &["diverged", "node 2 and node 3"]);
+}
+
+#[test]
 fn a_repair_skips_the_entries_that_its_state_has_and_takes_no_older_state() {
     let (mut log, [mut wrong, mut right, _]) = group([Code::Adds(1), Code::Usual, Code::Usual]);
     let repair = |node: &Node<Sum>, (index, bytes): (_, Vec<u8>)| {
