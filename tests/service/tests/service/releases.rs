@@ -98,6 +98,10 @@ fn a_change_of_apply_without_a_version_is_noticed_before_a_node_serves() {
     group.ok(3, "read");
     group.ok(3, "shutdown");
     group.restart(3, "lower-case");
+    // The replay may meet the reports of the others before the node's own.
+    group.until(3, "read", |answer| {
+        answer.as_ref().expect_err("the node never serves").contains("its previous run")
+    });
     group.refuses(3, "read", &["does not serve", "`balances", "its previous run"]);
     group.refuses(3, "deposit Anna 1", &["not executed", "start the previous release"]);
     group.assert_balances(&[1, 2], &json!({"Anna": 100}));
