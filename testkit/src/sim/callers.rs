@@ -22,6 +22,8 @@ pub(super) struct Caller {
     pub(super) awaited: Option<u64>,
     /// The node that received the last call, unless that call timed out.
     at: Option<NodeId>,
+    /// The run of that node, once the call has arrived. A later run has granted no read.
+    run: Option<u64>,
 }
 
 impl PlanRun {
@@ -43,7 +45,7 @@ impl PlanRun {
             return;
         };
         let (id, call) = (self.choose_node(client), self.simulator.next_number());
-        self.callers[client] = Caller { awaited: Some(call), at: Some(id) };
+        self.callers[client] = Caller { awaited: Some(call), at: Some(id), run: None };
         self.schedule(CALL_TIMEOUT, Due::CallTimeout(call));
         let latency = self.dice().within((Duration::ZERO, Duration::from_millis(2)));
         self.schedule(latency, Due::Request(call, id, request));
@@ -56,6 +58,9 @@ impl PlanRun {
             Request::Read { lease: true } => Submission::Read(ReadKind::Leased),
             Request::Read { lease: false } => Submission::Read(ReadKind::Confirmed),
         };
+        if let Some(client) = self.client_of(call) {
+            self.callers[client].run = self.simulator.run(ROOT, id).map(|(run, _)| run);
+        }
         if self.simulator.is_running(id) {
             self.simulator.submit(ROOT, id, call, submission);
         } else if let Some(client) = self.client_of(call) {
@@ -95,7 +100,9 @@ impl PlanRun {
     fn read(&mut self, client: usize, index: Index, until: Option<Instant>) {
         self.report.reads += 1;
         let id = self.callers[client].at.expect("a client that waits has a node");
-        let is_valid = |(_, local): &(u64, Instant)| until.is_none_or(|until| *local < until);
+        let is_valid = |(run, local): &(u64, Instant)| {
+            self.callers[client].run == Some(*run) && until.is_none_or(|until| *local < until)
+        };
         if self.simulator.run(ROOT, id).filter(is_valid).is_none() {
             // The node has stopped, or the lease has expired.
             return self.end_call(client, CallOutcome::Refused);

@@ -276,7 +276,9 @@ impl Callers<'_> {
         let outcome = match result {
             RequestResult::Readable { .. } => {
                 let applied = self.look(open.node, |it| it.applied());
-                let Some(applied) = applied else {
+                // The node may have restarted since it granted the read.
+                let run = self.simulator.run(self.key, open.node).map(|(run, _)| run);
+                let Some(applied) = applied.filter(|_| run == Some(open.run)) else {
                     return self.on_failure(call, NoAnswer::Stopped);
                 };
                 if applied < open.floor {

@@ -197,3 +197,34 @@ fn a_generated_plan_does_not_restore_the_only_voter() {
         sim::run(&plan).unwrap_or_else(|violation| panic!("{violation}\n{plan}"));
     }
 }
+
+/// At the last action, N1 grants a read, stops because of its disk, and starts again.
+#[test]
+fn a_read_is_not_served_by_a_later_run_of_its_node() {
+    let text = "\
+        seed 3132501910 nodes 1 pre_vote=false forward=false clock_error_ppm=500 \
+        retention_ms=3000 retention_bytes=100 segment_bytes=4096 latency_us=20000 \
+        sync_us=150000 apply_us=0 clients=6 think_ms=50 keys=4 session_ms=8000 \
+        fault_phase_ms=80
+        78ms stall N1
+        196ms calm
+        355ms pause N1
+        600ms fail N1 write 2
+        634ms calm
+        838ms calm
+        870ms pause N1
+        1097ms fail N1 write 2
+        1215ms resume N1
+        1463ms restart N1
+        1511ms fail N1 read 4
+        1905ms calm
+        2366ms fail N1 read 3
+        2467ms pause N1
+        2564ms calm";
+    let plan: Plan = text.parse().expect("a plan");
+    let (report, timeline) = sim::run_with_timeline(&plan);
+    report.unwrap_or_else(|violation| panic!("{violation}"));
+    for event in ["N1 stops", "N1 starts"] {
+        assert!(timeline.iter().any(|line| line.contains("2.564s") && line.contains(event)));
+    }
+}
