@@ -11,6 +11,7 @@
 #![doc(hidden)]
 
 #[cfg(feature = "disk")]
+#[cfg_attr(windows, path = "abort_windows.rs")]
 mod abort;
 mod pool;
 mod simulated;
