@@ -325,9 +325,12 @@ mod tests {
             ("disk/16/64", Dragonboat, &[1000.0, 3000.0]),
             ("disk/16/64", Hashicorp, &[2400.0]),
         ]);
-        let row =
-            ["16 bytes, 64 callers", "6,000", "–", "–", "3,000", "–", "failed", "2,000", "2,400"];
-        assert_eq!(throughput(&results).rows, [[&row[..], &["–"; 5]].concat()]);
+        let [table, ..] = tables(&results);
+        let systems =
+            ["`execute`", "earlier `execute`", "`propose`", "dragonboat", "hashicorp/raft"];
+        assert_eq!(table.header[1..], systems);
+        let row = ["16 bytes, 64 callers", "6,000", "3,000", "failed", "2,000", "2,400"];
+        assert_eq!(table.rows, [row]);
     }
 
     #[test]
