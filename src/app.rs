@@ -3,7 +3,6 @@
 //! A `Node` is a thin wrapper around a [`Service`], which is the same code for every app. Commands
 //! go through `executing`, reads through `reading`, and the background work is in `maintenance`.
 
-#[cfg(all(feature = "wal", feature = "grpc-plaintext"))]
 mod arrivals;
 pub(crate) mod calls;
 mod decode_test;

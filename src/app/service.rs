@@ -52,7 +52,6 @@ pub(crate) struct Service {
     /// A permit for each query that may still run.
     pub(super) queries: Arc<Semaphore>,
     pub(super) deployment: Deployment,
-    #[cfg(all(feature = "wal", feature = "grpc-plaintext"))]
     pub(super) arrivals: super::arrivals::Arrivals,
 }
 
@@ -167,7 +166,6 @@ impl Unstarted {
             decode_tests: DecodeTests::default(),
             queries: Arc::new(Semaphore::new(QUERIES_MAX.get())),
             deployment,
-            #[cfg(all(feature = "wal", feature = "grpc-plaintext"))]
             arrivals: Default::default(),
         });
         if has_tables {
