@@ -1,7 +1,7 @@
 //! Reversible repairs: an undo file describes the logs as they were before a repair truncated them.
 //!
 //! A repair cannot know whether a read error is permanent. So it overwrites and deletes nothing
-//! that the former log needs, and first writes an undo file. Each later start tries to read the
+//! that the former log needs, and first writes an undo file. Each start then tries to read the
 //! former log again (`wal/take_back.rs`). The files are deleted once no replica has a *repair
 //! target*: a former end of its log that it has yet to reach again.
 //!

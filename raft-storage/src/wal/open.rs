@@ -1,7 +1,8 @@
 //! Opens a log: locks its directory, checks its owner, and lets the repair layer replay it.
 //!
-//! A damaged log is repaired only if its newest term and vote are known. Afterwards, earlier
-//! repairs are undone if the entries that they removed have become readable again (`take_back.rs`).
+//! A damaged log is repaired only if its newest term and vote are known. Afterwards, this repair and
+//! earlier ones are undone if the entries that they removed are usable after all (`take_back.rs`).
+//! So opening the same files again recovers nothing more.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -13,7 +14,6 @@ use crate::files::meta::Copies;
 use crate::files::outage::OutageAwareDisk;
 use crate::files::store::lock_dir;
 use crate::options::{Identity, Options, Owner, StateKept};
-use crate::repair::undo::UndoFile;
 use crate::repair::{Opened, shared, single};
 use crate::wal::recovered::Recovered;
 use crate::wal::{Wal, Writer};
@@ -26,7 +26,7 @@ impl Wal {
     /// states how far the log reached. It is kept until the log reaches that entry again. A damaged
     /// or missing snapshot counts as damage of the log that starts after it. Until the repair is
     /// complete, each call reads the damaged part again, and undoes the repair if the read errors
-    /// were transient.
+    /// were transient. A log that was never compacted needs no snapshot, and is recovered whole.
     ///
     /// In a log [with groups](Self::has_groups), only the groups that have lost entries or their
     /// snapshot are repaired; see [`saved_groups`](Self::saved_groups).
@@ -78,7 +78,6 @@ impl Wal {
         check(meta.identity)?;
 
         let mut repairs = copies.faults();
-        let has_earlier_repairs = !UndoFile::list(disk, dir)?.is_empty();
         let (mut wal, segments) = if meta.has_groups() {
             let Opened { log, store, segments } =
                 shared::open(disk, dir, options, chosen, meta, lock, &mut repairs)?;
@@ -88,12 +87,10 @@ impl Wal {
                 single::open(disk, dir, options, meta, lock, &mut repairs)?;
             (Self::new(store, Writer::Single(Box::new(log))), segments)
         };
-        if has_earlier_repairs {
-            let is_elsewhere = |group| options.state_kept == StateKept::Elsewhere || !chosen(group);
-            repairs.extend(
-                wal.undo_repairs(&|log, _| !log.needs_snapshot && is_elsewhere(log.replica.group))?,
-            );
-        }
+        let is_elsewhere = |group| options.state_kept == StateKept::Elsewhere || !chosen(group);
+        repairs.extend(
+            wal.undo_repairs(&|log, _| !log.needs_snapshot && is_elsewhere(log.replica.group))?,
+        );
         let recovered = wal.report_opened(repairs, segments);
         Ok((wal, recovered))
     }

@@ -1,5 +1,6 @@
 //! Undoes repairs after a transient read error: restores (*takes back*) the quarantined entries and
-//! snapshots that have become readable again.
+//! snapshots that have become readable again. A log that was never compacted returns without its
+//! snapshot.
 //!
 //! The *former* log is the log before the repair. Its missing part is appended by ordinary writes,
 //! so the term and the vote stay, and a crash can interrupt it anywhere. That is safe under three
@@ -154,7 +155,7 @@ impl Wal {
             self.write_to(id, Write { entries: entries.into(), hard_state, ..NO_CHANGE })?;
         }
         Ok(Some(format!(
-            "group {} has taken back its log up to {last:?}, which an earlier repair had set aside",
+            "group {} has taken back its log up to {last:?}, which a repair had set aside",
             id.group
         )))
     }

@@ -2,27 +2,32 @@
 
 use std::path::{Path, PathBuf};
 
-use kontiki_core::{Index, LogStore};
+use kontiki_core::{Index, LogPosition, LogStore};
 use kontiki_storage::internal::take_back_log;
 use kontiki_storage::{
     Disk, OpenError, Options, Scrubbed, SnapshotError, StateKept, Wal, WalError,
 };
 use kontiki_testkit::disk::SimDisk;
 
-use crate::groups::world::{Call, World, created, replica, written};
+use crate::groups::world::{Call, World, created, founding, replica, written};
 use crate::model::{
     at, command, create, dir, entries, hard, mark, options, owner, try_open, voters,
 };
 
 /// Returns a closed log in which the root and the other groups have a snapshot at 3, and entries up to 12.
 fn log(groups: u64) -> (SimDisk, World) {
+    log_after(at(3, 2), groups)
+}
+
+/// The same, compacted up to `base`.
+fn log_after(base: LogPosition, groups: u64) -> (SimDisk, World) {
     let disk = SimDisk::new();
     let mut wal = create(&disk);
     let others = || (1..=groups).map(|group| replica(group, 0));
     Call::of(others().map(created)).persist(&mut wal);
     let mut writes = vec![hard(2, Some(1), 0)];
     writes.extend((1..=12).map(|index| entries([command(index, 2, &[index as u8; 600])])));
-    writes.insert(5, mark(at(3, 2), at(3, 2), (Index(0), voters().into())));
+    writes.insert(5, mark(at(3, 2), base, (Index(0), voters().into())));
     writes.push(hard(2, Some(1), 12));
     for write in writes {
         let groups = others().map(|id| written(id, write.clone())).collect();
@@ -98,6 +103,22 @@ fn a_start_takes_back_what_one_or_two_repairs_have_set_aside() {
                 assert_complete(&disk, &world);
             }
         }
+    }
+}
+
+#[test]
+fn the_first_start_keeps_a_log_that_was_never_compacted_and_has_lost_its_snapshot() {
+    for groups in [0, 1] {
+        let (disk, mut world) = log_after(LogPosition::ZERO, groups);
+        for snapshot in files(&disk, &[".snap"]) {
+            disk.corrupt(&snapshot, 40, |byte| byte ^ 1);
+        }
+        world.root.snapshot = LogPosition::ZERO;
+        for (id, (model, _)) in &mut world.replicas {
+            model.snapshot = LogPosition::ZERO;
+            model.memberships[0].1 = founding().first_membership(*id).into();
+        }
+        (0..2).for_each(|_| assert_complete(&disk, &world));
     }
 }
 
