@@ -205,6 +205,11 @@ impl Commit {
         Self { batch, synced, term_and_vote, frames, chain }
     }
 
+    /// Returns whether the batch and the term are within the on-disk limit.
+    pub(crate) fn is_within_limit(&self) -> bool {
+        self.batch <= NUMBER_MAX && self.term_and_vote.term.0 <= NUMBER_MAX
+    }
+
     pub(crate) fn encode(&self) -> [u8; COMMIT_BYTES] {
         let mut bytes = [0; COMMIT_BYTES];
         bytes[..8].copy_from_slice(&self.batch.to_le_bytes());

@@ -264,8 +264,8 @@ fn read_batch(stream: &mut Stream<'_>) -> Result<(CompleteBatch, LogPosition), S
         let (frame, _) = stream.frame()?;
         if frame.kind == Kind::Commit {
             let commit = Commit::decode(&stream.fixed::<COMMIT_BYTES>(&frame)?);
-            if commit.frames != frames {
-                return Err(Stop::Bad { offset, reason: "the batch is incomplete" });
+            if commit.frames != frames || !commit.is_within_limit() {
+                return Err(Stop::Bad { offset, reason: "the batch is incomplete or malformed" });
             }
             stream.align();
             return Ok((CompleteBatch { commit, last: frame.position }, snapshot));
