@@ -2,7 +2,7 @@
 //!
 //! A damaged log is repaired only if its newest term and vote are known. Afterwards, this repair and
 //! earlier ones are undone if the entries that they removed are usable after all (`take_back.rs`).
-//! So opening the same files again recovers nothing more.
+//! A second start therefore recovers more only if a read error has passed.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -26,7 +26,7 @@ impl Wal {
     /// states how far the log reached. It is kept until the log reaches that entry again. A damaged
     /// or missing snapshot counts as damage of the log that starts after it. Until the repair is
     /// complete, each call reads the damaged part again, and undoes the repair if the read errors
-    /// were transient. A log that was never compacted needs no snapshot, and is recovered whole.
+    /// were transient. An intact log that was never compacted is kept without its snapshot.
     ///
     /// In a log [with groups](Self::has_groups), only the groups that have lost entries or their
     /// snapshot are repaired; see [`saved_groups`](Self::saved_groups).
