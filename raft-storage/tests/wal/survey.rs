@@ -4,7 +4,7 @@
 use std::path::PathBuf;
 
 use kontiki_core::{Index, LogPosition, Term, Write};
-use kontiki_storage::formats::seal_segment;
+use kontiki_storage::formats::{Format, seal_segment};
 use kontiki_storage::{Disk, OpenError, Recovered};
 use kontiki_testkit::disk::SimDisk;
 
@@ -203,4 +203,43 @@ fn a_log_with_a_missing_first_entry_is_corrupt() {
     disk.put_file(&path, &bytes);
     let refusal = open_strictly(&disk).map(drop).expect_err("the log is corrupt").to_string();
     assert!(refusal.contains("starts after 1, but its first entry is 3"), "{refusal}");
+}
+
+// Only a faulty writer can create such a log.
+#[test]
+fn an_end_that_lowers_the_term_or_changes_the_vote_is_not_the_newest() {
+    // In the commit record of the last batch, which follows its entry.
+    let term = 4 * SECTOR + 8 + (32 + b"small".len()) + 32 + 16;
+    for (field, written) in [(term, 3), (term + 8, 1)] {
+        let disk = log(&[hard(3, Some(1), 0), small(1, 3), small(2, 3), small(3, 3)]);
+        let (path, mut bytes) = segments(&disk).remove(0);
+        assert_eq!(bytes[field], written);
+        bytes[field] = 2;
+        seal_segment(&mut bytes);
+        disk.put_file(&path, &bytes);
+        damage(&disk, 0, 3);
+        let before = disk.files();
+        is_lost(&disk);
+        assert_eq!(disk.files(), before);
+    }
+}
+
+// Only a faulty writer can plan such a repair.
+#[test]
+fn a_planned_repair_that_contradicts_the_log_is_refused() {
+    for (keep, term, reason) in [(3, 0, "contradicts the hard state"), (1, 1, "is compacted")] {
+        let disk = log(&[hard(1, None, 0), small(1, 1), small(2, 1), small(3, 1), taken(3, 2)]);
+        let mut metas = disk.files();
+        metas.retain(|(path, _)| path.file_stem().is_some_and(|it| it == "meta"));
+        for (path, mut bytes) in metas {
+            // The repair truncates segment 1 after its sector 8, and the log after `keep`.
+            for (offset, number) in [(104, 1), (120, 1), (128, 8), (136, keep), (144, term)] {
+                bytes[offset] = number;
+            }
+            Format::Meta.seal(&mut bytes);
+            disk.put_file(&path, &bytes);
+        }
+        let refusal = try_open(&disk).map(drop).expect_err("the repair is invalid").to_string();
+        assert!(refusal.contains(reason), "{refusal}");
+    }
 }

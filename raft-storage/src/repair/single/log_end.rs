@@ -8,7 +8,7 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use kontiki_core::{Index, LogPosition, TermRuns};
+use kontiki_core::{HardState, Index, LogPosition, TermRuns};
 
 use crate::disk::{Access, Disk, DiskError};
 use crate::files::meta::Meta;
@@ -42,6 +42,13 @@ impl LogEnd {
             snapshot: state.snapshot,
             keep: state.log.last_index(),
         }
+    }
+
+    /// Returns whether a log in this state can have this end. An end that lowers the term or changes
+    /// the vote does not hold the newest vote.
+    pub(crate) fn may_follow(&self, state: &State) -> bool {
+        let TermAndVote { term, vote } = self.term_and_vote;
+        state.clone().apply(&Step::HardState(HardState { term, vote, ..state.hard_state })).is_ok()
     }
 }
 

@@ -81,6 +81,8 @@ pub(crate) fn plan(
         true => Some(LogEnd::of(&state)),
         false => log_end::find(&*options.disk, dir, meta, &names, &state, &found)?,
     };
+    // Without an intact segment, `state` may come from the header of another log.
+    let ending = ending.filter(|ending| found.is_empty() || ending.may_follow(&state));
     let Some(ending) = ending else { return Err(OpenError::VoteLost(damage)) };
 
     // The generation is unique for each repair.
@@ -337,7 +339,7 @@ impl SingleLog {
         let snapshot = repair.snapshot.clone().filter(|snapshot| is_new(snapshot.last));
         let mark = snapshot.map(|snapshot| SnapshotMark { snapshot, base });
         // The log may contain less than the plan assumed if its files were modified.
-        if let Err(reason) = validate_repair(self.state.clone(), keep, mark.as_ref()) {
+        if let Err(reason) = validate_repair(self.state.clone(), keep, hard_state, mark.as_ref()) {
             let (file, intact) = (store.segment.path.clone(), self.state.log.last());
             return Err(Damage { file, offset: 0, reason, intact }.into());
         }
@@ -354,16 +356,18 @@ impl SingleLog {
     }
 }
 
-/// Checks that the log can be truncated after `keep` and then accept the mark.
+/// Checks that the log can be truncated after `keep` and then accept the hard state and the mark.
 fn validate_repair(
     mut state: State,
     keep: Index,
+    hard_state: HardState,
     mark: Option<&SnapshotMark>,
 ) -> Result<(), String> {
-    if keep < state.log.last_index()
-        && let Some(term) = state.log.term_at(keep)
-    {
+    if keep < state.log.last_index() {
+        let term = state.log.term_at(keep);
+        let term = term.ok_or_else(|| format!("truncating after {keep}, which is compacted"))?;
         state.apply(&Step::Truncate(LogPosition { term, index: keep }))?;
     }
+    state.apply(&Step::HardState(hard_state))?;
     mark.map_or(Ok(()), |mark| state.apply(&Step::Mark(mark.clone())))
 }
