@@ -10,6 +10,7 @@ use super::{Episode, FAILOVER, advice, growth};
 use crate::commands::engine::cluster::{OUTSIDE, host_of, retry, root, until, within};
 use crate::commands::engine::operator::node_id;
 use crate::commands::engine::plan::{Need, SECOND};
+use crate::commands::engine::program::BACKUP;
 
 /// Lets a new voter die while it catches up, and another member lose its disk afterwards.
 pub(super) async fn lose_learner(episode: &Episode) {
@@ -216,7 +217,10 @@ pub(super) async fn correct_address(episode: &Episode) {
     episode.facts().deployment.addresses.insert(new.id(), wrong.to_owned());
     episode.install(&new, 2);
     new.start().await.expect_err("no member can reach it");
-    assert!(new.disk().files().is_empty(), "a refused start has changed the disk");
+    // The deployment gives its backup to a machine that takes a founder's place in the list.
+    let mut paths: Vec<_> = new.disk().files().into_iter().map(|(path, _)| path).collect();
+    paths.retain(|path| path != BACKUP);
+    assert!(paths.is_empty(), "a refused start has written {paths:?}");
     episode.facts().deployment.addresses.remove(&new.id());
     regain(episode, &new).await;
 }
