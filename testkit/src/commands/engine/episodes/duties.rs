@@ -61,6 +61,8 @@ pub(super) async fn promote(episode: &Episode) {
 pub(super) async fn change_voters(episode: &Episode) {
     let Some(Busy { group, leader, followers, .. }) = &Busy::any(episode).await else { return };
     followers[0].machine.delay_disk(60 * SECOND);
+    // A write that has begun escapes the stall, and could still store the leader's probe.
+    sleep(SECOND / 20).await;
     let changes: Vec<_> = followers[1..].iter().map(|member| Change::Demote(member.id)).collect();
     let changing = episode.request(&leader.machine, *group, &changes);
     let result = within(2 * SECOND, "the refusal of an impossible change", changing).await;
