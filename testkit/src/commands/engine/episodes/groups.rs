@@ -1,10 +1,11 @@
 //! Groups that share hosts. The trouble of one group or host must not spread to the others.
 
+use std::path::PathBuf;
 use std::time::Duration;
 
-use kontiki::GroupId;
 use kontiki::host::GroupStatus;
 use kontiki::membership::{Change, ChangeMembershipError, ChangeSet, NewMember};
+use kontiki::{ExecuteError, GroupId};
 use kontiki_platform::JoinSet;
 use kontiki_testkit::disk::{Fault, Operation};
 use kontiki_testkit::world::Machine;
@@ -282,13 +283,22 @@ pub(super) async fn firewall(episode: &Episode) {
     episode.doom(group);
 }
 
-/// Makes all disks slow. A remote call must succeed, because its timeout allows that.
+/// Makes all disks slow. A remote call must succeed, because its timeout allows that. It does not allow
+/// for the many syncs with which a log starts or deletes a segment.
 pub(super) async fn slow_remote(episode: &Episode) {
     let Some(group) = episode.try_pick(episode.shards()) else { return };
+    let before = segments(episode);
     episode.world.machines().iter().for_each(|machine| machine.set_sync_time(SECOND * 21 / 10));
     let result = episode.execute(Via::Outside, group, Command::Read(0)).await;
-    assert!(result.is_ok(), "the slow group {group} answers {result:?}");
+    let is_excused = matches!(result, Err(ExecuteError::Unknown)) && segments(episode) != before;
+    assert!(result.is_ok() || is_excused, "the slow group {group} answers {result:?}");
     episode.world.machines().iter().for_each(|machine| episode.reset_sync_time(machine));
+}
+
+/// Returns the segments of the shared logs of all hosts.
+fn segments(episode: &Episode) -> Vec<PathBuf> {
+    let files = episode.world.machines().into_iter().flat_map(|machine| machine.disk().files());
+    files.map(|(path, _)| path).filter(|path| path.extension() == Some("seg".as_ref())).collect()
 }
 
 /// Moves a replica away and back. Later members on both hosts have other ids than their hosts.
