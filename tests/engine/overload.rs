@@ -171,7 +171,7 @@ fn a_stream_does_not_overload_a_slow_state_machine() {
     World::run(0, async |world| {
         let node = world.start(1, |builder| builder.start(Worker(0))).await.get(1).await;
         let outcomes: Vec<_> =
-            node.execute_stream(stream::repeat(SECOND / 4).take(200)).collect().await;
+            node.execute_stream(stream::repeat(SECOND / 4)).take(200).collect().await;
         assert_eq!(outcomes, vec![Ok(()); 200]);
     });
 }

@@ -202,7 +202,7 @@ impl<'a, S: Stream> Feed<'a, S> {
                 if commands.len() == 1 {
                     // Growing step by step would copy the piece. It is probably as long as earlier ones.
                     let announced = self.input.as_ref().map_or(0, |input| input.size_hint().0);
-                    let expected = (1 + announced.max(len)).min(room);
+                    let expected = announced.max(len).saturating_add(1).min(room);
                     commands.reserve((expected * command.size_bytes()).min(FULL_BYTES));
                 }
                 commands.append(command);
