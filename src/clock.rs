@@ -34,6 +34,17 @@ impl Clock {
         Instant(u64::try_from(elapsed.as_nanos()).unwrap_or(u64::MAX))
     }
 
+    /// Returns the clock for work that never waits. Paused time stands still during such work, so a simulation
+    /// counts the time that the work declares.
+    pub(crate) fn for_work(&self) -> fn() -> Duration {
+        match self {
+            Self::Boot { .. } => since_boot,
+            Self::Paused { .. } => {
+                || Platform::current().simulated().map_or(Duration::ZERO, Simulated::busy_time)
+            }
+        }
+    }
+
     /// Returns the tokio time that corresponds to `at`. Tokio's clock stops while the machine is
     /// suspended.
     pub(crate) fn timer(&self, at: Instant) -> time::Instant {

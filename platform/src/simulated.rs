@@ -55,6 +55,11 @@ pub trait Simulated: Debug + Send + Sync {
         None
     }
 
+    /// Returns a sum that grows by each time for which code keeps the calling thread busy.
+    fn busy_time(&self) -> Duration {
+        Duration::ZERO
+    }
+
     /// Returns the time for which the calling thread is preempted at this point, if it is.
     fn preemption(&self, _point: Preemption) -> Option<Duration> {
         None

@@ -196,10 +196,6 @@ impl Host for TokioHost {
     }
 
     fn now(&self) -> Duration {
-        match self.clock {
-            Clock::Boot { .. } => Duration::from_nanos(self.clock.now().0),
-            // The replica measures its own work, which takes no paused time.
-            Clock::Paused { .. } => Duration::ZERO,
-        }
+        self.clock.for_work()()
     }
 }

@@ -432,14 +432,14 @@ impl<A: AnyApp + ?Sized> Replica<A> {
         weight_max: usize,
     ) -> Result<usize, CodecError> {
         let had_work = self.has_background_work();
-        let start = self.app.savepoint.standby().map(|_| self.app.pauses.now());
+        let Executor { savepoint, state, state_bytes, pauses, .. } = &mut self.app;
+        savepoint.renew_if_slow(state.erased(), *state_bytes, pauses);
+        let start = pauses.now();
         let applied = self.apply_entries(entries, answers, weight_max);
         self.pause_watch();
         self.note_skips();
-        if let Some(start) = start {
-            // Also after an error, the standby must get all steps that the state has.
-            self.app.savepoint.hand_over(self.app.pauses.now().saturating_sub(start));
-        }
+        // Also after an error, the standby must get all steps that the state has.
+        self.app.savepoint.end_batch(self.app.pauses.now().saturating_sub(start));
         self.is_news |= !had_work && self.has_background_work();
         applied
     }

@@ -240,6 +240,10 @@ impl Simulated for Process {
         threads::take_busy_until()
     }
 
+    fn busy_time(&self) -> Duration {
+        threads::busy_time()
+    }
+
     fn preemption(&self, point: Preemption) -> Option<Duration> {
         let longest = lock(&self.state).preemption_max;
         if longest.is_zero() {

@@ -20,6 +20,8 @@ thread_local! {
     /// The slowdown of the process whose task runs. `None` between tasks.
     static SLOWDOWN: Cell<Option<u32>> = const { Cell::new(None) };
     static BUSY_UNTIL: Cell<Option<Instant>> = const { Cell::new(None) };
+    /// The sum of all times for which code has kept a thread busy.
+    static BUSY_TIME: Cell<Duration> = const { Cell::new(Duration::ZERO) };
 }
 
 /// Keeps the calling thread busy for this long, times the [slowdown](super::Machine::slow_down) of its
@@ -40,8 +42,14 @@ pub(super) fn block_for(time: Duration) -> Instant {
 /// Keeps the calling thread busy until `end`, like a lock that another thread holds; see [`compute`].
 pub fn block_until(end: Instant) {
     if SLOWDOWN.get().is_some() && end > Instant::now() {
+        let added = end - BUSY_UNTIL.get().unwrap_or_else(Instant::now);
+        BUSY_TIME.set(BUSY_TIME.get().saturating_add(added));
         BUSY_UNTIL.set(BUSY_UNTIL.get().max(Some(end)));
     }
+}
+
+pub(super) fn busy_time() -> Duration {
+    BUSY_TIME.get()
 }
 
 pub(super) fn take_busy_until() -> Option<Instant> {

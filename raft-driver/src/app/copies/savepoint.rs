@@ -7,6 +7,7 @@
 //!   savepoint (the encoded state, a copy, or the standby) ──▶ steps since then ──▶ state before the panic
 //! ```
 //! Invariants:
+//! - The steps are limited in size and in time, both in proportion to the state.
 //! - An encoded state becomes the savepoint only after it was decoded and found equal. For a large
 //!   state, another thread does that, and the encoding mostly comes from a snapshot.
 //! - A rebuilt state must give the recorded response to each step, and the recorded digest at the
@@ -41,6 +42,8 @@ const SMALL_STEPS_BYTES_MAX: usize = 8 << 20;
 /// A copy is renewed after steps of this fraction of the state, which bounds the memory that it
 /// keeps from being freed.
 const COPY_FRACTION: usize = 64;
+/// The least time of steps after which a new savepoint is made.
+const TIME_MIN: Duration = Duration::from_millis(250);
 /// The largest state that is checked while commands wait.
 const SMALL_STATE_BYTES: Threshold = Threshold { usual: 256 << 10, shrunk: 256 };
 
@@ -53,6 +56,10 @@ pub(crate) struct Savepoint {
     /// The size of steps after which a new savepoint is made. It grows with the state, so that the
     /// cost of saving the state stays proportional to the bytes of commands.
     bytes_max: usize,
+    /// The time that the steps have taken since the last attempt to make a savepoint, and its limit. An undo
+    /// takes that time again.
+    steps_time: Duration,
+    time_max: Duration,
     successor: Mutex<Option<Box<Successor>>>,
     /// The rows of the state's tables, which record their own changes, and the size of those records.
     rows: Option<Arc<Rows>>,
@@ -107,6 +114,8 @@ impl Savepoint {
             steps: Steps::default(),
             checked: Default::default(),
             bytes_max: bytes_max.max(BYTES_MIN),
+            steps_time: Duration::ZERO,
+            time_max: steps_time_max(state_bytes),
             successor: Mutex::default(),
             rows,
             rows_bytes: 0,
@@ -139,12 +148,14 @@ impl Savepoint {
         self.checked = (check, digest.rules, digest.whole);
     }
 
-    /// Passes the steps to the standby, if there is one. Executing them has taken this time.
-    pub(crate) fn hand_over(&mut self, time: Duration) {
-        if let Saved::Standby(standby) = &self.state
-            && self.steps.len() > 0
-        {
-            standby.follow_later(Batch { steps: mem::take(&mut self.steps), time });
+    /// Notes the time of a batch of entries, and passes its steps to the standby, if there is one.
+    pub(crate) fn end_batch(&mut self, time: Duration) {
+        match &self.state {
+            _ if self.steps.len() == 0 => {}
+            Saved::Standby(standby) => {
+                standby.follow_later(Batch { steps: mem::take(&mut self.steps), time });
+            }
+            Saved::Encoded(..) | Saved::Copy(_) => self.steps_time += time,
         }
     }
 
@@ -152,14 +163,25 @@ impl Savepoint {
     pub(crate) fn has_room(&self, bytes: usize, state_bytes: u64) -> bool {
         match self.standby() {
             Some(standby) => standby.has_room(bytes, state_bytes),
-            None => self.len_bytes() + bytes <= self.bytes_max,
+            None => self.len_bytes() + bytes <= self.bytes_max && self.steps_time <= self.time_max,
         }
     }
 
-    /// Saves the current state if the steps have reached their limit.
+    /// Saves the current state if the steps have reached their limit of size.
     #[inline]
     pub(crate) fn renew(&mut self, state: &dyn AnyApp, state_bytes: u64, pauses: &Pauses) {
         if self.len_bytes() > self.bytes_max {
+            self.renew_if_outgrown(state, state_bytes, pauses);
+        }
+    }
+
+    /// Saves the current state if the steps have taken so long that an undo would hold the group up.
+    pub(crate) fn renew_if_slow(&mut self, state: &dyn AnyApp, state_bytes: u64, pauses: &Pauses) {
+        if self.steps_time <= self.time_max {
+            return;
+        }
+        self.time_max = self.time_max.max(steps_time_max(state_bytes));
+        if self.steps_time > self.time_max {
             self.renew_now(state, state_bytes, pauses);
         }
     }
@@ -186,8 +208,10 @@ impl Savepoint {
         }
         let (app, encoding, bytes) = successor.state.state();
         self.bytes_max = steps_bytes_max(bytes.len()).max(BYTES_MIN);
+        self.time_max = steps_time_max(bytes.len() as u64);
         self.state = Saved::Encoded(app, encoding, bytes);
         self.steps.remove_first(successor.steps, self.bytes_max);
+        self.steps_time = Duration::ZERO;
     }
 
     /// Returns the state after the last step.
@@ -231,15 +255,23 @@ impl Savepoint {
     }
 
     #[cold]
-    fn renew_now(&mut self, state: &dyn AnyApp, state_bytes: u64, pauses: &Pauses) {
-        let is_large = pauses.host.is_some() && self.is_checked_later(state_bytes as usize);
+    fn renew_if_outgrown(&mut self, state: &dyn AnyApp, state_bytes: u64, pauses: &Pauses) {
         // A state that has grown allows more steps, and a snapshot then probably comes first.
-        if is_large && self.len_bytes() < state_bytes as usize {
+        if self.is_large(state_bytes, pauses) && self.len_bytes() < state_bytes as usize {
             self.bytes_max = steps_bytes_max(state_bytes as usize);
             return;
         }
+        self.renew_now(state, state_bytes, pauses);
+    }
+
+    fn is_large(&self, state_bytes: u64, pauses: &Pauses) -> bool {
+        pauses.host.is_some() && self.is_checked_later(state_bytes as usize)
+    }
+
+    fn renew_now(&mut self, state: &dyn AnyApp, state_bytes: u64, pauses: &Pauses) {
+        self.steps_time = Duration::ZERO;
         let (renewed, _) = pauses.measure(|| {
-            if is_large {
+            if self.is_large(state_bytes, pauses) {
                 self.renew_later(state, Capture::bare(pauses.host.clone()))
             } else {
                 self.renew_at_once(state, state_bytes)
@@ -248,6 +280,7 @@ impl Savepoint {
         if let Err(error) = renewed {
             warn_unsaved(&error);
             self.bytes_max *= 2;
+            self.time_max *= 2;
         }
     }
 
@@ -302,6 +335,12 @@ impl Savepoint {
 /// after a log of its own size, which comes before this limit.
 fn steps_bytes_max(state_bytes: usize) -> usize {
     (state_bytes + state_bytes / 2).max((8 * state_bytes).min(SMALL_STEPS_BYTES_MAX))
+}
+
+/// Returns the time of steps after which the savepoint is renewed. At a microsecond for each byte of the state,
+/// saving takes a few percent of that time.
+fn steps_time_max(state_bytes: u64) -> Duration {
+    Duration::from_micros(state_bytes).max(TIME_MIN)
 }
 
 fn difference(place: String) -> CodecError {

@@ -49,7 +49,7 @@ impl<A: AnyApp + ?Sized> Replica<A> {
         if reported().any(|last| *last > check) && !reported().any(|last| *last == check) {
             return OwnDigest::Skipped;
         }
-        self.app.savepoint.hand_over(Duration::ZERO);
+        self.app.savepoint.end_batch(Duration::ZERO);
         let dropped = if let Some(standby) = self.app.savepoint.standby() {
             standby.digest_later(check, rules)
         } else if let Some(copy) = self.host().and_then(|_| self.app.state.copy_cheaply()) {
