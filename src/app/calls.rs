@@ -44,8 +44,12 @@ pub(crate) trait Destination: Sync {
     /// Returns the facts that a command needs, if it may leave at once. They may lack format 4 in error.
     fn known(&self) -> Option<Serving>;
 
-    /// Waits until those facts are certain.
+    /// Waits until those facts are certain, but for the root of a host only briefly.
     fn learn(&self, deadline: Instant) -> Boxed<'_, Result<Serving, NotExecuted>>;
+
+    /// Returns false if the format in those facts is only a lower bound, because the root of the host has not
+    /// caught up since its start.
+    fn knows_format(&self) -> bool;
 
     /// Returns the check that the group has this version, and can read the command. `None` if it has passed,
     /// or if another process makes it.
@@ -128,7 +132,8 @@ async fn wait_for_keys(to: &dyn Destination, deadline: Instant) -> Result<Servin
             return Ok(group);
         }
         if deadline - Instant::now() < 2 * UPGRADE_PAUSE {
-            return Err(NotExecuted::NotUpgraded);
+            let is_old = to.knows_format();
+            return Err(if is_old { NotExecuted::NotUpgraded } else { NotExecuted::Unavailable });
         }
         sleep(UPGRADE_PAUSE).await;
     }

@@ -197,6 +197,13 @@ impl Destination for Service {
         })
     }
 
+    fn knows_format(&self) -> bool {
+        match &self.deployment {
+            Deployment::Node(_) => true,
+            Deployment::Hosted { root, .. } => root.knows_format(),
+        }
+    }
+
     #[inline]
     fn check<'a>(
         &'a self,

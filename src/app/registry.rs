@@ -32,6 +32,11 @@ impl RootRegistry {
         self.0.facts.borrow().format.max(FormatNumber::TWO)
     }
 
+    /// Returns false while the root may have a later format that changes how calls are made.
+    pub(crate) fn knows_format(&self) -> bool {
+        self.0.facts.borrow().format_for_calls().is_some()
+    }
+
     /// Waits until the root knows its format after a start. The groups must serve while the root has no
     /// majority, so it gets one election timeout, in which it also replays its own log.
     pub(crate) async fn wait_for_format(&self, deadline: Instant) {

@@ -186,6 +186,10 @@ impl<A> Destination for Remote<A> {
         })
     }
 
+    fn knows_format(&self) -> bool {
+        self.caller.origin.host().is_none_or(|host| host.registry().knows_format())
+    }
+
     fn reject(&self, index: Index, deadline: Instant) -> Boxed<'_, ExecuteError> {
         let Self { caller, sender, .. } = self;
         Box::pin(async move {
