@@ -29,6 +29,8 @@ pub mod queue;
 mod responses;
 mod run;
 mod secret;
+#[doc(hidden)]
+pub mod stopwatch;
 mod version;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -247,6 +249,7 @@ impl Sessions {
         entry: &Entry,
         execute: impl FnOnce(&Context, &Bytes) -> Result<Bytes, E>,
     ) -> Result<Option<Answer>, E> {
+        stopwatch::begin_lap();
         let Payload::Command(bytes) = &entry.payload else { return Ok(None) };
         if let Some((head, command)) = Head::decode(bytes) {
             let run = match self.admit(entry, head) {
@@ -254,6 +257,7 @@ impl Sessions {
                 Admission::New(run) => run,
             };
             let response = execute(&run.context(entry), &bytes.slice_ref(command))?;
+            stopwatch::end_lap(entry.index);
             let mut answer = None;
             run.end(response, Vec::new(), |only| answer = Some(only));
             return Ok(answer);

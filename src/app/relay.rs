@@ -174,7 +174,11 @@ impl dyn Relay {
         }
         let entries: Vec<_> = admitted.iter_mut().flatten().map(std::mem::take).collect();
         let has_commands = entries.first().is_some_and(|entry| is_command(entry));
-        let proposal = Proposal { entries, has_commands, is_relayed: true, ..proposal };
+        // Nothing limits the number of sessions in other processes, and some of their releases ignore `apply`.
+        let in_time = (deadline - Instant::now()) / 2;
+        let backlog_max = Some(proposal.backlog_max.map_or(in_time, |max| max.min(in_time)));
+        let proposal =
+            Proposal { entries, has_commands, is_relayed: true, backlog_max, ..proposal };
         let replies = self.session().sender.route.propose(proposal, deadline).await;
         let mut results = replies.results.into_iter();
         let attempts = admitted.into_iter().map(|admitted| match admitted {

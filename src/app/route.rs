@@ -20,10 +20,6 @@ use crate::engine::link::Link;
 use crate::error::NotExecuted;
 use crate::handle::sessions::{Replies, Route, Unanswered};
 
-/// Members before format 5 let their commands wait for this part of the call timeout. A session that aimed
-/// at less would leave `apply` to them.
-const EARLIER_WAIT_DIVISOR: u32 = 16;
-
 pub(super) struct ReplicaRoute {
     pub(super) link: Link<Answer>,
     pub(super) service: Weak<Service>,
@@ -59,16 +55,11 @@ impl Route for ReplicaRoute {
             {
                 Box::pin(service.confirm(results, discarded, deadline)).await;
             }
-            let facts = service.facts.borrow();
-            if is_relayed && matches!(facts.serving(), Some(Err(_))) {
+            if is_relayed && matches!(service.facts.borrow().serving(), Some(Err(_))) {
                 // This replica has diverged, so the sender should retry on another one.
                 for result in results.iter_mut().filter(|result| result.is_ok()) {
                     *result = Err(Unanswered::Unknown);
                 }
-            }
-            if facts.format < FormatNumber::FIVE {
-                let earlier_wait = self.link.call_timeout / EARLIER_WAIT_DIVISOR;
-                replies.times.floor = replies.times.floor.max(earlier_wait);
             }
             replies
         })

@@ -1,25 +1,33 @@
-//! Measures how long committed entries wait for the state machine. Sessions size their windows by that time.
+//! Measures how long committed entries wait for the state machine, and which of them take its time. Sessions
+//! size their windows by those times.
 
 use std::collections::VecDeque;
 use std::time::Duration;
 
 use kontiki_core::{Index, Instant};
-use kontiki_driver::sessions::queue::ApplyTimes;
+use kontiki_driver::sessions::queue::CommandTime;
+use kontiki_driver::sessions::stopwatch::Laps;
 
 /// The most commits that are timed apart. Further entries count as committed with the last of them.
 const COMMITS_MAX: usize = 256;
-/// The weight of a batch beside the next one. Single times vary, because several batches may end in one turn.
-const DECAY: f64 = 0.875;
 
 #[derive(Default)]
 pub(super) struct ApplyWait {
     /// The commit index and the time of each commit whose entries are not all applied.
     commits: VecDeque<(Index, Instant)>,
-    /// The time of the last batch with one entry, or of a quicker one since.
-    shortest_batch: Duration,
-    /// The time of recent batches, and their number of entries. Each batch counts less than the next one.
-    seconds: f64,
-    entries: f64,
+    /// The time that a task takes whatever its size, as for the sync of a state on disk. It is that of the last
+    /// task with one entry, or of a quicker one since, without their slow entries.
+    fixed: Duration,
+    entry_time: CommandTime,
+}
+
+/// The times of the entries in one task.
+pub(super) struct Charges {
+    /// The time since the commit of the first entry.
+    pub(super) wait: Duration,
+    /// The share of each entry in the time that no slow entry has taken.
+    each: Duration,
+    slow: Vec<(Index, Duration)>,
 }
 
 impl ApplyWait {
@@ -33,31 +41,54 @@ impl ApplyWait {
         }
     }
 
-    /// Notes that the entries after `before` and up to `last` have taken this time to apply.
+    /// Notes that a task has applied the entries after `before` and up to `last`.
     pub(super) fn on_applied(
         &mut self,
         now: Instant,
         before: Index,
         last: Index,
-        time: Duration,
-    ) -> ApplyTimes {
-        if last == before.next() || time < self.shortest_batch {
-            self.shortest_batch = time;
-        }
-        self.seconds = DECAY * self.seconds + time.as_secs_f64();
-        self.entries = DECAY * self.entries + (last.0 - before.0) as f64;
-        // An entry waits for its own batch, and for the one that is running.
-        ApplyTimes { wait: self.after(before, now), floor: 2 * self.shortest_batch }
+        Laps { total, slow }: Laps,
+    ) -> Charges {
+        let len = (last.0 - before.0).max(1) as usize;
+        let pending = self.commits.back().map_or(0, |(last, _)| last.0.saturating_sub(before.0));
+        self.entry_time.record(total, len, pending as usize);
+        let rest = total.saturating_sub(slow.iter().map(|(_, time)| *time).sum());
+        self.fixed = if len == 1 { rest } else { self.fixed.min(rest) };
+        let each = if len == 1 { rest } else { (rest - self.fixed).div_f64(len as f64) };
+        let first = self.commits.iter().find(|(last, _)| *last > before);
+        let wait = first.map_or(Duration::ZERO, |(_, committed_at)| now.since(*committed_at));
+        Charges { wait, each, slow }
     }
 
     /// Returns an estimate of the time in which so many entries are applied.
     pub(super) fn time_for(&self, entries: u64) -> Duration {
-        Duration::from_secs_f64(entries as f64 * self.seconds / self.entries.max(1.0))
+        self.entry_time.of(entries)
     }
+}
 
-    /// Returns the time since the commit of the first entry after `applied`.
-    pub(super) fn after(&self, applied: Index, now: Instant) -> Duration {
-        let first = self.commits.iter().find(|(last, _)| *last > applied);
-        first.map_or(Duration::ZERO, |(_, committed_at)| now.since(*committed_at))
+impl Charges {
+    /// Returns the time that the entry at this index has taken.
+    #[inline]
+    pub(super) fn of(&self, index: Index) -> Duration {
+        let found = self.slow.binary_search_by_key(&index, |(slow, _)| *slow);
+        found.map_or(self.each, |at| self.each + self.slow[at].1)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const MILLI: Duration = Duration::from_millis(1);
+
+    #[test]
+    fn an_entry_pays_neither_for_a_slow_neighbour_nor_for_the_fixed_time_of_a_task() {
+        let mut waits = ApplyWait::default();
+        let mut apply = |before, last, total, slow| {
+            waits.on_applied(Instant(0), Index(before), Index(last), Laps { total, slow })
+        };
+        assert_eq!(apply(0, 1, 100 * MILLI, vec![]).of(Index(1)), 100 * MILLI);
+        let charges = apply(1, 5, 608 * MILLI, vec![(Index(3), 500 * MILLI)]);
+        assert_eq!([2, 3].map(|index| charges.of(Index(index))), [2 * MILLI, 502 * MILLI]);
     }
 }

@@ -32,9 +32,7 @@ impl Caller {
     /// Reports the result of a request that was not applied here.
     pub(super) fn end<R>(self, result: RequestResult, runs: &mut OpenRuns<R>, clock: Clock) {
         match self {
-            Self::Propose(seat) => {
-                runs.answer(seat, Err(propose_error(result)), Default::default())
-            }
+            Self::Propose(seat) => runs.answer(seat, Err(propose_error(result))),
             Self::Read(caller) | Self::LeasedRead(caller) => {
                 let _ = caller.send(match result {
                     RequestResult::Readable { index, until } => {

@@ -7,6 +7,7 @@
 use std::sync::Arc;
 
 use kontiki_core::{Entries, NodeId, PeerReport, Snapshot, SnapshotSource, Term, Ticket};
+use kontiki_driver::sessions::stopwatch::Laps;
 use kontiki_driver::{Captured, TaskError, TaskOutput};
 
 use crate::engine::mailbox::Mailbox;
@@ -25,8 +26,8 @@ pub(crate) enum Completion<A> {
         peer: NodeId,
         entries: Entries,
     },
-    /// The state machine has performed a task.
-    Task(Result<TaskOutput<A>, TaskError>),
+    /// The state machine has performed a task. The laps are missing unless it was timed.
+    Task(Result<TaskOutput<A>, TaskError>, Option<Laps>),
     /// A snapshot file was written.
     Built {
         snapshot: Snapshot,

@@ -164,8 +164,8 @@ pub(crate) type TransferCaller = oneshot::Sender<Result<NodeId, TransferLeadersh
 /// The caller of a snapshot request.
 pub(crate) type SnapshotCaller = oneshot::Sender<Result<Index, SnapshotError>>;
 
-/// A time beyond the end of all calls that the clock can still represent.
-const FOREVER: Duration = Duration::from_secs(1 << 30);
+/// The longest call timeout that takes effect. It is beyond the end of all calls, and all clocks can represent it.
+pub(crate) const FOREVER: Duration = Duration::from_secs(1 << 30);
 
 /// The reason why the driver has not answered a request.
 #[derive(Debug, PartialEq, Eq)]
@@ -467,8 +467,7 @@ impl<R: Send + 'static> Link<R> {
 
 /// Returns when a call that begins now ends at the latest.
 pub(crate) fn deadline(call_timeout: Duration) -> Instant {
-    let now = Instant::now();
-    now.checked_add(call_timeout).unwrap_or_else(|| now + FOREVER)
+    Instant::now() + call_timeout.min(FOREVER)
 }
 
 /// Sends a request to the driver.

@@ -6,6 +6,8 @@
 //! alone. If the deadline passes before the run is sent, its commands are refused as overloaded. If
 //! it passes afterwards, their outcomes are unknown.
 
+use std::time::Duration;
+
 use bytes::Bytes;
 use kontiki_driver::Applied;
 use kontiki_driver::sessions::queue::{ApplyTimes, Proposal};
@@ -27,7 +29,6 @@ pub(crate) struct Run<R> {
 
 pub(crate) struct RunResults<R> {
     pub(crate) results: Vec<Proposed<R>>,
-    /// The times of the last command.
     pub(crate) times: ApplyTimes,
 }
 
@@ -41,6 +42,9 @@ pub(super) struct OpenRuns<R> {
 struct OpenRun<R> {
     results: RunResults<R>,
     missing: usize,
+    /// The time for which its last command has waited after the commit, and the time that all have taken.
+    wait: Duration,
+    work: Duration,
     run: Run<R>,
 }
 
@@ -109,19 +113,28 @@ impl<R> OpenRuns<R> {
         let results = RunResults::of_failure(missing, &NoAnswer::Dropped);
         self.relayed += if run.proposal.is_relayed { missing } else { 0 };
         // The mailbox and the driver limit the number of runs.
-        let run = self.runs.insert(OpenRun { results, missing, run }) as u32;
+        let open = OpenRun { results, missing, wait: Duration::ZERO, work: Duration::ZERO, run };
+        let run = self.runs.insert(open) as u32;
         (0..).map(move |position| Seat { run, position }).zip(entries)
+    }
+
+    /// Notes the times of a command that was applied, before its result.
+    #[inline]
+    pub(super) fn charge(&mut self, seat: &Seat, wait: Duration, work: Duration) {
+        let run = &mut self.runs[seat.run as usize];
+        run.wait = wait;
+        run.work += work;
     }
 
     /// Notes the result of a command. The last one of a run wakes its caller.
     #[inline]
-    pub(super) fn answer(&mut self, seat: Seat, result: Proposed<R>, times: ApplyTimes) {
+    pub(super) fn answer(&mut self, seat: Seat, result: Proposed<R>) {
         let OpenRun { results: run, missing, .. } = &mut self.runs[seat.run as usize];
         run.results[seat.position as usize] = result;
-        run.times = times;
         *missing -= 1;
         if *missing == 0 {
-            let OpenRun { results, run, .. } = self.runs.remove(seat.run as usize);
+            let OpenRun { mut results, wait, work, run, .. } = self.runs.remove(seat.run as usize);
+            results.times = ApplyTimes::new(wait, work);
             self.relayed -= if run.proposal.is_relayed { results.results.len() } else { 0 };
             if self.runs.is_empty() {
                 self.runs = Slab::new(); // Most replicas of a host stay idle.

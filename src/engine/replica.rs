@@ -158,7 +158,7 @@ impl<R: Send + 'static> Replica<R> {
         self.reads.begin_turn();
         let mut reason = None;
         for completion in mem::take(&mut self.taken_completions) {
-            self.queued -= usize::from(matches!(completion, Completion::Task(Ok(_))));
+            self.queued -= usize::from(matches!(completion, Completion::Task(Ok(_), _)));
             reason = self.complete(now, completion).or(reason);
         }
         self.count_committed();

@@ -49,7 +49,7 @@ use super::group::registry::Registry;
 use super::group::skips::Skips;
 use super::group::{Group, Phase};
 use crate::codec::CodecError;
-use crate::sessions::{Admission, Answer, Head, Outcome, Sessions};
+use crate::sessions::{Admission, Answer, Head, Outcome, Sessions, stopwatch};
 use crate::threshold::Threshold;
 use crate::values::digest::{Digester, Rules};
 use bootstrap::{BootstrapChunks, InitialState};
@@ -450,6 +450,7 @@ impl<A: AnyApp + ?Sized> Replica<A> {
         answers: &mut Vec<Answer>,
         weight_max: usize,
     ) -> Result<usize, CodecError> {
+        stopwatch::begin_lap();
         let before = (self.needs_check(), self.app.rejected, self.group.changed_at);
         self.look_ahead(entries.iter().filter_map(control_in));
         answers.reserve(entries.len());
@@ -458,6 +459,7 @@ impl<A: AnyApp + ?Sized> Replica<A> {
         while done < entries.len() {
             if done == prefetched {
                 prefetched += self.prefetch(&entries[done..]);
+                stopwatch::begin_lap(); // All entries share that time.
             }
             done += self.apply_next(&entries[done..prefetched], answers, weight_max)?;
             self.applied = entries[done - 1].index;
@@ -517,6 +519,7 @@ impl<A: AnyApp + ?Sized> Replica<A> {
             Contents::SkipVote(_) | Contents::Foreign => Outcome::Foreign,
         };
         answers.push(self.sessions.answer(outcome));
+        stopwatch::end_lap(entry.index);
         Ok(1)
     }
 
@@ -554,6 +557,7 @@ impl<A: AnyApp + ?Sized> Replica<A> {
             }
             ends.push(responses.len());
             *applied = entry.index;
+            stopwatch::end_lap(entry.index);
             if responses.len() >= RUN_BYTES_MAX.get() || app.exceeds(weight_max) {
                 break;
             }

@@ -8,12 +8,12 @@
 //! ```
 //! 1. **Waiting.** `execute` encodes its command, and [submits](Queue::submit) it. Until its admission, it is
 //!    certainly not executed if its caller leaves. It is refused once its deadline is nearer than the time that
-//!    a full window takes. In a busy session, single `calls` linger for up to 2 ms, to share a batch. They
-//!    go in order, but each call that is lost to an overload lets some of the newest go first.
-//! 2. **Admission.** The `window` limits the commands in flight, so that they wait about 50 ms for `apply`.
-//!    The window begins small, as in TCP's slow start, and is one command from a missed deadline to the next answer.
-//!    While it has room, the sources take turns to fill a batch. The single calls together are one source,
-//!    and each list or stream is another (`sequences`).
+//!    recent commands have needed. In a busy session, single `calls` linger for up to 2 ms, to share a batch.
+//!    They go in order, unless their callers are about to give up (`haste`).
+//! 2. **Admission.** The `window` limits the commands in flight to about 50 ms of work for `apply`. It begins
+//!    small, as in TCP's slow start, and is one command from a missed deadline to the next answer. The sources
+//!    take turns to fill a batch, and each is charged the time of its own commands (`budget`). The single calls
+//!    together are one source, and each list or stream is another (`sequences`).
 //! 3. **Attempts.** A `batch` takes a range of numbers from the `session`, which it opens if there is none.
 //!    It keeps them until that session expires, so the session table executes each command once. In a list or a
 //!    stream, each command names the one before it, and from format 4 on the table enforces that order.
@@ -29,7 +29,9 @@
 //! each reply to [`Queue::on_reply`].
 
 mod batch;
+mod budget;
 mod calls;
+mod haste;
 mod sequences;
 mod session;
 mod window;
@@ -49,6 +51,7 @@ pub use super::failure::{CommandResult, Failure, NoAnswer, Progress, RETRY_AFTER
 pub use super::frame::CommandId;
 use super::linger::{LINGER_MAX, Linger};
 pub use batch::Batch;
+pub use budget::CommandTime;
 use calls::{Calls, Piece};
 pub use sequences::Sequence;
 use sequences::{Predecessor, Sequenced};
@@ -120,7 +123,7 @@ pub struct Proposal {
     pub is_relayed: bool,
     /// The time for which the replica may still hold the entries for a group commit.
     pub linger: Duration,
-    /// The work for `apply` at which such a replica sheds them. Set while the session's callers give up.
+    /// The work for `apply` behind which they would come too late, so that a replica sheds them.
     pub backlog_max: Option<Duration>,
 }
 
@@ -203,6 +206,11 @@ impl<F: Failure, C: Caller> Queue<F, C> {
         self.calls.submit(submission, began, caller)
     }
 
+    /// Notes that the caller of a single call with this deadline has given up.
+    pub fn on_left(&mut self, now: Instant, deadline: Instant) {
+        self.calls.haste.on_left(self.window.age(now, deadline), self.calls.linger.in_flight);
+    }
+
     /// Begins a list or a stream, and returns its id. After a failure that breaks it, its commands fail with
     /// `interruption`.
     pub fn open_sequence(&mut self, sequence: Sequence, interruption: F) -> u64 {
@@ -222,11 +230,13 @@ impl<F: Failure, C: Caller> Queue<F, C> {
     /// Returns the number of commands that a stream should have in the queue: its share of the window, or
     /// all that others do not use.
     pub fn share(&self, id: u64) -> usize {
-        let others = self.window.used - self.sequences.get(&id).map_or(0, |own| own.admitted);
+        let own = self.sequences.get(&id).map_or(0, |own| own.admitted);
+        let others = self.window.used - own;
         let has_calls = self.calls.linger.in_flight > 0 || !self.calls.waiting.is_empty();
         let sources = 1 + self.backlogged.len() + usize::from(has_calls);
         let size = self.window.size();
-        size.saturating_sub(others).max(size / sources).max(1)
+        let in_time = own.saturating_add(self.window.budget.room(id, self.work_max()));
+        size.saturating_sub(others).max(size / sources).min(in_time).max(1)
     }
 
     /// Takes the new outcomes of a list or a stream, in their order. It has none after its release.
@@ -241,7 +251,9 @@ impl<F: Failure, C: Caller> Queue<F, C> {
 
     /// Notes that the caller of a list or a stream has left. Its waiting commands are never executed.
     pub fn release(&mut self, id: u64) {
-        self.sequences.remove(&id);
+        if self.sequences.remove(&id).is_some() {
+            self.window.budget.on_released(id);
+        }
     }
 
     /// Visits the callers of the open commands in a batch, each with the positions of its commands among them.
@@ -269,10 +281,16 @@ impl<F: Failure, C: Caller> Queue<F, C> {
         let State::Sent(at, in_flight) = *state else { panic!("the batch has no attempt") };
         let time_left = deadline.since(now);
         match results.last() {
-            Some(Ok(_)) if !batch.is_numbered() => self.window.on_round_trip(now.since(at)),
-            Some(Ok(_)) => self.window.on_applied(now, in_flight, now.since(at), times),
+            Some(Ok(_)) => {
+                self.window.on_answered(now, at, times);
+                if batch.is_numbered() {
+                    self.window.charge(*source, results.len(), times);
+                    self.window.grow(now, in_flight);
+                }
+            }
+            // The log may still hold the commands, so they must not make room for as many others.
             Some(Err(failure)) if time_left <= RETRY_AFTER && failure.retry() == Retry::Needed => {
-                self.window.on_timeout()
+                self.window.has_timed_out = true;
             }
             _ => {}
         }
@@ -302,12 +320,13 @@ impl<F: Failure, C: Caller> Queue<F, C> {
         }
         let limit = now + self.window.time_needed();
         self.refuse_waiting(limit, NoAnswer::Overloaded.into(), effects);
+        self.window.longest_wait = self.longest_wait(now);
         let lingers_until = self.calls.linger.deadline().filter(|_| !self.calls.linger.is_full());
         if self.calls.linger.is_due(now) {
             self.calls.linger.end();
         }
         let linger = lingers_until.map_or(Duration::ZERO, |at| at.since(now));
-        while let Some(mut admitted) = self.admit(limit, linger) {
+        while let Some(mut admitted) = self.admit(now, limit, linger) {
             if self.advance(&mut admitted, now, effects) {
                 self.admitted.push_back(admitted);
             }
@@ -338,24 +357,43 @@ impl<F: Failure, C: Caller> Queue<F, C> {
         });
     }
 
-    /// Fills a batch from the next source with commands that are due, if the window has room.
-    fn admit(&mut self, limit: Instant, linger: Duration) -> Option<Admitted<F, C>> {
-        if self.is_blocked || self.window.room() == 0 {
+    /// Returns the age of the oldest command that waits for its admission.
+    fn longest_wait(&mut self, now: Instant) -> Duration {
+        let of_lists = self.backlogged.iter().filter_map(|id| self.sequences[id].waiting.front());
+        let first = of_lists.map(|first| first.deadline).chain(self.calls.first_deadline()).min();
+        first.map_or(Duration::ZERO, |deadline| self.window.age(now, deadline))
+    }
+
+    fn work_max(&self) -> Duration {
+        self.window.work_max(self.admitted.front().map(|oldest| oldest.source))
+    }
+
+    /// Fills a batch from the next source that has room in the window, and commands that are due.
+    fn admit(&mut self, now: Instant, limit: Instant, linger: Duration) -> Option<Admitted<F, C>> {
+        let room = self.window.room();
+        if self.is_blocked || room == 0 {
             return None;
         }
+        let work_max = self.work_max();
         let later = self.backlogged.range(self.turn + 1..);
         let mut sources = later.chain([&CALLS]).chain(self.backlogged.range(..=self.turn));
         let (source, kind, Piece { submission, callers }) = sources.find_map(|source| {
+            let room = room.min(self.window.budget.room(*source, work_max));
+            if room == 0 {
+                return None;
+            }
             let Some(sequence) = self.sequences.get_mut(source) else {
-                return Some((CALLS, Sequence::Independent, self.calls.take(&self.window)?));
+                let piece = self.calls.take(now, &self.window, room)?;
+                return Some((CALLS, Sequence::Independent, piece));
             };
-            let submission = sequence.take(self.window.room(), limit)?;
+            let submission = sequence.take(room, limit)?;
             Some((*source, sequence.kind, Piece { submission, callers: VecDeque::new() }))
         })?;
         let Submission { commands, format, deadline } = submission;
         let size = (commands.len(), commands.size_bytes());
         self.window.used += size.0;
         self.window.used_bytes += size.1;
+        self.window.budget.on_admitted(source, size.0);
         self.turn = source;
         self.last_id += 1;
         let id = self.last_id;
@@ -405,6 +443,7 @@ impl<F: Failure, C: Caller> Queue<F, C> {
         }
         self.window.used -= *len;
         self.window.used_bytes -= *size_bytes;
+        self.window.budget.on_ended(*source, *len);
         match sequence {
             Some(sequence) => sequence.admitted -= *len,
             None if *source == CALLS => self.calls.linger.on_answered(*len),
@@ -441,13 +480,11 @@ impl<F: Failure, C: Caller> Queue<F, C> {
             Some(Predecessor::None) | None => None,
         };
         let Some(entries) = batch.send(&mut self.session, now, earlier) else { return };
-        let mut retry_time_left = None;
         if let State::Failed(..) = mem::replace(state, State::Sent(now, self.window.used)) {
-            retry_time_left = Some(deadline.since(now));
             self.retry_at = self.retry_at.and(Some(now + RETRY_AFTER));
         }
-        let is_wary = *source == CALLS && self.calls.wary > 0;
-        let backlog_max = is_wary.then(|| self.window.backlog_max(retry_time_left));
+        let age = self.window.age(now, *deadline);
+        let backlog_max = self.calls.haste.backlog_max(age).filter(|_| *source == CALLS);
         let has_commands = batch.is_numbered();
         let linger = mem::take(linger);
         let proposal = Proposal { entries, has_commands, is_relayed: false, linger, backlog_max };

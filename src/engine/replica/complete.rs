@@ -6,6 +6,7 @@
 //! begins an orderly shutdown, in which a leader first transfers its leadership.
 
 use kontiki_core::{Instant, PeerReport};
+use kontiki_driver::sessions::stopwatch::Laps;
 use kontiki_driver::{BuildFailed, Input, TaskError, TaskOutput};
 
 use super::{AnswerOf, Replica};
@@ -33,12 +34,12 @@ impl<R: Send + 'static> Replica<R> {
                 self.on_report_reply(now, round, &report);
                 return None;
             }
-            Completion::Task(Ok(done)) => return self.on_done(now, done),
-            Completion::Task(Err(TaskError::Storage(reason))) => {
+            Completion::Task(Ok(done), laps) => return self.on_done(now, done, laps),
+            Completion::Task(Err(TaskError::Storage(reason)), _) => {
                 return Some(self.fail(now, StopReason::Storage(reason)));
             }
             // A node whose state machine has failed must not stay leader.
-            Completion::Task(Err(TaskError::Machine(reason))) => {
+            Completion::Task(Err(TaskError::Machine(reason)), _) => {
                 return Some(self.fail(now, StopReason::StateMachine(reason)));
             }
             Completion::Built { snapshot, result: Ok(()) } => {
@@ -85,14 +86,19 @@ impl<R: Send + 'static> Replica<R> {
     }
 
     /// Handles the output of a task of the state machine.
-    fn on_done(&mut self, now: Instant, done: TaskOutput<AnswerOf<R>>) -> Option<StopReason> {
+    fn on_done(
+        &mut self,
+        now: Instant,
+        done: TaskOutput<AnswerOf<R>>,
+        laps: Option<Laps>,
+    ) -> Option<StopReason> {
         let ended_at = self.now(); // A quick task has run since the turn began.
         let busy_for = ended_at.since(std::mem::replace(&mut self.busy_since, ended_at));
         let input = match done {
             TaskOutput::Applied { progress, answers } => {
                 let before = self.driver.raft().applied_index();
-                let times =
-                    self.apply_wait.on_applied(ended_at, before, progress.applied, busy_for);
+                let laps = laps.unwrap_or(Laps { total: busy_for, slow: Vec::new() });
+                let charges = self.apply_wait.on_applied(ended_at, before, progress.applied, laps);
                 if self.facilities.config.snapshots_follow_size() {
                     let snapshot_bytes = self.worker.applier.snapshot_bytes();
                     self.driver.follow_snapshot_size(snapshot_bytes, busy_for);
@@ -100,8 +106,11 @@ impl<R: Send + 'static> Replica<R> {
                 self.proposals.on_answered(answers.len());
                 for (caller, applied) in answers {
                     if let Caller::Propose(seat) = caller {
+                        if let Some(applied) = &applied {
+                            self.runs.charge(&seat, charges.wait, charges.of(applied.index));
+                        }
                         // The response is lost if a snapshot has replaced the entry.
-                        self.runs.answer(seat, applied.ok_or(ProposeError::Unknown), times);
+                        self.runs.answer(seat, applied.ok_or(ProposeError::Unknown));
                     }
                 }
                 if let Some(missing) = self.driver.missing_entry(progress) {

@@ -4,14 +4,15 @@
 //! requests go to the driver at once.
 //!
 //! Proposals are refused as overloaded while too many entries of the host wait for the disk. A
-//! *run* (a batch of commands) from another process is also refused while too many such commands
-//! are pending, or while `apply` is far behind, unless no other such run is pending. A session
-//! whose callers give up names a shorter backlog. During a shutdown, all new calls are refused.
+//! *run* (a batch of commands) is also refused while the backlog of `apply` is longer than the run can
+//! wait, or while too many commands of other processes are pending. Its session retries. During a
+//! shutdown, all new calls are refused.
 
 use std::mem;
 
 use kontiki_core::{AdminRequest, Instant, Refusal};
 use kontiki_driver::sessions::linger::LINGER_MAX;
+use kontiki_driver::sessions::queue::Proposal;
 use kontiki_driver::threshold::Threshold;
 use kontiki_driver::{ReadKind, RequestResult, TaskError};
 
@@ -24,9 +25,6 @@ use crate::error::{ProposeError, Refused};
 
 /// The number of unapplied commands of other processes at which a replica refuses further ones.
 const RELAYED_MAX: Threshold = Threshold { usual: 65_536, shrunk: 256 };
-/// A replica also refuses those commands while committed entries have waited for this part of the
-/// call timeout.
-const RELAYED_WAIT_DIVISOR: u32 = 16;
 
 impl<R: Send + 'static> Replica<R> {
     /// Handles new requests, and those that have [lingered](kontiki_driver::sessions::linger) for
@@ -46,11 +44,12 @@ impl<R: Send + 'static> Replica<R> {
             match request {
                 Request::Shutdown(reason) => self.begin_shutdown(now, *reason),
                 Request::Saved(Err(reason)) => {
-                    self.completions().send(Completion::Task(Err(TaskError::Machine(reason))));
+                    self.completions()
+                        .send(Completion::Task(Err(TaskError::Machine(reason)), None));
                 }
                 Request::ReleaseEntries => self.driver.release_entries(&mut self.work),
                 request if is_shutting_down => self.reject(request, RequestResult::Stopped),
-                Request::Propose(ref run) if !self.has_room || self.sheds(now, run) => {
+                Request::Propose(ref run) if !self.has_room || self.sheds(&run.proposal) => {
                     self.reject(request, RequestResult::Refused(Refusal::Overloaded));
                 }
                 Request::Propose(run) => self.gather(now, run),
@@ -103,20 +102,17 @@ impl<R: Send + 'static> Replica<R> {
         self.driver.read(now, ReadKind::Leased, &mut leased, &mut self.work);
     }
 
-    /// Load shedding. Each session limits its own commands, but nothing limits the number of sessions in
-    /// other processes, and those of earlier releases ignore the speed of `apply`.
-    fn sheds(&self, now: Instant, run: &Run<R>) -> bool {
-        if !(run.proposal.is_relayed && run.proposal.has_commands) {
+    /// Load shedding, for the overload that many sessions cause together.
+    fn sheds(&self, proposal: &Proposal) -> bool {
+        let Some(backlog_max) = proposal.backlog_max.filter(|_| proposal.has_commands) else {
             return false;
-        }
+        };
         let raft = self.driver.raft();
-        let applied = raft.applied_index();
-        let pending = raft.last().index.0.saturating_sub(applied.0) + self.proposed.len() as u64;
-        let wait_max = self.config().call_timeout / RELAYED_WAIT_DIVISOR;
-        let is_behind = self.runs.relayed > 0 && self.apply_wait.after(applied, now) > wait_max;
-        is_behind
-            || self.runs.relayed >= RELAYED_MAX.get()
-            || run.proposal.backlog_max.is_some_and(|max| self.apply_wait.time_for(pending) > max)
+        let in_log = raft.last().index.0.saturating_sub(raft.applied_index().0);
+        // The first entry may be almost done.
+        let ahead = (in_log + self.proposed.len() as u64).saturating_sub(1);
+        self.apply_wait.time_for(ahead) > backlog_max
+            || (proposal.is_relayed && self.runs.relayed >= RELAYED_MAX.get())
     }
 
     /// Adds a run to the next proposal, without its commands that are too large: the core would refuse
@@ -128,7 +124,7 @@ impl<R: Send + 'static> Replica<R> {
         for (seat, command) in self.runs.add(run) {
             if command.len() > entry_bytes_max {
                 let refusal = ProposeError::Refused(Refused::TooLarge);
-                self.runs.answer(seat, Err(refusal), Default::default());
+                self.runs.answer(seat, Err(refusal));
             } else {
                 self.proposals.on_arrived(due_at, 1, command.len());
                 self.proposed.push((command, Caller::Propose(seat)));

@@ -26,7 +26,7 @@ use crate::engine::commits::CommitTimer;
 use crate::engine::completion::Completion;
 use crate::engine::config::Config;
 use crate::engine::erased::{AnyMachine, AnyReader};
-use crate::engine::link::{Link, LinkState};
+use crate::engine::link::{FOREVER, Link, LinkState};
 use crate::engine::mailbox::{Mailbox, Wakeup};
 use crate::engine::pacer::Pacer;
 use crate::engine::proposing::OpenRuns;
@@ -114,12 +114,13 @@ impl Facilities {
 
     /// Starts the threads. They end when the facilities are dropped.
     pub(crate) fn start(
-        config: Config,
+        mut config: Config,
         clock: Clock,
         wakeup: Arc<Wakeup>,
         threads: usize,
         slots: Option<Slots>,
     ) -> Result<(Arc<Self>, Threads), StartError> {
+        config.call_timeout = config.call_timeout.min(FOREVER);
         let (mut pool, handles) = Pool::start(Work::Apply, threads).map_err(StartError::Thread)?;
         if threads > 1 {
             pool.allow_spares(SPARE_THREADS_MAX);
@@ -203,6 +204,7 @@ impl<R: Send + 'static> Replica<R> {
             applier: Applier::new(machine, reader.clone(), Arc::clone(&snapshots))
                 .with_clock(time.clone()),
             completions,
+            work_clock: clock.for_work(),
             has_failed: AtomicBool::new(false),
             is_stopping: AtomicBool::new(false),
             _alive,

@@ -10,9 +10,11 @@ use std::collections::VecDeque;
 use std::convert::Infallible;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
 use kontiki_core::Instant;
-use kontiki_driver::{Applier, Captured, Task, TaskError, TaskOutput};
+use kontiki_driver::sessions::stopwatch::{self, Laps};
+use kontiki_driver::{Applier, Captured, Task, TaskError, TaskOutput, TaskResult};
 use tokio::sync::oneshot;
 
 use super::{AnswerOf, Replica};
@@ -25,6 +27,7 @@ use crate::error::StopReason;
 pub(super) struct Worker<R> {
     pub(super) applier: Applier<AnyMachine<R>, AnyReader>,
     pub(super) completions: Completions<AnswerOf<R>>,
+    pub(super) work_clock: fn() -> Duration,
     pub(super) has_failed: AtomicBool,
     pub(super) is_stopping: AtomicBool,
     /// Closes when the last job has ended, and the state machine is dropped.
@@ -48,14 +51,26 @@ impl<R: Send + 'static> Worker<R> {
     fn perform(self: Arc<Self>, task: Task<Caller>) -> impl FnOnce() + Send {
         let mut done = None;
         if !self.has_failed.load(Ordering::Relaxed) && !self.is_given_up() {
-            let result = done.insert(self.applier.perform(task));
+            let (result, _) = done.insert(self.perform_timed(task));
             self.has_failed.store(result.is_err(), Ordering::Relaxed);
         }
         move || {
-            if let Some(done) = done {
-                self.completions.send(Completion::Task(done));
+            if let Some((result, laps)) = done {
+                self.completions.send(Completion::Task(result, laps));
             }
         }
+    }
+
+    /// Times each entry of a task only if a caller of this replica is charged for one.
+    fn perform_timed(
+        &self,
+        task: Task<Caller>,
+    ) -> (TaskResult<Caller, AnyMachine<R>>, Option<Laps>) {
+        if !matches!(&task, Task::Apply(batch) if !batch.waiters.is_empty()) {
+            return (self.applier.perform(task), None);
+        }
+        let (result, laps) = stopwatch::measure(self.work_clock, || self.applier.perform(task));
+        (result, Some(laps))
     }
 }
 
@@ -74,7 +89,7 @@ impl<R: Send + 'static> Replica<R> {
                     if self.queued == 0 { applier.try_perform_inline(task) } else { Err(task) };
                 match done {
                     Ok(done) => {
-                        if let Some(reason) = self.complete(now, Completion::Task(done)) {
+                        if let Some(reason) = self.complete(now, Completion::Task(done, None)) {
                             return Some(reason);
                         }
                     }

@@ -72,6 +72,12 @@ pub(crate) struct Ticket<'a> {
     id: u64,
 }
 
+/// Tells the queue that the caller of a single call has given up, unless it is forgotten.
+struct Leaving<'a> {
+    sender: &'a Sender,
+    deadline: Instant,
+}
+
 /// The task of a sender. If its runtime drops it, the commands fail, so that callers elsewhere do not hang.
 struct Task {
     sender: Arc<Sender>,
@@ -130,8 +136,11 @@ impl Sender {
             self.request_poll(state);
         }
         async move {
+            let leaving = Leaving { sender: self, deadline };
             // A task with many calls takes all outcomes of a batch, so that its next calls share a batch too.
-            let failure = match self.home.in_time(unconstrained(outcome), deadline).await {
+            let outcome = self.home.in_time(unconstrained(outcome), deadline).await;
+            mem::forget(leaving);
+            let failure = match outcome {
                 Some(Ok(Ok(response))) => return Ok(response),
                 Some(Ok(Err(failure))) => failure,
                 Some(Err(_)) | None => Unanswered::Unknown,
@@ -292,6 +301,13 @@ impl Task {
             }
             replies.extend(std::iter::from_fn(|| attempts.next().now_or_never()?));
         }
+    }
+}
+
+impl Drop for Leaving<'_> {
+    fn drop(&mut self) {
+        let Self { sender, deadline } = *self;
+        lock(&sender.state).queue.on_left(sender.now(), sender.time_of(deadline));
     }
 }
 

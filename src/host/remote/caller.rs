@@ -16,6 +16,7 @@ use tokio::time::{Instant, sleep, timeout_at};
 use super::origin::{Origin, POLL_PAUSE};
 use super::{Remote, RemoteMachine};
 use crate::app::identity::AppId;
+use crate::engine::link::FOREVER;
 use crate::error::error_from;
 use crate::handle::sessions::Home;
 use crate::host::replicas::machine::HostedMachine;
@@ -168,7 +169,8 @@ impl CallerBuilder {
     pub async fn connect(self) -> Result<Caller, ConnectError> {
         let Self { addresses, tls, call_timeout, election_timeout } = self;
         let call_timeout = call_timeout
-            .unwrap_or(crate::engine::config::Config::default_call_timeout(election_timeout));
+            .unwrap_or(crate::engine::config::Config::default_call_timeout(election_timeout))
+            .min(FOREVER);
         if addresses.is_empty() || call_timeout.is_zero() || election_timeout.is_zero() {
             return Err(ConnectError::Settings("give an address, and timeouts above zero".into()));
         }

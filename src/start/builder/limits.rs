@@ -34,7 +34,8 @@ impl Builder {
 
     /// Sets the longest time that a command, a linearizable read or a membership change may take. A
     /// call waits for a leader until one election timeout before its end, so make this at least three
-    /// election timeouts. By default seven election timeouts, and at least 7 s.
+    /// election timeouts. By default seven election timeouts, and at least 7 s. `Duration::MAX` turns
+    /// the timeout off.
     #[doc(alias("request_timeout", "deadline"))]
     #[must_use]
     pub fn call_timeout(mut self, timeout: Duration) -> Self {

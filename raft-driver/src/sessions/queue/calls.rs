@@ -2,25 +2,22 @@
 //!
 //! Calls that begin at about the same time wait together, as a *piece*. Only the newest piece lingers. Pieces
 //! are admitted in the order of their deadlines, so none starves while all can end in time. Under a lasting
-//! overload, that order would admit only calls whose callers are about to leave. So each call that is lost
-//! lets some *fresh* calls, the newest ones, go first. Many sessions can overload a group with one call each,
-//! so the next calls also ask their replica to shed them unless its backlog is short.
+//! overload, that order would admit only calls whose callers are about to leave. So the newest piece goes first
+//! while even the oldest one is [hasty](super::haste). Callers that wait would be admitted only at the last
+//! moment, at which any delay makes their outcome unknown. So each call that runs out of time also lets one
+//! *fresh* call, the newest, go first.
 
 use std::collections::VecDeque;
 use std::time::Duration;
 
 use kontiki_core::Instant;
 
+use super::haste::Haste;
 use super::window::Window;
 use super::{Caller, Effects, Submission};
 use crate::sessions::failure::{CommandResult, Failure, Retry};
 use crate::sessions::linger::{FULL_BYTES, FULL_REQUESTS, LINGER_MAX, Linger};
 
-/// The fresh calls that go first for each call that was sent in vain. At most one in 17 is then wasted.
-const FRESH_PER_WASTED: usize = 16;
-/// The same for a refused call, which costs the group nothing. With more, the calls that fresh ones displace
-/// would keep the queue in this order after the overload has ended.
-const FRESH_PER_REFUSED: usize = 1;
 /// The most time that a call loses to the deadline of its piece. Timeouts of calls are far longer.
 const LOSS_MAX: Duration = Duration::from_millis(10);
 /// The time by which threads overtake each other on their way to the queue. Timers are no more exact.
@@ -31,10 +28,10 @@ pub(super) struct Calls<C> {
     /// The size of the new commands after which cancelled calls are removed: that of the commands which the
     /// last sweep has kept. So cancelled calls take about as much memory as others have taken before.
     sweep_in_bytes: usize,
-    /// The number of fresh calls that may go first.
+    /// The number of fresh calls that may go first. With more than one for each lost call, the calls that they
+    /// displace would keep the queue in this order after the overload has ended.
     fresh: usize,
-    /// The number of further calls that accept only a short backlog, because one was sent in vain.
-    pub(super) wary: usize,
+    pub(super) haste: Haste,
     pub(super) linger: Linger,
 }
 
@@ -46,7 +43,13 @@ pub(super) struct Piece<C> {
 
 impl<C: Caller> Calls<C> {
     pub(super) fn new(linger: Linger) -> Self {
-        Self { waiting: VecDeque::new(), sweep_in_bytes: 0, fresh: 0, wary: 0, linger }
+        Self {
+            waiting: VecDeque::new(),
+            sweep_in_bytes: 0,
+            fresh: 0,
+            haste: Haste::default(),
+            linger,
+        }
     }
 
     /// Adds a call that has begun at this time. Returns whether the queue needs a poll.
@@ -78,26 +81,34 @@ impl<C: Caller> Calls<C> {
         is_first || self.linger.is_released() || self.linger.is_full()
     }
 
-    /// Admits calls that no longer linger, and that still have their callers. The window must have room.
-    pub(super) fn take(&mut self, window: &Window) -> Option<Piece<C>> {
+    /// Returns the deadline of the oldest call that still has its caller.
+    pub(super) fn first_deadline(&mut self) -> Option<Instant> {
+        while self.waiting.pop_front_if(|piece| piece.callers.iter().all(C::has_left)).is_some() {}
+        self.waiting.front().map(|piece| piece.submission.deadline)
+    }
+
+    /// Admits up to `room` calls that no longer linger, and that still have their callers.
+    pub(super) fn take(&mut self, now: Instant, window: &Window, room: usize) -> Option<Piece<C>> {
         let at = loop {
+            let oldest_age = window.age(now, self.first_deadline()?);
             let newest =
                 self.waiting.len().checked_sub(if self.linger.is_empty() { 1 } else { 2 })?;
-            let at = if self.fresh > 0 { newest } else { 0 };
+            let prefers_newest = self.haste.is_hasty(oldest_age) || self.fresh > 0;
+            let at = if prefers_newest { newest } else { 0 };
             if self.waiting[at].remove_cancelled() {
                 break at;
             }
             self.waiting.remove(at);
         };
         let Piece { submission, callers } = &mut self.waiting[at];
-        let len = callers.len().min(window.room());
+        let len = callers.len().min(room);
         let taken =
             Piece { submission: submission.split_to(len), callers: callers.drain(..len).collect() };
         if callers.is_empty() {
             self.waiting.remove(at);
         }
-        let fresh_max = if self.waiting.is_empty() { 0 } else { FRESH_PER_WASTED * window.size() };
-        self.fresh = self.fresh.min(fresh_max).saturating_sub(len);
+        let fresh_max = if self.waiting.is_empty() { 0 } else { self.linger.in_flight + len };
+        self.fresh = self.fresh.saturating_sub(len).min(fresh_max);
         self.linger.on_sent(len);
         Some(taken)
     }
@@ -111,11 +122,8 @@ impl<C: Caller> Calls<C> {
         effects: &mut Effects<F, C>,
     ) {
         let is_unknown = outcome.as_ref().is_err_and(|failure| failure.retry() == Retry::Needed);
-        self.wary = self.wary.saturating_sub(1);
-        if is_unknown || caller.has_left() {
-            self.wary = FRESH_PER_WASTED;
-            self.fresh += if self.waiting.is_empty() { 0 } else { FRESH_PER_WASTED };
-        }
+        self.fresh += usize::from(is_unknown);
+        self.haste.on_ended(self.linger.in_flight);
         effects.outcomes.push((caller, outcome));
     }
 
@@ -131,7 +139,7 @@ impl<C: Caller> Calls<C> {
         {
             for caller in piece.callers.into_iter().filter(|caller| !caller.has_left()) {
                 effects.outcomes.push((caller, Err(failure.clone())));
-                self.fresh += FRESH_PER_REFUSED;
+                self.fresh += 1;
             }
         }
     }

@@ -274,7 +274,7 @@ fn answered_callers_that_return_over_several_yields_share_one_batch() {
 fn a_batch_whose_session_has_expired_is_sent_as_soon_as_a_later_one_frees_its_room() {
     let mut group = Group::default();
     let mut queue = opened(&mut group);
-    queue.window.on_applied(Instant(0), 1024, MILLI, ApplyTimes::default());
+    queue.window.grow(Instant(0), 1024);
     let send = |queue: &mut Queue, numbers: Range<u64>| {
         let list = queue.open_sequence(Sequence::List, NoAnswer::Overloaded);
         queue.extend(list, submission(numbers, 3, Instant(0)), Mailbox::default());

@@ -1,23 +1,24 @@
 //! The congestion window of a session: limits the commands that are admitted and have no outcome.
 //!
-//! Each reply says how long its commands have waited for `apply` after their commit. The window is sized so
-//! that this wait is 50 ms plus the times that a smaller window would not shorten: a round trip with its sync,
-//! and a batch with one command. So a slow disk or a long link gets a large window, and a slow state machine
-//! a small one. The wait includes the commands of other sessions, so all sessions of a group share that time.
+//! The limit is a time. Each reply says how long `apply` has taken for its own commands, and the `budget` admits
+//! 50 ms of such work, plus a round trip with its sync. Reads and the commands of other sessions are not charged,
+//! because a smaller window would not shorten them. If calls wait all the same, the limit grows by an eighth of
+//! their wait, so that they get a share beside long work.
 //!
-//! A new load may be slower than the last one. So the window begins small, and grows only while it is used,
-//! as in TCP's slow start.
+//! A new load may be slower than the last one. So the number of commands is limited too. It begins small, and
+//! grows only while it is used, as in TCP's slow start.
 
 use std::time::Duration;
 
 use kontiki_core::Instant;
 use serde::{Deserialize, Serialize};
 
+use super::budget::Budget;
 use crate::threshold::Threshold;
 
-/// The wait for `apply` that the window aims at. It keeps `apply` busy while a thread is descheduled, and is
+/// The work that a session may have in flight. It keeps `apply` busy while a thread is descheduled, and is
 /// well below the timeouts of request handlers.
-const APPLY_WAIT: Duration = Duration::from_millis(50);
+const WORK: Duration = Duration::from_millis(50);
 /// The size for a new load. Commands of 50 ms each then still end within the default call timeout.
 const FIRST_COMMANDS: Threshold = Threshold { usual: 128, shrunk: 16 };
 /// The factor by which a long round trip raises that size, at most. Slow start would take too long there.
@@ -31,8 +32,8 @@ const COMMANDS_MAX: Threshold = Threshold { usual: 16_384, shrunk: 256 };
 const BYTES_MAX: Threshold = Threshold { usual: 64 << 20, shrunk: 64 << 10 };
 /// The time without a use of the window after which the next load counts as new.
 const RESTART_TIME: Duration = Duration::from_secs(2);
-/// The number of such waits that fit into a call timeout, at least. A retry after an election needs the rest.
-const WAITS_PER_TIMEOUT: u32 = 8;
+/// Each part of the limit is at most the call timeout divided by this number. A retry needs the rest.
+const TIMEOUT_DIVISOR: u32 = 8;
 /// The margin in the time that a command needs, because `apply` varies.
 const MARGIN: f64 = 1.25;
 
@@ -41,9 +42,9 @@ const MARGIN: f64 = 1.25;
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
 pub struct ApplyTimes {
     /// The time from the commit of the entries to their results.
-    pub wait: Duration,
-    /// The part of such a wait that fewer commands would not shorten.
-    pub floor: Duration,
+    wait: Duration,
+    /// The part of that wait which the entries have not taken themselves.
+    foreign: Duration,
 }
 
 #[derive(Default)]
@@ -52,20 +53,33 @@ pub(super) struct Window {
     /// The number of admitted commands without an outcome, and their size.
     pub(super) used: usize,
     pub(super) used_bytes: usize,
+    pub(super) budget: Budget,
+    /// The age of the oldest command that waits for its admission.
+    pub(super) longest_wait: Duration,
+    /// True from an attempt that has timed out until the next answer.
+    pub(super) has_timed_out: bool,
     /// The size to which the load has let the window grow, and the last time that it needed a quarter of that.
     grown: usize,
     needed_at: Instant,
-    /// The last two round trips. One may have spanned an election.
-    round_trips: [Option<Duration>; 2],
-    apply_floor: Duration,
-    /// True from an attempt that has timed out until the next answer.
-    has_timed_out: bool,
-    /// The waits of recent batches, and the commands that were in flight with them. Each batch counts half as
-    /// much as the next one.
-    seconds: f64,
-    commands: f64,
-    /// The seconds for each command, by each of the last two batches.
-    last_costs: [f64; 2],
+    /// Two recent attempts, of which the second began after the first had ended. So one stall or election
+    /// spans only one of them, and the quicker one counts.
+    samples: [Option<Sample>; 2],
+}
+
+/// The times of an answered attempt.
+#[derive(Clone, Copy)]
+struct Sample {
+    ended_at: Instant,
+    latency: Duration,
+    /// The latency without the wait for `apply`.
+    round_trip: Duration,
+}
+
+impl ApplyTimes {
+    /// Returns the times of entries that have waited so long after their commit, and have taken `work` of it.
+    pub fn new(wait: Duration, work: Duration) -> Self {
+        Self { wait: wait.max(work), foreign: wait.saturating_sub(work) }
+    }
 }
 
 impl Window {
@@ -73,20 +87,18 @@ impl Window {
         Self { call_timeout, ..Self::default() }
     }
 
+    /// Returns the most commands that all sources together may have.
     pub(super) fn size(&self) -> usize {
         if self.has_timed_out {
             return 1;
         }
-        let factor = 1.0 + self.round_trip().div_duration_f64(APPLY_WAIT);
+        let factor = 1.0 + self.round_trip().div_duration_f64(WORK);
         let factor = factor.min(FIRST_FACTOR_MAX);
         let tried = self.grown.max((FIRST_COMMANDS.get() as f64 * factor) as usize);
-        // Rounding up lets a session with a small window gain on the others.
-        let in_time = (self.wait_max().as_secs_f64() * self.commands / self.seconds).ceil();
-        let size = if self.seconds > 0.0 { tried.min(in_time as usize) } else { tried };
-        size.clamp(1, COMMANDS_MAX.get())
+        tried.min(COMMANDS_MAX.get())
     }
 
-    /// Returns the number of commands that may be admitted.
+    /// Returns the number of commands that may be admitted, apart from their time.
     pub(super) fn room(&self) -> usize {
         if self.used_bytes >= BYTES_MAX.get() {
             return 0;
@@ -94,14 +106,25 @@ impl Window {
         self.size().saturating_sub(self.used)
     }
 
-    /// Returns the time that a command needs if it fills the window. A new call always has a third more.
+    /// Returns the limit for the budget. `oldest` is the source of the oldest admitted command. That command
+    /// is probably running, so it does not count, and the next one is ready when it ends.
+    pub(super) fn work_max(&self, oldest: Option<u64>) -> Duration {
+        let running = oldest.map_or(Duration::ZERO, |source| self.budget.each(source));
+        let usual = WORK + self.round_trip() + running;
+        usual.min(self.call_timeout / TIMEOUT_DIVISOR) + self.longest_wait / TIMEOUT_DIVISOR
+    }
+
+    /// Returns the time that a command needs from its admission. A new call always has a third more.
     pub(super) fn time_needed(&self) -> Duration {
-        // One slow batch or round trip says nothing about the commands after it.
-        let cost = self.last_costs[0].min(self.last_costs[1]);
-        let applying = Duration::from_secs_f64(MARGIN * self.size() as f64 * cost);
-        let round_trip = self.round_trips[0].map_or(Duration::ZERO, |_| self.round_trip());
-        let margin = (APPLY_WAIT + self.apply_floor).min(self.call_timeout / WAITS_PER_TIMEOUT);
-        (applying + round_trip.mul_f64(MARGIN) + margin).min(self.call_timeout / 4 * 3)
+        let [earlier, later] = self.samples.map(|sample| Some(sample?.latency));
+        let latency = earlier.min(later).unwrap_or_default();
+        let margin = WORK.min(self.call_timeout / TIMEOUT_DIVISOR);
+        (latency.mul_f64(MARGIN) + margin).min(self.call_timeout / 4 * 3)
+    }
+
+    /// Returns the age of a call with this deadline.
+    pub(super) fn age(&self, now: Instant, deadline: Instant) -> Duration {
+        self.call_timeout.saturating_sub(deadline.since(now))
     }
 
     pub(super) fn on_empty(&mut self, now: Instant) {
@@ -110,49 +133,31 @@ impl Window {
         }
     }
 
-    pub(super) fn on_round_trip(&mut self, time: Duration) {
-        self.round_trips = [self.round_trips[1], Some(time)];
+    /// Notes the answer to any attempt.
+    pub(super) fn on_answered(&mut self, now: Instant, sent_at: Instant, times: ApplyTimes) {
         self.has_timed_out = false;
+        if self.samples[1].is_none_or(|last| last.ended_at <= sent_at) {
+            let latency = now.since(sent_at);
+            let round_trip = latency.saturating_sub(times.wait);
+            self.samples = [self.samples[1], Some(Sample { ended_at: now, latency, round_trip })];
+        }
     }
 
-    /// The log may still hold the commands of the attempt, so they must not make room for as many others.
-    pub(super) fn on_timeout(&mut self) {
-        self.has_timed_out = true;
+    /// Charges a source for so many commands.
+    pub(super) fn charge(&mut self, source: u64, len: usize, times: ApplyTimes) {
+        let work = times.wait.saturating_sub(times.foreign);
+        self.budget.on_applied(source, len, work.min(self.call_timeout));
     }
 
-    /// Notes the times of a batch that was sent with so many commands in flight, including its own.
-    pub(super) fn on_applied(
-        &mut self,
-        now: Instant,
-        in_flight: usize,
-        latency: Duration,
-        times: ApplyTimes,
-    ) {
-        let apply_wait = times.wait.min(latency);
-        self.on_round_trip(latency - apply_wait);
-        self.apply_floor = times.floor.min(self.call_timeout);
-        self.seconds = self.seconds / 2.0 + apply_wait.as_secs_f64();
-        self.commands = self.commands / 2.0 + in_flight as f64;
-        self.last_costs = [self.last_costs[1], apply_wait.as_secs_f64() / in_flight as f64];
+    /// Notes the success of a batch that was sent with so many commands in flight, including its own.
+    pub(super) fn grow(&mut self, now: Instant, in_flight: usize) {
         self.grown = self.grown.max(GROWTH * in_flight);
         if 4 * in_flight >= self.grown {
             self.needed_at = now;
         }
     }
 
-    /// Returns the backlog behind which an attempt is still useful: twice the wait that the window allows. A
-    /// retry, with so much time left, accepts less at first, so that the fresh calls of other sessions go first.
-    pub(super) fn backlog_max(&self, retry: Option<Duration>) -> Duration {
-        let age = retry.map(|time_left| self.call_timeout.saturating_sub(time_left));
-        age.map_or(2 * self.wait_max(), |age| age / WAITS_PER_TIMEOUT)
-    }
-
-    fn wait_max(&self) -> Duration {
-        let wait = APPLY_WAIT + self.round_trip() + self.apply_floor;
-        wait.min(self.call_timeout / WAITS_PER_TIMEOUT)
-    }
-
     fn round_trip(&self) -> Duration {
-        self.round_trips.into_iter().flatten().min().unwrap_or_default()
+        self.samples.iter().flatten().map(|sample| sample.round_trip).min().unwrap_or_default()
     }
 }

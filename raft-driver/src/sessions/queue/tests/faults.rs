@@ -145,8 +145,9 @@ impl Run {
         let skipped = self.rng.random_range(0..20);
         if let Some(caller) = self.callers.iter_mut().filter(|it| !it.is_released).nth(skipped) {
             caller.is_released = true;
-            if caller.mailbox.take().is_none() {
-                self.queue.release(caller.id);
+            match caller.mailbox.take() {
+                Some(_) => self.queue.on_left(self.now, caller.commands[0].1),
+                None => self.queue.release(caller.id),
             }
         }
     }
@@ -182,12 +183,7 @@ impl Run {
         }
         self.delayed.push(delayed);
         let wait = [0, 0, 1, 200][self.rng.random_range(0..4)] * MILLI;
-        self.queue.on_reply(
-            self.now,
-            attempt.batch,
-            results,
-            ApplyTimes { wait, floor: Duration::ZERO },
-        );
+        self.queue.on_reply(self.now, attempt.batch, results, ApplyTimes::new(wait, wait / 2));
         self.needs_poll = true;
     }
 

@@ -9,13 +9,15 @@ struct Load {
     group: Group,
     round_trip: Duration,
     each: Duration,
-    /// The further time of each attempt.
+    /// The further time of each attempt, for which it is not charged.
     each_batch: Duration,
     busy_until: Instant,
+    /// The time before which nothing is committed.
+    stalled_until: Instant,
     /// The attempts, with the time of their commit and of their results.
     attempts: VecDeque<(Attempt, Instant, Instant)>,
-    /// The waiting calls, with the time at which each caller gives up.
-    calls: Vec<(Mailbox, Instant)>,
+    /// The waiting calls, with the time at which each caller gives up, and its deadline.
+    calls: Vec<(Mailbox, Instant, Instant)>,
     answered: usize,
     failures: Vec<NoAnswer>,
 }
@@ -30,6 +32,7 @@ impl Load {
             each,
             each_batch: Duration::ZERO,
             busy_until: Instant(0),
+            stalled_until: Instant(0),
             attempts: VecDeque::new(),
             calls: Vec::new(),
             answered: 0,
@@ -39,7 +42,7 @@ impl Load {
 
     fn call(&mut self, timeout: Duration) {
         let mailbox = call(&mut self.queue, submission([0], 4, self.now));
-        self.calls.push((mailbox, self.now + timeout));
+        self.calls.push((mailbox, self.now + timeout, self.now + CALL_TIMEOUT));
     }
 
     fn tick(&mut self) {
@@ -48,12 +51,12 @@ impl Load {
         while let Some((attempt, committed_at, _)) = self.attempts.pop_front_if(|it| it.2 <= *now) {
             let results =
                 attempt.proposal.entries.iter().map(|entry| Ok(group.apply(entry))).collect();
-            let floor = 2 * (self.each_batch + self.each);
-            let times = ApplyTimes { wait: now.since(committed_at), floor };
+            let work = self.each * attempt.proposal.entries.len() as u32;
+            let times = ApplyTimes::new(now.since(committed_at), work);
             queue.on_reply(*now, attempt.batch, results, times);
         }
         for attempt in settle(queue, *now).0.attempts {
-            let committed_at = *now + self.round_trip;
+            let committed_at = self.stalled_until.max(*now + self.round_trip);
             let commands = if attempt.proposal.has_commands {
                 attempt.proposal.entries.len() as u32
             } else {
@@ -64,11 +67,12 @@ impl Load {
             assert!(self.busy_until <= attempt.deadline, "an outcome would be unknown");
             self.attempts.push_back((attempt, committed_at, self.busy_until));
         }
-        self.calls.retain(|(mailbox, gives_up_at)| {
+        self.calls.retain(|(mailbox, gives_up_at, deadline)| {
             match mailbox.0.take() {
                 Some(Ok(_)) => self.answered += 1,
                 Some(Err(failure)) => self.failures.push(failure),
-                None => return gives_up_at > now,
+                None if gives_up_at > now => return true,
+                None => queue.on_left(*now, *deadline),
             }
             false
         });
@@ -114,6 +118,36 @@ fn callers_in_a_loop_do_not_starve_while_all_can_end_in_time_also_after_an_overl
     assert_ne!(run(600), 0);
     run(100);
     assert_eq!(run(100), 0);
+}
+
+#[test]
+fn a_few_hasty_callers_do_not_starve_those_in_a_loop() {
+    let mut load = Load::new(2 * MILLI, 20 * MILLI);
+    for millis in 0..20_000 {
+        let patient = load.calls.iter().filter(|(_, gives_up_at, deadline)| gives_up_at > deadline);
+        (patient.count()..100).for_each(|_| load.call(2 * CALL_TIMEOUT));
+        if millis % 100 == 0 {
+            load.call(40 * MILLI);
+        }
+        load.tick();
+    }
+    assert_eq!(load.failures, []);
+}
+
+#[test]
+fn no_call_is_refused_after_a_stall_that_leaves_it_time() {
+    let mut load = Load::new(2 * MILLI, Duration::ZERO);
+    for millis in 0..21_000 {
+        if millis % 7000 == 1000 {
+            load.stalled_until = load.now + 4500 * MILLI;
+        }
+        if millis % 3 == 0 {
+            load.call(2 * CALL_TIMEOUT);
+        }
+        load.tick();
+    }
+    load.finish();
+    assert_eq!((load.answered, load.failures), (7000, vec![]));
 }
 
 #[test]
