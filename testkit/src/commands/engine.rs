@@ -11,7 +11,7 @@
 //! | The replicated service, in three releases | `service.rs` |
 //! | The machines, their start-up code, and their beginning | `cluster.rs`, `program.rs`, `founding.rs` |
 //! | The log for `Builder::log` | `own_log.rs`, `files.rs` |
-//! | Commands and reads | `load.rs`, `calls.rs` |
+//! | Commands and reads | `load.rs`, `mixed_load.rs`, `calls.rs` |
 //! | The operations on nodes and groups | `operator.rs` |
 //! | The repairs after an episode, and the budget of evidence | `runbook.rs` |
 //! | Linearizability, and the budget of time | `checks/ledger.rs` |
@@ -26,6 +26,7 @@ mod episodes;
 mod files;
 mod founding;
 mod load;
+mod mixed_load;
 mod operator;
 mod own_log;
 mod plan;

@@ -142,6 +142,8 @@ impl Cluster {
             }
             facts.ledger.end(call, outcome);
         }
+        let is_old = outcomes.contains(&Err(NotExecuted::NotUpgraded.into()));
+        assert!(!is_old, "a call asks for an upgrade, although all machines run this release");
         outcomes
     }
 

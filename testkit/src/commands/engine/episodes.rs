@@ -14,6 +14,7 @@ use super::cluster::{Cluster, OUTSIDE};
 use super::plan::{CRAWLING, Need, PACED, Plan, SECOND};
 
 mod absences;
+mod admission;
 mod advice;
 mod beginnings;
 mod calls;
@@ -128,9 +129,18 @@ pub(super) const KINDS: &[Kind] = kinds! {
     calls::keep_order [Peers],
     calls::interrupt_streams [Usual],
     calls::repeat_keys [Usual],
+    calls::key_after_start [Usual, Hosts],
     calls::overload [Usual, LongCalls],
     calls::abandon [Usual, OldRelease],
+    admission::beside_slow [Usual, Hosts, FullSize],
+    admission::control_run [Usual, Hosts, FullSize],
+    admission::stall_repeatedly [Usual, Hosts, FullSize, DefaultCalls],
+    admission::hasty_beside_patient [Usual, Hosts, DefaultCalls],
+    admission::hasty_overload [Usual, Hosts, FullSize],
+    admission::patient_overload [Usual, Hosts, FullSize, DefaultCalls],
+    admission::endless_calls [Usual, Hosts, FullSize, Last],
     poison::undo_on_copy [Usual, Last],
+    poison::undo_after_slow [Usual],
     poison::panic_on_some [Usual, Unplaced],
     poison::skip_abort [Usual, Unplaced],
     tables::harm_tables [Peers, Tables],

@@ -139,6 +139,7 @@ pub(super) enum Need {
     OwnLog,
     OldRelease,
     ShortCalls,
+    DefaultCalls,
     LongCalls,
     Restored,
     Recovered,
@@ -291,6 +292,7 @@ impl Plan {
             Need::Restored => self.beginning == Beginning::Restored,
             Need::Recovered => self.beginning == Beginning::Recovered,
             Need::ShortCalls => self.call_time() == 3 * self.election_timeout,
+            Need::DefaultCalls => self.call_timeout.is_none(),
             Need::LongCalls => self.call_time() >= 30 * SECOND,
         }
     }

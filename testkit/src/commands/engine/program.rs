@@ -1,6 +1,7 @@
 //! The start-up code of the machines, and the settings that their operator changes during a run.
 
 use std::collections::BTreeMap;
+use std::io;
 use std::path::Path;
 use std::time::Duration;
 
@@ -11,6 +12,7 @@ use kontiki_testkit::world::Machine;
 use super::cluster::{Cluster, EVERYWHERE, OUTSIDE};
 use super::plan::{Arrangement, Need, Plan, Startup, Tables};
 use super::service::machine::{IN_FILE, IN_MEMORY, ListMachine};
+use super::service::worker::WorkerMachine;
 use super::service::{KIND, Lists, worker};
 
 pub(super) const BACKUP: &str = "/backup";
@@ -40,6 +42,8 @@ pub(super) struct Deployment {
     pub(super) replaces_after: Option<Duration>,
     /// True if the running cluster was given a secret.
     pub(super) has_new_secret: bool,
+    /// The timeout of calls, if it is not that of the plan.
+    pub(super) call_timeout: Option<Duration>,
     /// A machine, and a group whose replica it fails to start.
     pub(super) unstartable: Option<(u64, GroupId)>,
 }
@@ -170,7 +174,9 @@ impl Cluster {
 
     fn current_plan(&self) -> Plan {
         let mut plan = *self.plan;
-        plan.has_secret |= self.facts().deployment.has_new_secret;
+        let deployment = &self.facts().deployment;
+        plan.has_secret |= deployment.has_new_secret;
+        plan.call_timeout = deployment.call_timeout.or(plan.call_timeout);
         plan
     }
 
@@ -206,6 +212,9 @@ impl Cluster {
             let lists = self.first_state::<RELEASE>(group.id());
             match group.kind() {
                 worker::KIND => group.trace(sink).start(worker::Worker::on(id)),
+                worker::MACHINE_KIND => {
+                    group.trace(sink).start_machine(|_| io::Result::Ok(WorkerMachine::default()))
+                }
                 IN_FILE => group.trace(sink).start_machine(|dir| ListMachine::open(IN_FILE, dir)),
                 IN_MEMORY => {
                     group.trace(sink).start_machine(|dir| ListMachine::open(IN_MEMORY, dir))

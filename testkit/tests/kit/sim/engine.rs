@@ -10,6 +10,7 @@ const PRESETS: [&str; 5] = ["placement", "beginnings", "growth", "runs", "tables
 /// The other families, each with some of its kinds. A seed of a whole family would play three episodes.
 const FAMILIES: &[(&str, &[&str])] = &[
     ("absences", &["replace_majority", "miss_removal", "miss_activation", "remove_silent"]),
+    ("admission", &["beside_slow", "control_run", "stall_repeatedly", "hasty_beside_patient"]),
     ("advice", &["one_address"]),
     ("calls", &["repeat_keys"]),
     ("clocks", &["preempt"]),

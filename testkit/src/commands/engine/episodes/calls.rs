@@ -160,6 +160,25 @@ pub(super) async fn repeat_keys(episode: &Episode) {
     call(episode, group, Method::List, Command::ClearSteps).await;
 }
 
+/// Uses a key on a host that is isolated as soon as it has started. It may not know the format of the root, but
+/// must not take it for an old one.
+pub(super) async fn key_after_start(episode: &Episode) {
+    let machine = match episode.below(3) {
+        0 => episode.machine.clone(),
+        _ => episode.add_machine().await,
+    };
+    if machine.id() == episode.machine.id() {
+        machine.cut_power();
+    }
+    drop(machine.start().await);
+    episode.world.network().isolate(machine.id());
+    for group in episode.groups() {
+        let via = episode.pick([Via::Replica(machine.clone()), Via::Remote(machine.clone())]);
+        let method = Method::Key("after a start".into());
+        episode.execute_all(via, group, method, vec![Command::Echo(0)]).await;
+    }
+}
+
 /// Offers more commands than `apply` can execute in seconds. Their callers wait, so all must succeed.
 pub(super) async fn overload(episode: &Episode) {
     let via = episode.any_way();

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use futures_util::future::join_all;
 use kontiki::internal::Aborts;
-use kontiki::{ExecuteError, GroupId, Index};
+use kontiki::{ExecuteError, GroupId, Index, NotExecuted};
 use kontiki_storage::Disk;
 use kontiki_testkit::world::{Machine, World};
 use tokio::time::sleep;
@@ -34,6 +34,20 @@ pub(super) async fn undo_on_copy(episode: &Episode) {
     if let Ok(after) = execute(Command::Steps(0)).await {
         assert_eq!(after.numbers, before.numbers, "a panic has changed an earlier command");
     }
+}
+
+/// Lets a command panic after small commands that have together taken far longer than a call may. Its undo must
+/// not repeat them all.
+pub(super) async fn undo_after_slow(episode: &Episode) {
+    let group = episode.pick(episode.groups());
+    let leader = episode.members(group).await.remove(0).machine;
+    for _ in 0..30 * episode.plan.call_time().as_secs() {
+        let slow = episode.execute(&leader, group, Command::Compute(SECOND / 20));
+        slow.await.expect("there is no fault");
+    }
+    let outcome = episode.execute(episode.any_way(), group, Command::Panic(0)).await;
+    let is_rejected = matches!(outcome, Err(ExecuteError::NotExecuted(NotExecuted::Rejected(_))));
+    assert!(is_rejected, "after slow commands, one that panics gets {outcome:?}");
 }
 
 /// Lets a command panic on some members, as during the rollout of a correction. All responses after it must

@@ -20,7 +20,7 @@ const LONG: Duration = Duration::from_secs(4);
 /// A new group of workers on three machines, of which the first leads.
 pub(super) struct Team {
     pub(super) group: GroupId,
-    nodes: Vec<Node<Worker>>,
+    pub(super) nodes: Vec<Node<Worker>>,
     pub(super) remote: Remote<Worker>,
 }
 
@@ -144,6 +144,11 @@ impl Team {
         let remote = episode.outside(group);
         remote.execute(Duration::ZERO).await.expect("there is no fault");
         Self { group, nodes, remote }
+    }
+
+    /// Returns the number of commands that the group has executed.
+    pub(super) async fn executed(&self) -> usize {
+        self.remote.query(Worker::COUNT, ()).await.expect("there is no fault") as usize
     }
 }
 

@@ -1,16 +1,28 @@
 //! A service whose commands, reads and queries take time, and whose state a machine may fail to encode.
+//! It exists as an `App`, and as a `StateMachine` with sessions.
 
 use std::cell::Cell;
+use std::io::{self, Cursor, Read};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use kontiki::{App, Context, Queries, Query};
+use bytes::Bytes;
+use kontiki::host::HostedMachine;
+use kontiki::machine::{Entry, StateMachine};
+use kontiki::sessions::{Answer, Sessions};
+use kontiki::{App, Context, Index, Queries, Query};
+use kontiki_core::Payload;
 use kontiki_testkit::world::{block_until, compute};
 use serde::{Deserialize, Serialize, Serializer, ser};
 use tokio::time::Instant;
 
-/// The kind of its groups.
+use super::machine::{decode, encode};
+
+/// The kinds of its groups.
 pub(crate) const KIND: &str = "worker";
+pub(crate) const MACHINE_KIND: &str = "worker machine";
+/// The beginning of each command of the state machine. No frame of a session begins like that.
+const PREFIX: &[u8] = b"work";
 
 thread_local! {
     /// The number of scans that have begun on any replica.
@@ -19,7 +31,7 @@ thread_local! {
     pub(crate) static BROKEN: Cell<Option<u64>> = const { Cell::new(None) };
 }
 
-#[derive(Default, Serialize, Deserialize)]
+#[derive(Clone, Default, Serialize, Deserialize)]
 pub(crate) struct Worker {
     commands: u64,
     #[serde(serialize_with = "zero_unless_broken")]
@@ -27,6 +39,14 @@ pub(crate) struct Worker {
     /// The end of the last scan. In virtual time, it stands for the lock that a reader holds.
     #[serde(skip)]
     scanned_until: Arc<Mutex<Option<Instant>>>,
+}
+
+/// Executes the commands of sessions, and bare commands too.
+#[derive(Default)]
+pub(crate) struct WorkerMachine {
+    applied: Index,
+    sessions: Sessions,
+    worker: Worker,
 }
 
 impl Worker {
@@ -44,6 +64,18 @@ impl Worker {
         *end = end.max(Some(compute(time)));
     }
 
+    /// Keeps `apply` from the state for this time, like a reader on a thread of its own.
+    pub(crate) fn hold(&self, time: Duration) {
+        let mut end = self.scanned_until();
+        *end = end.max(Some(Instant::now() + time));
+    }
+
+    fn wait_for_readers(&self) {
+        if let Some(end) = *self.scanned_until() {
+            block_until(end);
+        }
+    }
+
     fn scanned_until(&self) -> MutexGuard<'_, Option<Instant>> {
         self.scanned_until.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -56,11 +88,67 @@ impl App for Worker {
     type Response = ();
 
     fn apply(&mut self, _: &Context, time: Duration) {
-        if let Some(end) = *self.scanned_until() {
-            block_until(end);
-        }
+        self.wait_for_readers();
         compute(time);
         self.commands += 1;
+    }
+}
+
+impl WorkerMachine {
+    /// Returns a command that takes this time.
+    pub(crate) fn command(time: Duration) -> Bytes {
+        [PREFIX, &encode(&time)].concat().into()
+    }
+
+    /// Takes the time of a command. Does nothing for other bytes.
+    fn work(bytes: &[u8]) {
+        if let Some(time) = bytes.strip_prefix(PREFIX) {
+            compute(decode(time));
+        }
+    }
+}
+
+impl StateMachine for WorkerMachine {
+    type Response = Answer;
+    type Error = io::Error;
+
+    fn applied(&self) -> Index {
+        self.applied
+    }
+
+    fn apply(&mut self, entries: &[Entry], answers: &mut Vec<Answer>) -> io::Result<()> {
+        self.worker.wait_for_readers();
+        for entry in entries {
+            self.applied = entry.index;
+            if let Payload::Command(bytes) = &entry.payload {
+                Self::work(bytes);
+            }
+            answers.extend(self.sessions.apply(entry, |_, command| {
+                Self::work(command);
+                io::Result::Ok(Bytes::new())
+            })?);
+        }
+        Ok(())
+    }
+
+    fn snapshot(&self) -> io::Result<Box<dyn Read + Send>> {
+        Ok(Box::new(Cursor::new(encode(&self.sessions))))
+    }
+
+    fn restore(&mut self, applied: Index, state: &mut dyn Read) -> io::Result<()> {
+        let mut bytes = Vec::new();
+        state.read_to_end(&mut bytes)?;
+        self.sessions = decode(&bytes);
+        self.applied = applied;
+        Ok(())
+    }
+}
+
+impl HostedMachine for WorkerMachine {
+    type Reader = Worker;
+
+    fn reader(&self) -> Worker {
+        self.worker.clone()
     }
 }
 
