@@ -7,16 +7,17 @@
 
 use alloc::boxed::Box;
 
+use crate::backlog;
 use crate::election_timer::Input;
 use crate::node::{Node, Promise};
 use crate::reads::FollowerReads;
+use crate::signal::Signal;
 use crate::straw_poll::StrawPoll;
 use crate::untracked::Untracked;
 use crate::{
     AdminRequest, Append, AppendReply, Entries, Entry, Index, Instant, LogPosition, Message,
     NodeId, Payload, Refusal, RequestId, Requests, Round, Snapshot,
 };
-use crate::{backlog, lease};
 
 /// Invariant: a term has one leader, so a known leader never changes within the term (Raft §5.2).
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -111,8 +112,8 @@ impl Follower {
     ) {
         self.on_commit(node, leader, commit);
         node.confirm_stored_promise();
-        let sent_at = lease::encode_promise(sent_at, node.lease_promise_ms());
-        node.send(leader, Message::HeartbeatReply { round, sent_at });
+        let promise_ms = node.lease_promise_ms();
+        node.signal(leader, Signal::Promise { round, sent_at, promise_ms });
         if commit > node.log.last_index() && node.repair_target.is_none() {
             // This node has lost entries that it had acknowledged. They are of this term or older.
             node.require_repair(LogPosition { term: node.term, index: commit });
@@ -155,15 +156,14 @@ impl Follower {
         self.leader.map(|_| behind_from.max(self.decline_after.0))
     }
 
-    /// Declines leadership transfers while the state machine is [behind](backlog), by sending
-    /// TimeoutNow to the leader. Also refuses the reads to which the leader has not replied in
-    /// time.
+    /// Declines leadership transfers while the state machine is [behind](backlog). Also refuses
+    /// the reads to which the leader has not replied in time.
     pub(crate) fn on_timer(&mut self, node: &mut Node) {
         if let Some(leader) = self.leader
             && self.decline_at(node).is_some_and(|at| at <= node.now.0)
         {
             self.decline_after.0 = node.now.0 + backlog::lag_limit(&node.config);
-            node.send(leader, Message::TimeoutNow);
+            node.signal(leader, Signal::Decline);
         }
         if self.reads.expires_at().is_some_and(|at| at <= node.now.0) {
             let reason = Refusal::NotLeader { leader: self.leader };

@@ -41,7 +41,7 @@ use crate::reads::{LeaderReads, Reader};
 use crate::untracked::Untracked;
 use crate::{
     AdminRequest, AppendReply, Effect, Entries, Entry, Index, Instant, Message, NodeId, Payload,
-    Refusal, Requests, Round, lease,
+    Refusal, Requests, Round, lease, signal,
 };
 
 /// Invariants: `peers` contains every other member, and removed members that may not know of their
@@ -194,7 +194,7 @@ impl Leader {
     }
 
     fn heartbeat(&self, node: &mut Node) {
-        let sent_at = lease::heartbeat_time(node.now.0, &node.config);
+        let sent_at = signal::heartbeat_time(node.now.0, &node.config);
         for (peer, progress) in self.peers.iter() {
             let commit = node.commit.min(progress.matched);
             node.send(peer, Message::Heartbeat { commit, round: self.reads.newest_round, sent_at });
@@ -394,12 +394,12 @@ impl Leader {
         node: &mut Node,
         peer: NodeId,
         (round, sent_at): (Round, Instant),
+        promise_ms: u32,
     ) {
         let Some(progress) = self.peers.get_mut(peer) else { return };
         // Use `answered`, because a host advances `heard_at` while the group is quiescent.
         progress.pace.on_heard(progress.answered.0, node.now.0, &node.config);
         progress.heard_at = node.now;
-        let (sent_at, promise_ms) = lease::decode_promise(sent_at, &node.config);
         if sent_at <= node.now.0 {
             let until = lease::reliable_until(sent_at, promise_ms, &node.config);
             progress.promised_until.0 = progress.promised_until.0.max(until);

@@ -8,40 +8,13 @@
 //! - A node stores the duration in its [`Knowledge`](crate::Knowledge) before it states it. After a
 //!   restart, it keeps that promise once more, even if its settings have changed.
 //!
-//! The promise is encoded in the `sent_at` of a heartbeat reply. A message cannot get a new field,
-//! because programs match on it, and carry it in their own transports. A leader with leases rounds
-//! `sent_at` down to a millisecond, and the reply subtracts one nanosecond for each millisecond
-//! that it promises. A follower of an earlier release returns the time unchanged, and so promises
-//! nothing. A leader of an earlier release merely sees a slightly older heartbeat.
+//! The promise travels in the reply to a heartbeat; see [`crate::signal`]. A follower of an earlier
+//! release promises nothing.
 
 use core::time::Duration;
 
+use crate::signal::PROMISE_MS_MAX;
 use crate::{Config, Instant, Ticket};
-
-const NANOS_PER_MILLI: u32 = 1_000_000;
-/// The longest promise that a reply can state: almost 17 minutes.
-const PROMISE_MS_MAX: u32 = NANOS_PER_MILLI - 1;
-
-/// Returns the `sent_at` of a heartbeat that is sent now.
-pub(crate) fn heartbeat_time(now: Instant, config: &Config) -> Instant {
-    match config.lease {
-        Some(_) => Instant(now.0 - now.0 % u64::from(NANOS_PER_MILLI)),
-        None => now,
-    }
-}
-
-/// Returns the `sent_at` of a reply that makes a promise.
-pub(crate) fn encode_promise(heartbeat: Instant, promise_ms: u32) -> Instant {
-    heartbeat - Duration::from_nanos(promise_ms.into())
-}
-
-/// Returns the time of the heartbeat that a reply answers, and its promise in milliseconds.
-pub(crate) fn decode_promise(reply: Instant, config: &Config) -> (Instant, u32) {
-    match config.lease.and(reply.0.checked_next_multiple_of(NANOS_PER_MILLI.into())) {
-        Some(heartbeat) => (Instant(heartbeat), (heartbeat - reply.0) as u32),
-        None => (reply, 0),
-    }
-}
 
 /// Returns the time until which a leader may rely on a promise that began no earlier than `start`.
 pub(crate) fn reliable_until(start: Instant, promise_ms: u32, config: &Config) -> Instant {
@@ -144,19 +117,6 @@ mod tests {
 
     fn at(ms: u32) -> Instant {
         Instant(0) + millis(ms)
-    }
-
-    #[test]
-    fn a_reply_states_its_promise_and_an_echo_promises_nothing() {
-        let config = &config(1000);
-        let sent_at = heartbeat_time(Instant(7_654_321), config);
-        assert_eq!(decode_promise(sent_at, config), (at(7), 0));
-        for promise_ms in [1, 1500, PROMISE_MS_MAX] {
-            let reply = encode_promise(sent_at, promise_ms);
-            assert_eq!(decode_promise(reply, config), (at(7), promise_ms));
-        }
-        assert_eq!(decode_promise(encode_promise(at(0), 1500), config), (at(0), 0));
-        assert_eq!(decode_promise(Instant(u64::MAX), config).1, 0);
     }
 
     #[test]

@@ -3,22 +3,20 @@
 //! recently resigned as a leader that could not commit.
 //!
 //! ```text
-//!   leader ──poll──▶ target ──poll──▶ the other voters
-//!   leader ◀─reply── target ◀─reply── each voter whose disk works
+//!   leader ──poll──▶ target ──roll call──▶ the other voters
+//!   leader ◀─reply── target ◀────reply──── each voter whose disk works
 //!          once a majority has replied
 //! ```
 //!
-//! A poll is a pre-vote for an empty log. Nodes of all releases reply to it, which proves the link.
+//! Nodes of all releases reply to a roll call, which proves the link; see [`crate::signal`].
 //! A target of an earlier release replies at once, and so gets the leadership without a poll of its own.
 
 use alloc::vec::Vec;
 
 use crate::node::Node;
+use crate::signal::Signal;
 use crate::untracked::Untracked;
-use crate::{Instant, LogPosition, Message, NodeId};
-
-/// The request of a straw poll.
-pub(crate) const POLL: Message = Message::PreVote { last: LogPosition::ZERO };
+use crate::{Instant, NodeId};
 
 /// The target's side of a poll.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
@@ -42,7 +40,7 @@ impl StrawPoll {
             return reply(node, leader);
         }
         for voter in node.other_voters().into_iter().filter(|voter| !self.replied.contains(voter)) {
-            node.send(voter, POLL);
+            node.signal(voter, Signal::RollCall);
         }
     }
 
@@ -67,5 +65,5 @@ pub(crate) fn could_vote(node: &Node) -> bool {
 }
 
 fn reply(node: &mut Node, leader: NodeId) {
-    node.send(leader, Message::PreVoteReply { asked: node.term, granted: false });
+    node.signal(leader, Signal::PollReply { asked: node.term });
 }

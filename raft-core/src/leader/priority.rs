@@ -11,7 +11,7 @@
 
 use super::Leader;
 use crate::node::Node;
-use crate::straw_poll::POLL;
+use crate::signal::Signal;
 use crate::{Index, Instant, NodeId};
 
 /// The pause after an election, in election timeouts. It keeps the leadership from moving back and forth.
@@ -65,7 +65,7 @@ impl Leader {
             || self.preference.is_close(node, self.peers[target].matched)
         {
             self.preference.poll.get_or_insert((target, now + timeout * POLL_TIMEOUTS));
-            node.send(target, POLL);
+            node.signal(target, Signal::Poll);
         }
     }
 

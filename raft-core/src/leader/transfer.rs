@@ -7,8 +7,8 @@
 //! prefers a voter that has not just failed a straw poll (see `priority.rs`), then one that does
 //! not decline, then the highest priority, then the longest log.
 //!
-//! A follower whose state machine is [behind](crate::backlog) declines in advance, by sending
-//! TimeoutNow to its leader. It then gets the leadership only if there is no better voter.
+//! A follower whose state machine is [behind](crate::backlog) declines in advance. It then gets
+//! the leadership only if there is no better voter.
 
 use super::Leader;
 use super::disks::step_timeout_with;

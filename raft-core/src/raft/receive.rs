@@ -12,7 +12,8 @@ use crate::candidate::CampaignReason;
 use crate::election_timer::{Input, PreviousRole};
 use crate::follower::{self, Follower};
 use crate::reads::Reader;
-use crate::straw_poll::{self, POLL};
+use crate::signal::Signal;
+use crate::straw_poll;
 use crate::vote::Verdict;
 use crate::{
     Contradiction, Envelope, Instant, LogPosition, Message, NodeId, Refusal, Requests, Round,
@@ -46,14 +47,12 @@ impl Raft {
             return; // This node does not know yet what it has promised; see `reports.rs`.
         }
         self.node.tell_timer(Input::Message(from));
+        if let Some(signal) = Signal::decode(&envelope, &self.node, &self.role) {
+            return self.on_signal(from, term, signal);
+        }
         // Vote requests do not depose a leader that this node hears from (thesis §4.2.3). Pre-votes
         // and their granted replies change no term (thesis §9.6).
         match envelope.message {
-            Message::PreVote { .. } | Message::PreVoteReply { .. }
-                if self.takes_as_poll(&envelope) =>
-            {
-                return;
-            }
             Message::PreVote { last } => return self.on_pre_vote(from, term, last),
             // The leader itself told this candidate to campaign (thesis §3.10).
             Message::Vote { transfer: true, .. } => {}
@@ -220,20 +219,13 @@ impl Raft {
                 }
             }
             Message::AdminReply { request, outcome } => self.node.on_admin_reply(request, outcome),
-            Message::TimeoutNow => match self.as_leader() {
-                Some((role, node)) => role.on_declined(node, from),
-                None => self.on_timeout_now(from),
-            },
+            Message::TimeoutNow => self.on_timeout_now(from),
             Message::AppendReply(reply) => {
                 if let Some((role, node)) = self.as_leader() {
                     role.on_append_reply(node, from, reply);
                 }
             }
-            Message::HeartbeatReply { round, sent_at } => {
-                if let Some((role, node)) = self.as_leader() {
-                    role.on_heartbeat_reply(node, from, (round, sent_at));
-                }
-            }
+            Message::HeartbeatReply { .. } => {} // A leader has received it as a signal.
             Message::Read { read_id } => {
                 if let Some((role, node)) = self.as_leader() {
                     role.on_read(node, Reader::Remote { peer: from, read_id });
@@ -255,35 +247,30 @@ impl Raft {
         }
     }
 
-    /// Handles a message if it belongs to a [straw poll](straw_poll), and returns whether it does.
-    #[cold]
-    fn takes_as_poll(&mut self, envelope: &Envelope) -> bool {
+    /// Handles a signal. None of them changes the term of this node.
+    fn on_signal(&mut self, from: NodeId, term: Term, signal: Signal) {
         let node = &mut self.node;
-        let from = envelope.from;
-        let is_current = envelope.term == node.term;
-        let is_poll = is_current && envelope.message == POLL;
-        let is_reply =
-            matches!(envelope.message, Message::PreVoteReply { asked, .. } if asked == node.term);
-        match &mut self.role {
-            Role::Follower(role) if is_poll && role.leader == Some(from) => {
+        match (signal, &mut self.role) {
+            (Signal::Promise { round, sent_at, promise_ms }, Role::Leader(role)) => {
+                role.on_heartbeat_reply(node, from, (round, sent_at), promise_ms);
+            }
+            (Signal::Decline, Role::Leader(role)) => role.on_declined(node, from),
+            (Signal::Poll, Role::Follower(role)) => {
                 role.poll.get_or_insert_default().on_asked(node, from);
             }
-            // Ignore the reply of a voter in a later term: it could not vote, and its term must not
-            // depose the leader.
-            Role::Follower(Follower { leader: Some(leader), poll: Some(poll), .. }) if is_reply => {
-                if envelope.term <= node.term {
-                    poll.on_reply(node, *leader, from);
-                }
+            // The sender may be a pre-candidate. The refusal of its pre-vote is also the reply to a
+            // roll call.
+            (Signal::RollCall, _) if straw_poll::could_vote(node) => {
+                self.on_pre_vote(from, term, LogPosition::ZERO);
             }
-            Role::Leader(role) if is_reply && is_current => role.on_poll_reply(node, from),
-            // A node whose disk hangs does not reply to a poll. In the first election all logs are
-            // empty, so the same message is then an ordinary pre-vote.
-            _ if envelope.message == POLL
-                && node.log.last() > LogPosition::ZERO
-                && !straw_poll::could_vote(node) => {}
-            _ => return false,
+            (Signal::PollReply { .. }, Role::Leader(role)) => role.on_poll_reply(node, from),
+            // A voter in a later term could not vote.
+            (
+                Signal::PollReply { .. },
+                Role::Follower(Follower { leader: Some(leader), poll: Some(poll), .. }),
+            ) if term <= node.term => poll.on_reply(node, *leader, from),
+            _ => {}
         }
-        true
     }
 
     #[cold]
