@@ -172,8 +172,9 @@ impl Leader {
             self.lag_threshold.advance(node.log.last_index(), now, self.quorum_step_timeout(node));
             self.expire_pending_joint(node);
             self.continue_change(node);
-            self.poll_preferred(node);
             self.heartbeat(node);
+            // After the heartbeat: a voter of 0.1.5 without a leader would pass the poll unasked.
+            self.poll_preferred(node);
             self.confirm_round(node); // A membership change may have made the quorum smaller.
         }
         if self.commit_notice_at.is_some_and(|at| at.0 <= node.now.0) {

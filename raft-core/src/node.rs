@@ -109,8 +109,9 @@ pub(crate) struct Node {
     pub(crate) session: Untracked<u64>,
     /// The number of the last read request to a leader.
     pub(crate) last_read_request: Untracked<u64>,
-    /// The last leader, from its loss until this node has a leader again.
-    pub(crate) lost_leader: Untracked<Option<NodeId>>,
+    /// The last leader and its term, from its loss until this node has a leader again.
+    pub(crate) lost_leader: Untracked<Option<(NodeId, Term)>>,
+    pub(crate) started_at: Untracked<Instant>,
     pub(crate) now: Untracked<Instant>,
     /// The hard state in storage, including the write in progress.
     written_state: HardState,
@@ -192,6 +193,7 @@ impl Node {
             last_read_request: Untracked(rng.next_u64() >> 1),
             election_timer: Untracked(ElectionTimer::new(&config, rng)),
             lost_leader: Untracked(None),
+            started_at: Untracked(now),
             now: Untracked(now),
             written_state: saved.hard_state,
             change: None,

@@ -380,7 +380,7 @@ impl Raft {
     /// leader, the next election starts soon instead of after an election timeout.
     fn on_lost(&mut self, peer: NodeId) {
         if matches!(&self.role, Role::Follower(role) if role.leader == Some(peer)) {
-            self.node.lost_leader.0 = Some(peer);
+            self.node.lost_leader.0 = Some((peer, self.node.term));
             self.become_follower(None);
             self.node.tell_timer(Input::LeaderLost);
         }
@@ -424,7 +424,7 @@ impl Raft {
         if leader.is_some() && (known.term, known.leader) != (term, leader) {
             let answered_by = match self.node.lost_leader.take() {
                 // A leader that was lost and replaced is not expected to reply.
-                Some(lost) if Some(lost) != leader => self.node.now.0,
+                Some((lost, _)) if Some(lost) != leader => self.node.now.0,
                 // A heartbeat interval is at least half a round trip.
                 Some(_) | None => self.node.now.0 + self.node.config.heartbeat_interval * 2,
             };

@@ -50,9 +50,7 @@ impl Signal {
         let is_own_follower = matches!(role, Role::Leader(_)) && envelope.term == node.term;
         match envelope.message {
             Message::PreVote { last: LogPosition::ZERO } => {
-                let is_own_leader = envelope.term == node.term
-                    && matches!(role, Role::Follower(role) if role.leader == Some(envelope.from));
-                if is_own_leader {
+                if envelope.term == node.term && may_lead(envelope.from, node, role) {
                     return Some(Self::Poll);
                 }
                 // In the first election all logs are empty, and this is an ordinary pre-vote.
@@ -95,6 +93,21 @@ pub(crate) fn heartbeat_time(now: Instant, config: &Config) -> Instant {
     match config.lease {
         Some(_) => Instant(now.0 - now.0 % u64::from(NANOS_PER_MILLI)),
         None => now,
+    }
+}
+
+/// Returns whether `sender` may be the leader of this node's term. Its poll must not be taken for a
+/// roll call, because the leader would take the reply for a yes.
+fn may_lead(sender: NodeId, node: &Node, role: &Role) -> bool {
+    match (role, node.lost_leader.0) {
+        (Role::Follower(Follower { leader: Some(leader), .. }), _) => *leader == sender,
+        (_, Some((lost, term))) if term == node.term => lost == sender,
+        // A restart has erased the leader, which polls a silent voter for an election timeout.
+        (Role::Follower(_), _) => {
+            let has_just_started = node.now.since(node.started_at.0) < node.config.election_timeout;
+            has_just_started && node.log.last() > LogPosition::ZERO
+        }
+        (Role::PreCandidate(_) | Role::Candidate(_) | Role::Leader(_), _) => false,
     }
 }
 

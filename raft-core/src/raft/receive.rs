@@ -255,7 +255,7 @@ impl Raft {
                 role.on_heartbeat_reply(node, from, (round, sent_at), promise_ms);
             }
             (Signal::Decline, Role::Leader(role)) => role.on_declined(node, from),
-            (Signal::Poll, Role::Follower(role)) => {
+            (Signal::Poll, Role::Follower(role)) if role.leader == Some(from) => {
                 role.poll.get_or_insert_default().on_asked(node, from);
             }
             // The sender may be a pre-candidate. The refusal of its pre-vote is also the reply to a

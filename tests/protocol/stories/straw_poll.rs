@@ -70,3 +70,26 @@ story! { a_poll_spreads_no_later_term, r#"
     > N1 leader t1, commit 2, last 2:t1
     > N5 follower t1 of N1, commit 2, last 2:t1
 "# }
+
+story! { a_voter_that_has_lost_its_leader_ignores_the_poll, r#"
+    nodes 3
+    elect N1
+    run 2050ms
+    gone N1 N2
+    send N1>N2 t1 pre-vote
+    messages
+    # It still answers the roll call of another voter.
+    send N3>N2 t1 pre-vote
+    messages
+    > N2>N3 t1 pre-vote-reply rejected
+"# }
+
+story! { a_voter_that_has_just_restarted_ignores_the_poll, r#"
+    nodes 3
+    elect N1
+    run 2050ms
+    crash N2
+    restart N2
+    send N1>N2 t1 pre-vote
+    messages
+"# }

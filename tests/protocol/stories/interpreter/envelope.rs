@@ -27,6 +27,8 @@ pub(super) fn envelope(words: &[&str]) -> Envelope {
         "heartbeat" => Message::Heartbeat { commit, round: Round::ZERO, sent_at: Instant(0) },
         "vote" => Message::Vote { last: previous, transfer: false },
         "timeout-now" => Message::TimeoutNow,
+        "pre-vote" => Message::PreVote { last: previous },
+        "pre-vote-reply" => Message::PreVoteReply { asked: term_of(words[1]), granted: false },
         "vote-reply" => Message::VoteReply { granted: true },
         kind => panic!("cannot send `{kind}`"),
     };
