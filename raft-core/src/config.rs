@@ -26,10 +26,10 @@ pub struct Config {
     #[doc(alias = "PreVote")]
     pub pre_vote: bool,
     /// CheckQuorum: a leader steps down if it hears from no quorum (thesis §6.2), or if its entries
-    /// make no progress for longer than [`disk_stuck_timeout`](Self::disk_stuck_timeout). Voters
-    /// that hear from a leader reject other candidates (leader stickiness, thesis §4.2.3). Default
-    /// on. When off, a leader without a quorum leads until it learns of a newer term, and its
-    /// requests wait until then.
+    /// make no progress for longer than [`disk_stuck_timeout`](Self::disk_stuck_timeout) and the
+    /// other voters can elect a leader without it. Voters that hear from a leader reject other
+    /// candidates (leader stickiness, thesis §4.2.3). Default on. When off, a leader without a quorum
+    /// leads until it learns of a newer term, and its requests wait until then.
     #[doc(alias("CheckQuorum", "leader stickiness"))]
     pub check_quorum: bool,
     /// The time after which a leader sends a new commit index by itself, unless an append has carried

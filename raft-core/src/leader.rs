@@ -16,6 +16,7 @@ mod membership;
 mod priority;
 mod quiet;
 mod replication;
+mod resignation;
 mod stall;
 mod transfer;
 
@@ -33,7 +34,6 @@ use self::replication::{
 pub(crate) use self::stall::Stall;
 use self::transfer::Transfer;
 use crate::admin::Caller;
-use crate::election_timer::Input;
 use crate::node::Node;
 use crate::peers::Peers;
 use crate::progress::{Progress, ProgressState};
@@ -73,6 +73,8 @@ pub(crate) struct Leader {
     /// Set once another node was told to campaign. It may win at any time in this term, so the
     /// lease is no longer valid.
     is_lease_revoked: bool,
+    /// Set while this leader polls the voters in order to [resign](resignation).
+    seeks_successor: bool,
     /// The state of the next leadership transfer by priority.
     preference: Untracked<Preference>,
     /// Scratch memory for quorum computations, like `times`.
@@ -123,6 +125,7 @@ impl Leader {
             open_change: None,
             transfer: None,
             is_lease_revoked: false,
+            seeks_successor: false,
             preference: Untracked(Preference::new(node)),
             indexes: Untracked::default(),
             times: Untracked::default(),
@@ -155,27 +158,22 @@ impl Leader {
                 return false;
             }
         }
-        if self.should_resign_for_disk(node) {
-            self.resign(node);
-            return false;
-        }
         if !self.expire_transfer(node) {
             return false;
         }
         if now >= self.heartbeat_at.0 {
             self.track_stalls(node);
-            if node.config.check_quorum && self.cannot_commit(node) {
-                node.tell_timer(Input::Resigned);
-                return false;
-            }
             self.heartbeat_at = Untracked(now + node.config.heartbeat_interval);
             self.lag_threshold.advance(node.log.last_index(), now, self.quorum_step_timeout(node));
             self.expire_pending_joint(node);
             self.continue_change(node);
             self.heartbeat(node);
-            // After the heartbeat: a voter of 0.1.5 without a leader would pass the poll unasked.
+            // Polls follow the heartbeat: a voter of 0.1.5 without a leader would pass them unasked.
+            self.seek_successor(node);
             self.poll_preferred(node);
             self.confirm_round(node); // A membership change may have made the quorum smaller.
+        } else if node.is_stalled() && !self.seeks_successor {
+            self.seek_successor(node); // The first poll need not wait for a heartbeat.
         }
         if self.commit_notice_at.is_some_and(|at| at.0 <= node.now.0) {
             self.commit_notice_at = None;

@@ -30,6 +30,7 @@
 //! | A state machine that lags behind the commit index | `backlog.rs` |
 //! | Slow and stalled disks | `pace.rs`, `election_timer/ballot.rs`, `leader/disks.rs` |
 //! | CheckQuorum (thesis §6.2), and a leader that is heard but cannot commit | `leader.rs`, `leader/stall.rs` |
+//! | Resignation: a leader that is heard steps down only for a successor | `leader/resignation.rs`, `straw_poll.rs` |
 //! | Invariants, checked after each event | `invariants.rs` |
 // The `inline`, `cold` and `repr` attributes in this crate keep the path of a write short. Measure
 // changes to them with `benches/pump.rs`.

@@ -28,6 +28,12 @@ pub(crate) fn step_timeout(usual: Duration, config: &Config) -> Duration {
     config.election_timeout.max(usual * WRITES_PER_STEP)
 }
 
+/// Returns the time after which a write is overdue, on a disk whose write latency is `usual`. On a
+/// fast disk it is no longer than the stall timeout, at which a leader may begin to poll.
+pub(crate) fn write_timeout(usual: Duration, config: &Config) -> Duration {
+    config.election_timeout.min(config.disk_stall_timeout).max(usual * WRITES_PER_STEP)
+}
+
 /// The durations of the last two writes.
 #[derive(Clone, Copy, Debug, Default)]
 struct Times {

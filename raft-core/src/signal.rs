@@ -6,7 +6,8 @@
 //!
 //! | [`Signal`] | travels as | a release that does not know it |
 //! |---|---|---|
-//! | `Poll`, `RollCall` | `PreVote` for an empty log | refuses the pre-vote, which is a `PollReply` |
+//! | `Poll` for a transfer, `RollCall` | `PreVote` for an empty log | refuses the pre-vote, which is a `PollReply` |
+//! | `Poll` for a succession | `PreVote` for a log that ends in term 0 | does the same |
 //! | `PollReply` | `PreVoteReply` that is not granted | asks for none |
 //! | `Decline` | `TimeoutNow` from a follower to its leader | ignores it |
 //! | `Promise` | `HeartbeatReply` with an earlier `sent_at` | sees a slightly older heartbeat, and promises nothing itself |
@@ -19,7 +20,11 @@ use core::time::Duration;
 use crate::follower::Follower;
 use crate::node::Node;
 use crate::raft::Role;
-use crate::{Config, Envelope, Instant, LogPosition, Message, NodeId, Round, Term};
+use crate::straw_poll::Poll;
+use crate::{Config, Envelope, Index, Instant, LogPosition, Message, NodeId, Round, Term};
+
+/// The end of a log that no candidate has, because the first term is 1.
+const IMPOSSIBLE_END: LogPosition = LogPosition { term: Term::ZERO, index: Index(1) };
 
 const NANOS_PER_MILLI: u32 = 1_000_000;
 /// The longest promise that a reply can state: almost 17 minutes.
@@ -29,7 +34,7 @@ pub(crate) const PROMISE_MS_MAX: u32 = NANOS_PER_MILLI - 1;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Signal {
     /// The leader asks a voter whether it could win an election; see [`crate::straw_poll`].
-    Poll,
+    Poll(Poll),
     /// A polled voter asks another voter for a sign of life. A pre-candidate with an empty log
     /// sends the same bytes.
     RollCall,
@@ -51,11 +56,12 @@ impl Signal {
         match envelope.message {
             Message::PreVote { last: LogPosition::ZERO } => {
                 if envelope.term == node.term && may_lead(envelope.from, node, role) {
-                    return Some(Self::Poll);
+                    return Some(Self::Poll(Poll::Transfer));
                 }
                 // In the first election all logs are empty, and this is an ordinary pre-vote.
                 (node.log.last() > LogPosition::ZERO).then_some(Self::RollCall)
             }
+            Message::PreVote { last: IMPOSSIBLE_END } => Some(Self::Poll(Poll::Succession)),
             Message::PreVoteReply { asked, .. } if asked == node.term => {
                 let is_polled = matches!(role, Role::Follower(Follower { poll: Some(_), .. }));
                 (is_own_follower || is_polled).then_some(Self::PollReply { asked })
@@ -71,7 +77,10 @@ impl Signal {
 
     fn encode(self) -> Message {
         match self {
-            Self::Poll | Self::RollCall => Message::PreVote { last: LogPosition::ZERO },
+            Self::Poll(Poll::Transfer) | Self::RollCall => {
+                Message::PreVote { last: LogPosition::ZERO }
+            }
+            Self::Poll(Poll::Succession) => Message::PreVote { last: IMPOSSIBLE_END },
             Self::PollReply { asked } => Message::PreVoteReply { asked, granted: false },
             Self::Decline => Message::TimeoutNow,
             Self::Promise { round, sent_at, promise_ms } => {
@@ -134,7 +143,7 @@ mod tests {
         let asked = Term(3);
         let round = Round(4);
         for (signal, message) in [
-            (Signal::Poll, Message::PreVote { last: LogPosition::ZERO }),
+            (Signal::Poll(Poll::Transfer), Message::PreVote { last: LogPosition::ZERO }),
             (Signal::RollCall, Message::PreVote { last: LogPosition::ZERO }),
             (Signal::PollReply { asked }, Message::PreVoteReply { asked, granted: false }),
             (Signal::Decline, Message::TimeoutNow),

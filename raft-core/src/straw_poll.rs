@@ -1,52 +1,75 @@
-//! PreVote before a leadership transfer: a *straw poll* shows whether the target reaches a quorum,
-//! before its leader steps down for it. The target replies only if it does, and if it has not
-//! recently resigned as a leader that could not commit.
+//! PreVote before a leader steps down: a *straw poll* shows whether a voter reaches a quorum. The
+//! voter replies only if it does.
 //!
 //! ```text
-//!   leader ──poll──▶ target ──roll call──▶ the other voters
-//!   leader ◀─reply── target ◀────reply──── each voter whose disk works
+//!   leader ──poll──▶ voter ──roll call──▶ the other voters
+//!   leader ◀─reply── voter ◀────reply──── each voter whose disk works
 //!          once a majority has replied
 //! ```
 //!
-//! Nodes of all releases reply to a roll call, which proves the link; see [`crate::signal`].
-//! A target of an earlier release replies at once, and so gets the leadership without a poll of its own.
+//! Nodes of all releases reply to a roll call, which proves the link; see [`crate::signal`]. A voter
+//! of a release that does not know the poll replies to it at once, without a roll call.
 
+use alloc::boxed::Box;
 use alloc::vec::Vec;
 
 use crate::node::Node;
 use crate::signal::Signal;
 use crate::untracked::Untracked;
-use crate::{Instant, NodeId};
+use crate::{Instant, NodeId, Term, pace};
 
-/// The target's side of a poll.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+/// The purpose of a poll.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(crate) enum Poll {
+    /// A transfer by priority. The leader would vote for the polled voter.
+    Transfer,
+    /// A resignation. The majority must do without the leader.
+    Succession,
+}
+
+/// The polled voter's side of a poll.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct StrawPoll {
+    purpose: Poll,
     replied: Vec<NodeId>,
     /// The time at which the replies are too old.
     until: Untracked<Instant>,
 }
 
 impl StrawPoll {
-    /// Handles the poll of the leader, which repeats it with each heartbeat.
-    pub(crate) fn on_asked(&mut self, node: &mut Node, leader: NodeId) {
-        if node.election_timer.is_on_probation(node.now.0, &node.config) {
+    /// Handles the poll of the leader, which repeats it with each heartbeat. `current` holds the
+    /// replies to this node's earlier roll calls.
+    pub(crate) fn on_asked(
+        current: &mut Option<Box<Self>>,
+        node: &mut Node,
+        leader: NodeId,
+        purpose: Poll,
+    ) {
+        let is_unfit = match purpose {
+            Poll::Transfer => node.election_timer.is_on_probation(node.now.0, &node.config),
+            Poll::Succession => !could_vote(node),
+        };
+        if is_unfit {
             return;
         }
-        if self.until.0 <= node.now.0 {
-            self.replied = Vec::from([node.id(), leader]);
-            self.until.0 = node.now.0 + node.config.election_timeout;
-        }
-        if self.has_quorum(node) {
+        current.take_if(|poll| poll.until.0 <= node.now.0 || poll.purpose != purpose);
+        let poll = current.get_or_insert_with(|| Self::new(node, leader, purpose).into());
+        if poll.has_quorum(node) {
             return reply(node, leader);
         }
-        for voter in node.other_voters().into_iter().filter(|voter| !self.replied.contains(voter)) {
+        let is_awaited = |voter: &NodeId| *voter != leader && !poll.replied.contains(voter);
+        for voter in node.other_voters().into_iter().filter(is_awaited) {
             node.signal(voter, Signal::RollCall);
         }
     }
 
-    pub(crate) fn on_reply(&mut self, node: &mut Node, leader: NodeId, voter: NodeId) {
+    /// Handles the reply to a roll call from a voter that is in `term`.
+    pub(crate) fn on_reply(&mut self, node: &mut Node, leader: NodeId, voter: NodeId, term: Term) {
+        // A transfer has one election, in which a voter of a later term cannot vote. After a
+        // resignation, the candidates learn of that term and try again.
+        let can_vote = term <= node.term || self.purpose == Poll::Succession;
         let is_awaited = node.membership.is_voter(voter) && !self.replied.contains(&voter);
-        if is_awaited && !self.has_quorum(node) {
+        if can_vote && is_awaited && !self.has_quorum(node) {
             self.replied.push(voter);
             if self.has_quorum(node) {
                 reply(node, leader);
@@ -54,14 +77,22 @@ impl StrawPoll {
         }
     }
 
+    fn new(node: &Node, leader: NodeId, purpose: Poll) -> Self {
+        let replied = match purpose {
+            Poll::Transfer => Vec::from([node.id(), leader]),
+            Poll::Succession => Vec::from([node.id()]),
+        };
+        Self { purpose, replied, until: Untracked(node.now.0 + node.config.election_timeout) }
+    }
+
     fn has_quorum(&self, node: &Node) -> bool {
         node.has_quorum(|voter| self.replied.contains(&voter))
     }
 }
 
-/// Returns whether this node could store a vote in time. Otherwise it does not reply to a poll.
+/// Returns whether this node could store a vote in time. Otherwise it does not reply to a roll call.
 pub(crate) fn could_vote(node: &Node) -> bool {
-    node.writing_for() < node.step_timeout()
+    node.writing_for() < pace::write_timeout(node.pace.usual(&node.config), &node.config)
 }
 
 fn reply(node: &mut Node, leader: NodeId) {

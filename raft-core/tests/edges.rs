@@ -101,13 +101,29 @@ impl Hand {
         }
     }
 
-    /// Answers only the heartbeats of this leader, for at most a thousand seconds.
+    /// Says yes to the polls among these effects.
+    fn pass_polls(&mut self, effects: &[Effect]) {
+        for effect in effects {
+            if let Effect::Send(Envelope { to, term, message: Message::PreVote { .. }, .. }) =
+                effect
+            {
+                self.receive(
+                    to.get(),
+                    term.0,
+                    Message::PreVoteReply { asked: *term, granted: false },
+                );
+            }
+        }
+    }
+
+    /// Answers only the heartbeats and polls of this leader, for at most a thousand seconds.
     fn seconds_until_resignation(&mut self) -> u64 {
         self.persist();
         let began = self.now;
         while self.raft.role() == RoleKind::Leader && self.now.since(began).as_secs() < 1000 {
             let heartbeats = self.time_out();
             self.echo(&heartbeats);
+            self.pass_polls(&heartbeats);
         }
         self.now.since(began).as_secs()
     }

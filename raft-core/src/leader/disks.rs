@@ -1,9 +1,8 @@
 //! Slow-disk detection: decides whether a leader steps down for a peer with a faster disk, and
 //! scales the leader's timeouts with the write latency of the members.
 //!
-//! **A leader with a stalled disk resigns only for a voter with a better disk**, and only if the
-//! other voters form a quorum without it. Otherwise the election would add its syncs, and the group
-//! would be as slow as before.
+//! **A leader with a stalled disk [resigns](super::resignation) only for a voter with a better
+//! disk.** Otherwise the election would add its syncs, and the group would be as slow as before.
 
 use core::time::Duration;
 
@@ -36,7 +35,7 @@ impl Leader {
             }
         };
         let is_live = |id| self.peers[id].is_live(now, node.config.election_timeout);
-        // The next leader may reach voters that this node does not. With a stuck disk, resign even
+        // The next leader may reach voters that this node does not. With a stuck disk, poll even
         // if no live quorum is known.
         node.has_quorum(|id| id != node.id() && (is_live(id) || node.is_stuck()))
             && node.other_voters().into_iter().any(|id| is_live(id) && is_better(&self.peers[id]))

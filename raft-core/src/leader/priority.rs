@@ -6,12 +6,13 @@
 //! while, in favour of the next best voter.
 //!
 //! The leader polls only a voter that keeps up with the log, and whose disk and state machine are
-//! not much slower. It does not poll just after an election, or during a joint phase or another
-//! transfer.
+//! not much slower. It does not poll just after an election, during a joint phase or another
+//! transfer, or while it wants to [resign](super::resignation).
 
 use super::Leader;
 use crate::node::Node;
 use crate::signal::Signal;
+use crate::straw_poll::Poll;
 use crate::{Index, Instant, NodeId};
 
 /// The pause after an election, in election timeouts. It keeps the leadership from moving back and forth.
@@ -65,12 +66,12 @@ impl Leader {
             || self.preference.is_close(node, self.peers[target].matched)
         {
             self.preference.poll.get_or_insert((target, now + timeout * POLL_TIMEOUTS));
-            node.signal(target, Signal::Poll);
+            node.signal(target, Signal::Poll(Poll::Transfer));
         }
     }
 
     /// Transfers the leadership to the voter whose poll has succeeded.
-    pub(crate) fn on_poll_reply(&mut self, node: &mut Node, peer: NodeId) {
+    pub(super) fn transfer_to_preferred(&mut self, node: &mut Node, peer: NodeId) {
         let was_asked = self.preference.poll.take_if(|(target, _)| *target == peer).is_some();
         if was_asked && self.preferred_successor(node) == Some(peer) {
             self.preference.not_before = node.now.0 + node.config.election_timeout * RETRY_PAUSE;
@@ -84,7 +85,8 @@ impl Leader {
 
     /// Returns the voter that should take over now, if it can win.
     fn preferred_successor(&self, node: &Node) -> Option<NodeId> {
-        let is_busy = self.transfer.is_some() || self.pending_joint.is_some();
+        let is_busy =
+            self.transfer.is_some() || self.pending_joint.is_some() || self.seeks_successor;
         if node.now.0 < self.preference.not_before || is_busy || node.membership.is_joint() {
             return None;
         }

@@ -1,10 +1,9 @@
-//! CheckQuorum for replication: a leader steps down if it is heard but cannot commit.
+//! CheckQuorum for replication: detects a leader that is heard but cannot commit.
 //!
 //! Heartbeats use neither a disk nor the stream of entries. They can therefore keep a leader in
-//! power whose appends are lost, or whose only quorum has a hung disk. So a leader resigns when its
-//! entries have made no progress toward a majority for a long time, if the other voters can form a
-//! quorum without it. It does not transfer the leadership, because the voter that has its entries
-//! may share its fault.
+//! power whose appends are lost, or whose only quorum has a hung disk. So a leader
+//! [wants to resign](super::resignation) when its entries have made no progress toward a majority
+//! for a long time.
 //!
 //! A slow peer must not count as failed. Its timeout for acknowledging any further entry is the sum
 //! of:

@@ -13,7 +13,7 @@ use crate::election_timer::{Input, PreviousRole};
 use crate::follower::{self, Follower};
 use crate::reads::Reader;
 use crate::signal::Signal;
-use crate::straw_poll;
+use crate::straw_poll::{self, StrawPoll};
 use crate::vote::Verdict;
 use crate::{
     Contradiction, Envelope, Instant, LogPosition, Message, NodeId, Refusal, Requests, Round,
@@ -255,20 +255,26 @@ impl Raft {
                 role.on_heartbeat_reply(node, from, (round, sent_at), promise_ms);
             }
             (Signal::Decline, Role::Leader(role)) => role.on_declined(node, from),
-            (Signal::Poll, Role::Follower(role)) if role.leader == Some(from) => {
-                role.poll.get_or_insert_default().on_asked(node, from);
+            (Signal::Poll(purpose), Role::Follower(role))
+                if role.leader == Some(from) && term == node.term =>
+            {
+                StrawPoll::on_asked(&mut role.poll, node, from, purpose);
             }
             // The sender may be a pre-candidate. The refusal of its pre-vote is also the reply to a
             // roll call.
             (Signal::RollCall, _) if straw_poll::could_vote(node) => {
                 self.on_pre_vote(from, term, LogPosition::ZERO);
             }
-            (Signal::PollReply { .. }, Role::Leader(role)) => role.on_poll_reply(node, from),
-            // A voter in a later term could not vote.
+            (Signal::PollReply { .. }, Role::Leader(role)) => {
+                let stays = role.on_poll_reply(node, from);
+                if !stays {
+                    self.become_follower(None);
+                }
+            }
             (
                 Signal::PollReply { .. },
                 Role::Follower(Follower { leader: Some(leader), poll: Some(poll), .. }),
-            ) if term <= node.term => poll.on_reply(node, *leader, from),
+            ) => poll.on_reply(node, *leader, from, term),
             _ => {}
         }
     }

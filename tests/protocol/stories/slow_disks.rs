@@ -90,7 +90,7 @@ story! { a_leader_with_a_stuck_disk_gives_way_to_slow_followers, r#"
     run 10s
     resume-disk N2 N3
     run 19s
-    run 2s
+    run 2100ms
     > N1 is follower t1
     > N3 is candidate t2
     > N3 is leader t2
