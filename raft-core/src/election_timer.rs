@@ -22,12 +22,13 @@
 //! |---|---|
 //! | a leader's lease may rely on this node | until the lease has ended |
 //! | the state machine is [behind](crate::backlog) | if it is early, so that the others try first |
-//! | it has just resigned because it [could not commit](crate::leader::Stall) | until the others have had their election |
+//! | it has just resigned because it [could not commit](crate::leader::Stall) | until the others have had their election; see [`resignations`] |
 //! | it is on *probation*, for some minutes after such a resignation | to the random timeout: it has no early elections |
 //! | the votes of the last election are being synced | see [`ballot`] |
 //! | several elections in a row have failed | by an exponential back-off; see [`ballot`] |
 
 mod ballot;
+mod resignations;
 
 use core::time::Duration;
 
@@ -35,21 +36,14 @@ use rand::Rng;
 use rand_pcg::Pcg32;
 
 use self::ballot::Ballot;
+pub(crate) use self::resignations::Resignation;
+use self::resignations::Resignations;
 use crate::backlog::{self, Backlog};
 use crate::pauses::Pauses;
 use crate::{Config, Instant, NodeId, Ticket};
 
 /// The maximum number of early elections after the loss of a leader, if all fail.
 const EARLY_ELECTIONS_MAX: u8 = 4;
-/// The number of election timeouts for which a leader that could not commit does not campaign: one
-/// for the other voters to notice its loss, and two for their election.
-const SIT_OUT_TIMEOUTS: u32 = 3;
-/// Each further resignation doubles that time, because the others may have longer timeouts.
-const SIT_OUT_DOUBLINGS_MAX: u32 = 4;
-/// The length of the probation after a resignation, in
-/// [stuck timeouts](Config::disk_stuck_timeout). If the node's fault lasts and its priority keeps
-/// bringing the leadership back, the group is still available for nine tenths of the time.
-const PROBATION_TIMEOUTS: u32 = 10;
 
 /// The time of a node's next campaign. A leader does not use it.
 #[derive(Clone, Debug)]
@@ -62,8 +56,7 @@ pub(crate) struct ElectionTimer {
     pauses: Pauses,
     /// The back-off after this node's last vote.
     ballot: Ballot,
-    /// The number of times that this node has resigned because it could not commit, and the last time.
-    resigned: Option<(u32, Instant)>,
+    pub(crate) resignations: Resignations,
     rng: Pcg32,
 }
 
@@ -102,7 +95,7 @@ pub(crate) enum Input {
     Persisted(Ticket, Duration),
     Elected,
     /// This leader steps down because it cannot commit.
-    Resigned,
+    Resigned(Resignation),
     /// The timer has expired, and the node would campaign unless the timer is set again.
     Expired,
 }
@@ -132,7 +125,7 @@ impl ElectionTimer {
             early_elections: 0,
             pauses: Pauses::new(config),
             ballot: Ballot::default(),
-            resigned: None,
+            resignations: Resignations::default(),
             rng,
         }
     }
@@ -150,20 +143,6 @@ impl ElectionTimer {
         self.ballot.is_syncing()
     }
 
-    /// Returns the number of times that this node has resigned because it could not commit.
-    pub(crate) fn resignations(&self) -> u32 {
-        self.resigned.map_or(0, |(count, _)| count)
-    }
-
-    /// Returns whether this node has resigned so recently that another one should lead.
-    pub(crate) fn is_on_probation(&self, now: Instant, config: &Config) -> bool {
-        now < self.after_resignation(config.disk_stuck_timeout().saturating_mul(PROBATION_TIMEOUTS))
-    }
-
-    fn after_resignation(&self, time: Duration) -> Instant {
-        self.resigned.map_or(Instant(0), |(_, at)| at + time)
-    }
-
     #[inline(always)] // Each caller passes one kind of input, so one branch remains.
     pub(crate) fn handle(&mut self, input: Input, context: TimerContext) {
         let TimerContext { now, config, .. } = context;
@@ -179,9 +158,9 @@ impl ElectionTimer {
             }
             Input::Vouched(at) => self.delay_until(at + config.election_timeout),
             Input::LeaderSilent(leader, since) => self.pauses.on_silent(leader, since),
-            Input::LeaderLost | Input::RivalBehind if self.is_on_probation(now, config) => {}
+            Input::LeaderLost | Input::RivalBehind if self.resignations.is_on_probation(now) => {}
             Input::NewerTerm(PreviousRole::Following) | Input::PreferredVoter
-                if self.is_on_probation(now, config) =>
+                if self.resignations.is_on_probation(now) =>
             {
                 self.reset(context)
             }
@@ -216,8 +195,8 @@ impl ElectionTimer {
             Input::VoteCast(write) => self.ballot.on_vote(write),
             Input::Persisted(ticket, usual) => self.ballot.on_persisted(ticket, usual, now, config),
             Input::Elected => self.ballot = Ballot::default(),
-            Input::Resigned => {
-                self.resigned = Some((self.resignations().saturating_add(1), now));
+            Input::Resigned(resignation) => {
+                self.resignations.record(resignation, now, config);
                 self.early_elections = 0;
             }
             Input::Expired => self.postpone(context),
@@ -263,10 +242,7 @@ impl ElectionTimer {
     /// Sets the expired timer again, if a lease or another election needs more time.
     fn postpone(&mut self, context: TimerContext) {
         let TimerContext { now, config, promised_until, .. } = context;
-        let doublings = self.resignations().saturating_sub(1).min(SIT_OUT_DOUBLINGS_MAX);
-        let sits_out_until =
-            self.after_resignation(config.election_timeout * (SIT_OUT_TIMEOUTS << doublings));
-        let until = self.ballot.ends_at(config).max(sits_out_until);
+        let until = self.ballot.ends_at(config).max(self.resignations.sits_out_until());
         if now < promised_until || self.ballot.is_syncing() {
             self.reset(context);
         } else if now < until {

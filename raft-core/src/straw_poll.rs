@@ -46,7 +46,7 @@ impl StrawPoll {
         purpose: Poll,
     ) {
         let is_unfit = match purpose {
-            Poll::Transfer => node.election_timer.is_on_probation(node.now.0, &node.config),
+            Poll::Transfer => node.election_timer.resignations.is_on_probation(node.now.0),
             Poll::Succession => !could_vote(node),
         };
         if is_unfit {

@@ -147,7 +147,7 @@ impl Raft {
     /// majority.
     #[doc(hidden)]
     pub fn resignations(&self) -> u32 {
-        self.node.election_timer.resignations()
+        self.node.election_timer.resignations.total()
     }
 
     /// Returns the last index that this node knows to be committed.

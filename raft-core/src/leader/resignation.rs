@@ -10,7 +10,7 @@
 
 use super::Leader;
 use crate::NodeId;
-use crate::election_timer::Input;
+use crate::election_timer::{Input, Resignation};
 use crate::node::Node;
 use crate::signal::Signal;
 use crate::straw_poll::Poll;
@@ -44,7 +44,10 @@ impl Leader {
             None => return true,
             Some(Fault::StalledDisk) => self.resign(node),
             // The leader names no successor, because the voter that has its entries may share its fault.
-            Some(Fault::CannotCommit) => node.tell_timer(Input::Resigned),
+            Some(Fault::CannotCommit) => {
+                let stalled_for = self.stalled_for(node);
+                node.tell_timer(Input::Resigned(Resignation { commit: node.commit, stalled_for }));
+            }
         }
         false
     }

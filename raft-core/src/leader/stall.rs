@@ -11,8 +11,9 @@
 //! - the time after which a disk counts as [stuck](crate::Config::disk_stuck_timeout);
 //! - several of the usual writes of its disk, or of the leader's;
 //! - the time that its oldest append takes on the slowest supported link, which all peers share.
-//!   The core cannot see a part of a message arrive, so this time doubles with each resignation of
-//!   the node. The groups of a host share their links, and get the longest time from the start.
+//!   The core cannot see a part of a message arrive, so this time doubles with each recent
+//!   resignation of the node. The groups of a host share their links, and get the longest time from
+//!   the start.
 //!
 //! The timeout does not expire during a snapshot transfer: the transport sees those bytes arrive,
 //! and fails a transfer that stalls. The checks run with the heartbeats, so they add no cost to a
@@ -66,8 +67,14 @@ impl Leader {
             && node.has_quorum(|id| id != node.id())
     }
 
+    /// Returns the age of the oldest stall.
+    pub(super) fn stalled_for(&self, node: &Node) -> Duration {
+        let began = self.peers.values().filter_map(|peer| peer.stall.map(|stall| stall.began));
+        began.min().map_or(Duration::ZERO, |began| node.now.since(began))
+    }
+
     fn stall_timeout(&self, node: &Node, peer: &Progress, bytes: usize) -> Duration {
-        let resignations = node.election_timer.resignations();
+        let resignations = node.election_timer.resignations.recent(node.now.0);
         let doublings =
             if node.shares_links { DOUBLINGS_MAX } else { resignations.min(DOUBLINGS_MAX) };
         let on_the_wire =
