@@ -14,6 +14,7 @@ use crate::reads::FollowerReads;
 use crate::signal::Signal;
 use crate::straw_poll::StrawPoll;
 use crate::untracked::Untracked;
+use crate::uplink::Uplink;
 use crate::{
     AdminRequest, Append, AppendReply, Entries, Entry, Index, Instant, LogPosition, Message,
     NodeId, Payload, Refusal, RequestId, Requests, Round, Snapshot,
@@ -29,6 +30,8 @@ pub(crate) struct Follower {
     decline_after: Untracked<Instant>,
     /// Set once the leader has asked whether this node could win an election.
     pub(crate) poll: Option<Box<StrawPoll>>,
+    /// Set once this node has forwarded a proposal.
+    uplink: Untracked<Option<Box<Uplink>>>,
     reads: FollowerReads,
 }
 
@@ -39,6 +42,7 @@ impl Follower {
             heard_at: node.now,
             decline_after: node.now,
             poll: None,
+            uplink: Untracked(None),
             reads: FollowerReads::default(),
         }
     }
@@ -111,6 +115,9 @@ impl Follower {
         (round, sent_at): (Round, Instant),
     ) {
         self.on_commit(node, leader, commit);
+        if let Some(uplink) = &mut self.uplink.0 {
+            uplink.on_heartbeat(node);
+        }
         node.confirm_stored_promise();
         let promise_ms = node.lease_promise_ms();
         node.signal(leader, Signal::Promise { round, sent_at, promise_ms });
@@ -179,7 +186,21 @@ impl Follower {
         if node.is_too_large(&entries) {
             return node.refuse(requests, Refusal::TooLarge);
         }
+        let first = requests.shifted(node.forwarded_id_offset()).first;
+        self.uplink.get_or_insert_default().on_forwarded(node, first, entries.size_bytes());
         node.forward(leader, requests, entries);
+    }
+
+    /// Notes that a forwarded proposal has reached the leader.
+    pub(crate) fn on_propose_reply(&mut self, node: &Node, requests: Requests) {
+        if let Some(uplink) = &mut self.uplink.0 {
+            uplink.on_answered(node, requests.first);
+        }
+    }
+
+    /// Returns whether the leader may be waiting only for this node's [uplink](crate::uplink).
+    pub(crate) fn delays_leader(&self, node: &Node) -> bool {
+        self.uplink.as_ref().is_some_and(|uplink| uplink.delays_acknowledgement(node))
     }
 
     pub(crate) fn on_admin(

@@ -30,7 +30,7 @@
 //! | A state machine that lags behind the commit index | `backlog.rs` |
 //! | Slow and stalled disks | `pace.rs`, `election_timer/ballot.rs`, `leader/disks.rs` |
 //! | CheckQuorum (thesis §6.2), and a leader that is heard but cannot commit | `leader.rs`, `leader/stall.rs` |
-//! | Resignation: a leader that is heard steps down only for a successor | `leader/resignation.rs`, `straw_poll.rs` |
+//! | Resignation: a leader that is heard steps down only for a successor | `leader/resignation.rs`, `straw_poll.rs`, `uplink.rs` |
 //! | Invariants, checked after each event | `invariants.rs` |
 // The `inline`, `cold` and `repr` attributes in this crate keep the path of a write short. Measure
 // changes to them with `benches/pump.rs`.
@@ -78,6 +78,7 @@ mod straw_poll;
 mod successor;
 pub mod transfer;
 mod untracked;
+mod uplink;
 mod view;
 mod vote;
 

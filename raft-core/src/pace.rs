@@ -17,6 +17,14 @@ const WRITES_PER_STEP: u32 = 6;
 /// The speed of the slowest link that needs no settings: 1 Mbit/s.
 const SLOW_BYTES_PER_SECOND: u64 = 125_000;
 
+/// The factor on the time of a message for the groups of a host, which share their links.
+pub(crate) const SHARED_LINK_FACTOR: u32 = 16;
+
+/// Returns the time that these bytes take on the slowest supported link.
+pub(crate) fn exactly_on_slow_link(bytes: u64) -> Duration {
+    Duration::from_nanos(bytes.saturating_mul(1_000_000_000 / SLOW_BYTES_PER_SECOND))
+}
+
 /// Returns the whole seconds that these bytes take on the slowest supported link.
 pub(crate) fn on_slow_link(bytes: usize) -> Duration {
     Duration::from_secs(bytes as u64 / SLOW_BYTES_PER_SECOND)

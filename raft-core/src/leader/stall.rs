@@ -28,7 +28,7 @@ use crate::progress::{Progress, ProgressState};
 use crate::{Index, Instant, pace};
 
 /// The number of times that the time for an append doubles, which suffices for 64 kbit/s.
-const DOUBLINGS_MAX: u32 = 4;
+const DOUBLINGS_MAX: u32 = pace::SHARED_LINK_FACTOR.ilog2();
 
 /// A period in which a peer lacks uncommitted entries, and neither its log nor the commit index advances.
 #[derive(Clone, Copy, Debug)]

@@ -200,6 +200,9 @@ impl Raft {
                 }
             }
             Message::ProposeReply { requests, outcome } => {
+                if let Role::Follower(role) = &mut self.role {
+                    role.on_propose_reply(&self.node, requests);
+                }
                 let leader = self.leader();
                 self.node.on_propose_reply(requests, outcome, self.node.term, leader);
             }
@@ -255,6 +258,8 @@ impl Raft {
                 role.on_heartbeat_reply(node, from, (round, sent_at), promise_ms);
             }
             (Signal::Decline, Role::Leader(role)) => role.on_declined(node, from),
+            (Signal::Poll(_) | Signal::RollCall, Role::Follower(role))
+                if role.delays_leader(node) => {}
             (Signal::Poll(purpose), Role::Follower(role))
                 if role.leader == Some(from) && term == node.term =>
             {

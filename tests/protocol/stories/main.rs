@@ -4,6 +4,7 @@
 mod interpreter;
 mod runner;
 
+mod busy_links;
 mod check_quorum;
 mod commit;
 mod compaction;
