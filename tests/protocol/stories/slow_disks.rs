@@ -1,5 +1,11 @@
 //! Syncs that take longer than an election timeout.
 
+use std::time::Duration;
+
+use kontiki_core::{Change, ChangeSet};
+use kontiki_testkit::cluster::{Conditions, node};
+use kontiki_testkit::cores::Cores;
+
 use crate::story;
 
 story! { an_election_waits_for_the_syncs_of_its_votes, r#"
@@ -130,3 +136,20 @@ story! { a_rejection_does_not_overtake_an_acknowledgement, r#"
     messages append N1>N2
     > N1>N2 t1 append after 2:t1, 3 entries, commit 2
 "# }
+
+#[test]
+fn a_membership_change_succeeds_while_all_disks_are_slow() {
+    let mut cores = Cores::new(3);
+    cores.elect(1);
+    let sync = (Duration::from_secs(4), Duration::from_secs(6));
+    cores.cluster().set_conditions(Conditions { sync, ..Conditions::default() });
+    // The timeouts adapt to these writes.
+    for command in ["a", "b", "c"] {
+        cores.propose(1, command);
+        cores.run_for(Duration::from_secs(7));
+    }
+    let changes = vec![Change::Remove(node(3))];
+    cores.cluster().change(node(1), ChangeSet { changes, ..ChangeSet::default() });
+    cores.run_for(Duration::from_secs(30));
+    assert!(cores.raft(1).membership().voters().eq([node(1), node(2)]), "{cores}");
+}
