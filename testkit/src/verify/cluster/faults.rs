@@ -1,9 +1,11 @@
 //! Random runs of a cluster under faults. The seed selects the configuration, the faults and the
 //! requests. The fault phase checks safety only. Afterwards the run checks liveness: first with only a
-//! majority repaired, and then without any fault.
+//! majority repaired, and then without any fault. Some seeds also compare a group with a control run,
+//! to find guards that do needless harm.
 
 mod majority;
 mod membership;
+mod needless_harm;
 mod outdated_leaders;
 mod recovery;
 mod settings;
@@ -44,15 +46,21 @@ pub const RECOVERY_ELECTIONS_MAX: u32 = 8;
 /// The same limit without pre-vote, where candidates that cannot win disturb the others.
 pub const RECOVERY_ELECTIONS_WITHOUT_PRE_VOTE_MAX: u32 = 25;
 
+/// One in so many seeds also searches for needless harm, which takes several times as long as a storm.
+const SEEDS_PER_CONTROL_RUN: u64 = 8;
+
 /// Runs a random simulation that checks safety during the fault phase, and liveness after it.
 ///
 /// # Panics
 /// Panics if a property is violated.
 pub fn storm(seed: u64, trace: bool) -> Report {
+    if seed.is_multiple_of(SEEDS_PER_CONTROL_RUN) {
+        needless_harm::check(seed, trace);
+    }
     run(seed, trace, None)
 }
 
-/// Runs the same simulation and records every step in `sink`.
+/// Runs the same simulation, without the search for needless harm, and records every step in `sink`.
 ///
 /// # Panics
 /// Panics if a property is violated.

@@ -2,11 +2,16 @@
 //!
 //! A message stays in the network from the moment it is sent. Cut links drop their messages, held
 //! links keep them until the link is repaired, and all others deliver after a random delay. A narrow
-//! link drops the appends that carry commands, as a wrong MTU drops large packets.
+//! link drops the appends that carry commands, as a wrong MTU drops large packets. On a slow link,
+//! the messages of the bulk lane wait behind earlier entries.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::time::Duration;
 
-use kontiki_core::{Envelope, Instant, Message, NodeId, Payload};
+use kontiki_core::{Append, Envelope, Instant, Lane, Message, NodeId, Payload};
+
+/// The speed of a slow link, which is the lowest that needs no settings: 1 Mbit/s.
+pub(super) const SLOW_BYTES_PER_SECOND: u64 = 125_000;
 
 /// A direction between two nodes: the sender and the receiver.
 pub type Link = (NodeId, NodeId);
@@ -21,6 +26,8 @@ pub struct Network {
     cut: BTreeSet<Link>,
     held: BTreeSet<Link>,
     narrow: BTreeSet<Link>,
+    /// The slow links, each with the time at which its last bulk message arrives.
+    slow: BTreeMap<Link, Instant>,
     last_number: u64,
     /// The newest messages, including lost ones, kept for duplicate delivery.
     archive: VecDeque<Envelope>,
@@ -31,7 +38,7 @@ impl Network {
     pub const ARCHIVE_MAX: usize = 300;
 
     /// Sends a message that arrives at `due`, unless its link is cut.
-    pub fn send(&mut self, envelope: Envelope, due: Instant) {
+    pub fn send(&mut self, envelope: Envelope, mut due: Instant) {
         if self.archive.len() == Self::ARCHIVE_MAX {
             self.archive.pop_front();
         }
@@ -39,6 +46,12 @@ impl Network {
         self.last_number += 1;
         let link = (envelope.from, envelope.to);
         let is_too_large = self.narrow.contains(&link) && has_commands(&envelope.message);
+        if let Some(last_due) = self.slow.get_mut(&link)
+            && envelope.message.lane() == Lane::Bulk
+        {
+            due = due.max(*last_due) + time_on_slow_link(&envelope.message);
+            *last_due = due;
+        }
         if !self.is_cut(link) && !is_too_large {
             self.waiting.insert((due, self.last_number), envelope);
         }
@@ -65,11 +78,17 @@ impl Network {
         self.narrow.insert(link);
     }
 
+    /// Limits the future entries on the link to [`SLOW_BYTES_PER_SECOND`].
+    pub(super) fn slow_down(&mut self, link: Link) {
+        self.slow.entry(link).or_default();
+    }
+
     /// Repairs the link and releases held messages.
     pub fn heal(&mut self, link: Link) {
         self.cut.remove(&link);
         self.held.remove(&link);
         self.narrow.remove(&link);
+        self.slow.remove(&link);
     }
 
     /// Returns the newest messages, including lost ones, oldest first.
@@ -82,6 +101,7 @@ impl Network {
         self.cut.clear();
         self.held.clear();
         self.narrow.clear();
+        self.slow.clear();
     }
 
     /// Returns whether the link is held.
@@ -125,6 +145,14 @@ impl Network {
     pub fn peek(&self, slot: Slot) -> Option<&Envelope> {
         self.waiting.get(&slot)
     }
+}
+
+fn time_on_slow_link(message: &Message) -> Duration {
+    let (Message::Append(Append { entries, .. }) | Message::Propose { entries, .. }) = message
+    else {
+        return Duration::ZERO;
+    };
+    Duration::from_secs_f64(entries.size_bytes() as f64 / SLOW_BYTES_PER_SECOND as f64)
 }
 
 fn has_commands(message: &Message) -> bool {
