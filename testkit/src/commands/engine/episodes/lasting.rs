@@ -52,6 +52,10 @@ pub(super) async fn heal_majority(episode: &Episode) {
 /// Leaves a leader that the others still hear, but that may be unable to commit.
 pub(super) async fn hinder_leader(episode: &Episode) {
     let Some(voters) = Voters::of(episode, episode.pick(episode.groups())).await else { return };
+    // A host whose log is stuck falls silent, whatever the other hosts suffer.
+    if episode.plan.has(Need::Nodes) {
+        voters.expect_leader_while_disks_hang().await;
+    }
     let (minority, majority) = voters.all.split_at(voters.minority_len());
     let network = episode.world.network();
     let leader = minority[0].machine.id();
@@ -150,6 +154,22 @@ impl<'a> Voters<'a> {
             }
         })
         .await;
+    }
+
+    /// Lets all disks hang until they count as stuck. No other voter could lead, so the leader must stay.
+    async fn expect_leader_while_disks_hang(&self) {
+        let Self { episode, all, .. } = self;
+        let Some(term) = self.write().await else { return };
+        episode.world.note(format_args!("all disks hang"));
+        episode.world.machines().iter().for_each(|machine| machine.delay_disk(HUNG));
+        let leaders = || {
+            let leaderships = all.iter().map(|member| member.node.status().leadership);
+            leaderships.filter(|state| state.is_leader() && state.term.0 == term).count()
+        };
+        self.write().await;
+        sleep((STUCK_TIMEOUTS + CALM_TIMEOUTS) * episode.plan.election_timeout).await;
+        assert_eq!(leaders(), 1, "the leader of term {term} resigns, although all disks hang");
+        episode.world.heal().await;
     }
 
     /// Heals all machines but those of the minority, and waits for a calm period.
