@@ -2,6 +2,7 @@
 //!
 //! ```text
 //!   snapshot (store/snapshot.rs)
+//!   the cluster of the backup (backup/source.rs), unless it is an import or older than 0.1.6
 //!   zeros, up to 16 bytes before the end of a 512-byte block
 //!   magic "KONTIKIB", or "KONTIKII" for an import   length of the snapshot:8
 //!   SHA-256 of all preceding bytes:32
@@ -21,10 +22,12 @@ use crate::store::{Renumbering, SnapshotStatus, StoreError, snapshot_status};
 mod continuation;
 pub(crate) mod former_members;
 mod restore;
+pub(crate) mod source;
 mod target;
 
 pub(crate) use continuation::{Continuation, LONG_REVISION, Step};
 pub use restore::{Restoration, RestoreError, Restored, restore};
+pub(crate) use source::Source;
 pub(crate) use target::is_incomplete;
 
 /// etcd's clients accept a backup if its length is a multiple of this, plus the hash.
@@ -32,6 +35,8 @@ const BLOCK_BYTES: u64 = 512;
 const TRAILER_BYTES: u64 = 16;
 pub(crate) const HASH_BYTES: u64 = 32;
 const BUFFER_BYTES: usize = 256 << 10;
+/// The most bytes after the snapshot in which a reader looks for the source.
+const SOURCE_BYTES_MAX: u64 = 1 << 20;
 
 /// An error while reading a backup.
 #[derive(Debug, thiserror::Error)]
@@ -88,21 +93,29 @@ impl Origin {
 pub struct Sealed<R> {
     snapshot: R,
     origin: Origin,
+    source: Option<Source>,
     len: u64,
     hash: Sha256,
-    /// The padding, trailer and hash, once the snapshot has been read.
+    /// The source, padding, trailer and hash, once the snapshot has been read.
     end: Option<io::Cursor<Vec<u8>>>,
 }
 
 impl<R: Read> Sealed<R> {
     /// Creates a backup of `snapshot`.
     pub fn new(snapshot: R, origin: Origin) -> Self {
-        Self { snapshot, origin, len: 0, hash: Sha256::new(), end: None }
+        Self { snapshot, origin, source: None, len: 0, hash: Sha256::new(), end: None }
+    }
+
+    /// Creates a backup of `snapshot` that names its cluster.
+    pub(crate) fn of_cluster(snapshot: R, source: Option<Source>) -> Self {
+        Self { source, ..Self::new(snapshot, Origin::Cluster) }
     }
 
     fn finish(&mut self) -> io::Cursor<Vec<u8>> {
-        let padding = BLOCK_BYTES - (self.len + TRAILER_BYTES) % BLOCK_BYTES;
-        let mut end = vec![0; usize::try_from(padding % BLOCK_BYTES).expect("less than a block")];
+        let mut end = self.source.as_ref().map(Source::encode).unwrap_or_default();
+        let unpadded = self.len + end.len() as u64 + TRAILER_BYTES;
+        let padding = unpadded.next_multiple_of(BLOCK_BYTES) - unpadded;
+        end.resize(end.len() + usize::try_from(padding).expect("less than a block"), 0);
         end.extend_from_slice(self.origin.magic());
         end.extend_from_slice(&self.len.to_be_bytes());
         self.hash.update(&end);
@@ -140,6 +153,7 @@ pub struct Backup {
     pub status: SnapshotStatus,
     /// The origin.
     pub origin: Origin,
+    source: Option<Source>,
 }
 
 impl Backup {
@@ -162,11 +176,22 @@ impl Backup {
         let Some(Trailer { hashed, hash, origin, .. }) = trailer else {
             return Err(BackupError::Truncated { path: path.to_owned() });
         };
-        io::copy(&mut (&mut hashing).take(hashed - len), &mut io::sink()).map_err(unreadable)?;
+        let mut rest = (&mut hashing).take(hashed - len);
+        let mut padded = Vec::new();
+        let padded_bytes = (hashed - TRAILER_BYTES - len).min(SOURCE_BYTES_MAX);
+        (&mut rest).take(padded_bytes).read_to_end(&mut padded).map_err(unreadable)?;
+        io::copy(&mut rest, &mut io::sink()).map_err(unreadable)?;
         if hashing.hash.finalize()[..] != hash {
             return Err(BackupError::Damaged { path: path.to_owned() });
         }
-        Ok(Self { path: path.to_owned(), file, len, status, origin })
+        Ok(Self {
+            path: path.to_owned(),
+            file,
+            len,
+            status,
+            origin,
+            source: Source::decode(&padded),
+        })
     }
 
     /// Returns a reader for the snapshot.
@@ -182,8 +207,9 @@ impl Backup {
     /// Writes a copy in which low revisions replace those that a clock has raised.
     pub(crate) fn renumber(&mut self, copy: &mut File) -> Result<(), Box<dyn std::error::Error>> {
         let renumbering = Renumbering::plan(&mut self.snapshot()?, continuation::CLOCK_MIN)?;
+        let source = self.source.clone();
         let mut snapshot = self.snapshot()?;
-        io::copy(&mut Sealed::new(renumbering.apply(&mut snapshot)?, Origin::Cluster), copy)?;
+        io::copy(&mut Sealed::of_cluster(renumbering.apply(&mut snapshot)?, source), copy)?;
         Ok(())
     }
 

@@ -96,6 +96,9 @@ pub fn restore(backup: &Path, wanted: &Restoration) -> Result<Restored, RestoreE
         let failed = |error| RestoreError::Disk { path: dir.clone(), error };
         former_members::write(dir, &store::read_members(&mut backup.snapshot()?)?)
             .map_err(failed)?;
+        if let Some(source) = &backup.source {
+            source.write(dir).map_err(failed)?;
+        }
         if follows_clock {
             let note = Continuation { revision, compacts: bump.mark_compacted };
             note.write(dir).map_err(failed)?;

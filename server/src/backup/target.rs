@@ -10,7 +10,7 @@ use std::io::{self, ErrorKind};
 use std::os::unix::fs::DirBuilderExt;
 use std::path::Path;
 
-use super::{RestoreError, continuation, former_members};
+use super::{RestoreError, continuation, former_members, source};
 
 const MARKER: &str = "restore-incomplete";
 /// The directory of the log. It may exist already, as the mount point of another disk.
@@ -88,7 +88,7 @@ impl<'a> Target<'a> {
             entries(&log)?.iter().try_for_each(|name| fs::remove_file(log.join(name)))?;
             sync(&log)?;
         }
-        let notes = [continuation::FILE, former_members::FILE]
+        let notes = [continuation::FILE, former_members::FILE, source::FILE]
             .map(|name| fs::remove_file(self.dir.join(name)));
         notes.into_iter().chain([fs::remove_dir_all(self.dir.join(STORE))]).try_for_each(
             |removed| match removed {

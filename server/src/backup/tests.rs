@@ -54,6 +54,25 @@ fn trailer_is_valid_for_any_snapshot_length() {
 }
 
 #[test]
+fn a_backup_and_its_renumbered_copy_name_their_cluster() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let (path, _) = backup(dir.path());
+    let mut nameless = Backup::open(&path).expect("a backup");
+    assert_eq!(nameless.source, None);
+    let source = Source::decode(br#"{"cluster_id":7,"disks":[[1,2],[3,4]]}"#);
+    assert!(source.is_some());
+    let named = dir.path().join("named");
+    let mut sealed = Sealed::of_cluster(nameless.snapshot().expect("a reader"), source.clone());
+    let bytes = io::copy(&mut sealed, &mut File::create(&named).expect("a file")).expect("copied");
+    assert_eq!(bytes % 512, 32);
+    let mut named = Backup::open(&named).expect("a backup");
+    assert_eq!(named.source, source);
+    let copy = dir.path().join("copy");
+    named.renumber(&mut File::create(&copy).expect("a file")).expect("renumbered");
+    assert_eq!(Backup::open(&copy).expect("a backup").source, source);
+}
+
+#[test]
 fn rejects_damaged_truncated_and_foreign_files() {
     let dir = tempfile::tempdir().expect("a directory");
     let (path, bytes) = backup(dir.path());

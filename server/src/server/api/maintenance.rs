@@ -7,6 +7,7 @@ use tonic::{Request, Response, Status};
 use super::Api;
 use super::kv::{run_read, run_scan};
 use super::streams::backup;
+use crate::backup::Source;
 use crate::proto::etcdserverpb::alarm_request::AlarmAction;
 use crate::proto::etcdserverpb::downgrade_request::DowngradeAction;
 use crate::proto::etcdserverpb::maintenance_server::Maintenance;
@@ -142,7 +143,8 @@ impl Maintenance for Api {
         let reader = self.reader.clone();
         let snapshot = run_read(move || reader.backup().map_err(Failure::Store)).await?;
         let expected = self.reader.version_bytes();
-        Ok(Response::new(permit.send(snapshot, header, expected)))
+        let source = Source::of(self.cluster_id, &self.node.membership().current().membership);
+        Ok(Response::new(permit.send(snapshot, source, header, expected)))
     }
 
     async fn move_leader(

@@ -7,7 +7,7 @@ use tokio::sync::{Semaphore, SemaphorePermit};
 use tonic::Status;
 
 use super::disk::{self, Messages};
-use crate::backup::{Origin, Sealed};
+use crate::backup::{Sealed, Source};
 use crate::proto::etcdserverpb::{ResponseHeader, SnapshotResponse};
 use crate::server::api::maintenance::CLUSTER_VERSION;
 use crate::server::net::limits::BACKUPS_MAX;
@@ -39,10 +39,11 @@ impl BackupPermit {
     pub(crate) fn send(
         self,
         snapshot: impl Read + Send + 'static,
+        source: Option<Source>,
         header: Option<ResponseHeader>,
         expected: u64,
     ) -> Messages<SnapshotResponse> {
-        let sealed = Sealed::new(snapshot, Origin::Cluster);
+        let sealed = Sealed::of_cluster(snapshot, source);
         let chunks = Chunks { sealed, header, expected, sent: 0, is_complete: false };
         disk::send(chunks, CHUNKS_AHEAD, self)
     }
