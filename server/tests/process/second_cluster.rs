@@ -1,8 +1,15 @@
-//! A restore on one machine makes no second cluster beside the members that still run.
+//! A restore on one machine makes no second cluster beside the members that still run, and no other cluster
+//! stops a restored one.
 
 use kontiki_server::proto::kontiki::member_change::Change;
+use tokio::net::TcpListener;
 
-use crate::kit::{Cluster, eventually, kontiki};
+use crate::kit::{Cluster, Node, eventually, kontiki};
+
+const SOURCE: &str = "former-cluster.json";
+const MEMBERS: &str = "former-members";
+const MINORITY: &str = "a minority of the former cluster";
+const ANOTHER: &str = "another cluster answers";
 
 /// Returns a cluster whose first node is stopped, and has been restored as a cluster of its own.
 async fn with_one_restored() -> Cluster {
@@ -18,9 +25,13 @@ async fn with_one_restored() -> Cluster {
 }
 
 async fn assert_refused(cluster: &mut Cluster) {
+    cluster.nodes[0].start();
+    assert_exits(cluster).await;
+}
+
+async fn assert_exits(cluster: &mut Cluster) {
     let mut client = cluster.client(0);
     let node = &mut cluster.nodes[0];
-    node.start();
     eventually("the node exits", async || {
         assert!(client.put("lock", "").await.is_err(), "a second cluster serves");
         node.has_exited()
@@ -31,27 +42,119 @@ async fn assert_refused(cluster: &mut Cluster) {
     assert!(error.contains("second cluster") && error.contains("kontiki member"), "{error}");
 }
 
+/// Removes the notes that the restores of earlier releases did not leave.
+fn remove_notes(cluster: &Cluster, names: &[&str]) {
+    for name in names {
+        std::fs::remove_file(cluster.nodes[0].serve.data_dir.join(name)).expect("removed");
+    }
+}
+
+/// Restarts the first node, and asserts that it notices the other cluster and keeps serving.
+async fn assert_serves_with(cluster: &mut Cluster, warning: &str) {
+    cluster.nodes[0].kill();
+    let before = cluster.nodes[0].log().matches(warning).count();
+    let node = &mut cluster.nodes[0];
+    node.start();
+    eventually("the node warns", async || {
+        node.check_alive().expect("the node runs");
+        node.log().matches(warning).count() > before
+    })
+    .await;
+    cluster.client(0).put_with_retry("key", "").await;
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn a_restored_member_serves_only_while_its_former_cluster_is_down() {
-    let mut cluster = with_one_restored().await;
-    // These are the settings of a node to which the others were added.
-    let members = std::mem::take(&mut cluster.nodes[0].serve.members);
-    assert_refused(&mut cluster).await;
-    // Earlier releases leave no list of the members.
-    std::fs::remove_file(cluster.nodes[0].serve.data_dir.join("former-members")).expect("removed");
-    cluster.nodes[0].serve.members = members;
-    cluster.nodes[1].kill();
-    assert_refused(&mut cluster).await;
+    for missing in [&[][..], &[SOURCE, MEMBERS]] {
+        let mut cluster = with_one_restored().await;
+        // These are the settings of a node to which the others were added.
+        let members = std::mem::take(&mut cluster.nodes[0].serve.members);
+        assert_refused(&mut cluster).await;
+        remove_notes(&cluster, missing);
+        cluster.nodes[0].serve.members = members;
+        cluster.nodes[1].kill();
+        assert_refused(&mut cluster).await;
 
-    cluster.nodes[2].kill();
+        cluster.nodes[2].kill();
+        cluster.nodes[0].start();
+        cluster.client(0).put_with_retry("key", "").await;
+        cluster.nodes[1].start();
+        cluster.nodes[0].wait_for_log(MINORITY).await;
+        assert_serves_with(&mut cluster, MINORITY).await;
+        cluster.nodes[2].start();
+        assert_eq!(cluster.nodes[0].wait_for_exit(), Some(1));
+        let error = cluster.nodes[0].last_lines(1);
+        assert!(error.contains("second cluster") && error.contains("keep both"), "{error}");
+        cluster.nodes[0].start();
+        assert_eq!(cluster.nodes[0].wait_for_exit(), Some(1));
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn a_restored_member_that_has_served_outlasts_other_clusters_at_the_former_urls() {
+    for missing in [&[][..], &[SOURCE]] {
+        let mut cluster = with_one_restored().await;
+        remove_notes(&cluster, missing);
+        cluster.kill_all();
+        cluster.nodes[0].start();
+        cluster.client(0).put_with_retry("key", "").await;
+        // The empty cluster has the ids, the URLs and the cluster id of the former one.
+        cluster.nodes[0].kill();
+        for node in &mut cluster.nodes[1..] {
+            std::fs::remove_dir_all(&node.serve.data_dir).expect("removed");
+            node.start();
+        }
+        cluster.client(1).put_with_retry("key", "").await;
+        assert_serves_with(&mut cluster, ANOTHER).await;
+
+        cluster.kill_all();
+        std::fs::remove_dir_all(&cluster.nodes[1].serve.data_dir).expect("removed");
+        cluster.nodes[1].serve.members.clear();
+        cluster.nodes[1].start();
+        cluster.client(1).put_with_retry("key", "").await;
+        assert_serves_with(&mut cluster, ANOTHER).await;
+    }
+}
+
+/// All disks were lost, and the machines founded an empty cluster before the operator restored one of them.
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn a_restored_member_outlasts_an_empty_cluster_to_which_its_machine_has_belonged() {
+    let mut cluster = with_one_restored().await;
+    cluster.kill_all();
+    let restored = cluster.nodes[0].serve.data_dir.clone();
+    cluster.nodes.iter_mut().for_each(|node| node.serve.data_dir.as_mut_os_string().push("-empty"));
+    cluster.start_all();
+    cluster.settled().await;
+    cluster.kill_all();
+    cluster.nodes[0].serve.data_dir = restored;
     cluster.nodes[0].start();
     cluster.client(0).put_with_retry("key", "").await;
+    cluster.nodes[1..].iter_mut().for_each(Node::start);
+    cluster.client(1).put_with_retry("key", "").await;
+    assert_serves_with(&mut cluster, ANOTHER).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn members_that_were_restored_alone_and_start_at_once_do_not_both_serve() {
+    let mut cluster = with_one_restored().await;
+    cluster.kill_all();
+    let file = cluster.dir().join("backup").display().to_string();
+    let dir = cluster.nodes[1].serve.data_dir.display().to_string();
+    std::fs::remove_dir_all(&dir).expect("removed");
+    kontiki(&["snapshot", "restore", &file, "--data-dir", &dir]).succeeded();
+    // The first node has found the second one down, and still waits for the third one.
+    let third = &cluster.nodes[2].serve;
+    let silent = TcpListener::bind((third.host.as_str(), third.peer_port)).await.expect("free");
+    cluster.nodes[0].start();
+    let asking = silent.accept().await.expect("a connection");
+    cluster.nodes[0].pause();
+    // The listener stays, so that the node becomes a leader during its second check.
+    drop(asking);
     cluster.nodes[1].start();
-    cluster.nodes[0].wait_for_log("a minority of the former cluster").await;
-    cluster.client(0).put_with_retry("key", "").await;
-    cluster.nodes[2].start();
-    assert_eq!(cluster.nodes[0].wait_for_exit(), Some(1));
-    assert!(cluster.nodes[0].last_lines(1).contains("second cluster"));
+    cluster.client(1).put_with_retry("key", "").await;
+    cluster.nodes[0].resume();
+    assert_exits(&mut cluster).await;
+    assert_refused(&mut cluster).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]

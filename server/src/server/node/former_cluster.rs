@@ -1,35 +1,46 @@
-//! Keeps a restored member from serving as a second cluster beside the one that it has belonged to.
+//! Keeps a restored member from serving as a second cluster beside its *predecessor*, the cluster to which
+//! it has belonged.
 //!
 //! A node is in doubt if its cluster was founded with fewer members than `--initial-cluster` or its backup
 //! lists, and has had the same members ever since. A cluster that has shrunk, grown or been recovered is never
-//! in doubt. The node asks the listed members for another cluster that knows it, or that is too small as
-//! well, because each member was restored alone:
+//! in doubt. A node in doubt keeps asking the listed members for their cluster.
 //!
-//! | that cluster answers | at the start | later |
+//! Invariant: a node that has served stops only for a majority of its predecessor. A refusal of the first
+//! start takes nothing away, so a suspicion is enough for it.
+//!
+//! | the answers come from | a node that has never served | a node that has served |
 //! |---|---|---|
-//! | with a majority | the node refuses | it stops, because both clusters can write |
-//! | with a minority | the node refuses | it warns: a forgotten machine must not stop a service |
-//! | not at all | the node serves, because a restore is the remedy for a lost cluster | it asks again |
+//! | a majority of the predecessor | refuses | refuses or stops, because both clusters can write |
+//! | a minority of the predecessor | refuses | warns: a forgotten machine must not stop a service |
+//! | another cluster that lists this node, or is too small as well | refuses: each member may have been restored alone | warns |
+//! | no such cluster | serves, because a restore is the remedy for a lost cluster | serves |
 
 use std::collections::BTreeSet;
+use std::fs::{self, File};
+use std::io;
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use futures_util::future::join_all;
-use kontiki::kontiki_core::{Incarnation, Membership, NodeId};
-use kontiki::kontiki_grpc::Discovered;
+use kontiki::kontiki_core::{Incarnation, Member, Membership, NodeId};
 use kontiki::kontiki_grpc::internal::{Found, find_groups, mark};
 use kontiki::kontiki_storage::{Identity, Recovered};
 use tokio::time::{sleep, timeout};
 
 use super::backend::Backend;
 use super::bootstrap::transport;
-use crate::backup::former_members;
+use crate::backup::{Source, former_members, source};
 use crate::config::{HttpUrl, ServeConfig, UrlList};
 use crate::server::ServeError;
 use crate::store::StoreReader;
 
 /// The time for an answer, including the look-up of a name, in election timeouts.
 const ANSWER_ELECTIONS: u32 = 5;
+/// The file that exists while a node in doubt may have log entries, but has never served.
+const FIRST_START: &str = "first-start";
+
+/// The answer of another cluster, and the URL at which it was asked.
+type Answer = (HttpUrl, Found);
 
 /// The cluster to which a node in doubt may belong.
 #[derive(Clone)]
@@ -38,7 +49,10 @@ pub(crate) struct FormerCluster {
     identity: Identity,
     /// The number of members in the backup, or zero if the directory does not list them.
     members_in_backup: usize,
+    /// The cluster of the backup, if the directory names it.
+    source: Option<Source>,
     founders: Membership,
+    has_served: bool,
     /// The peer URLs to ask. Empty if the node is not in doubt.
     urls: BTreeSet<HttpUrl>,
 }
@@ -56,19 +70,49 @@ impl FormerCluster {
         let is_as_founded = !founders.members().is_empty()
             && log.memberships.iter().all(|(_, later)| is_unchanged(&founders, later))
             && store.members().keys().all(is_founder);
-        let in_backup = if is_as_founded { members_in_backup(&config)? } else { Vec::new() };
+        let dir = &config.data_dir;
+        let mut in_backup = Vec::new();
+        if is_as_founded {
+            in_backup = former_members::read(dir)
+                .map_err(|error| unreadable(dir.join(former_members::FILE), &error))?;
+        }
         let members_in_backup = in_backup.len();
         let mut urls = listed(&config, in_backup, founders.members().len());
         urls.retain(|_| is_as_founded);
-        Ok(Self { config, identity: log.identity, members_in_backup, founders, urls })
+        let mut source = None;
+        if !urls.is_empty() {
+            source =
+                Source::read(dir).map_err(|error| unreadable(dir.join(source::FILE), &error))?;
+        }
+        // A log begins with at most one entry, which stands for the backup.
+        let has_served = log.log.last_index().0 > 1 && !dir.join(FIRST_START).exists();
+        let identity = log.identity;
+        Ok(Self { config, identity, members_in_backup, source, founders, has_served, urls })
     }
 
-    /// Fails if any member of the former cluster answers.
+    /// Fails if the node must not start. Call it before the engine starts.
     pub(super) async fn check(&self) -> Result<(), ServeError> {
-        self.ask().await.first().map_or(Ok(()), |(url, found)| Err(self.refusal(url, found)))
+        self.judge(&self.ask().await)?;
+        if !self.has_served && !self.urls.is_empty() {
+            self.change_first_start(|file| File::create(file)?.sync_all())?;
+        }
+        Ok(())
     }
 
-    /// Returns when a majority of the former cluster answers.
+    /// Repeats the check of a first start. Call it when the node answers its peers, and before it serves
+    /// clients: of two nodes that start at the same time, at least one then sees the other.
+    pub(super) async fn admit(&mut self) -> Result<(), ServeError> {
+        if !self.has_served {
+            self.judge(&self.ask().await)?;
+            if self.config.data_dir.join(FIRST_START).exists() {
+                self.change_first_start(fs::remove_file)?;
+            }
+            self.has_served = true;
+        }
+        Ok(())
+    }
+
+    /// Returns when a majority of the predecessor answers.
     pub(crate) async fn returned(&self, backend: &Backend) -> ServeError {
         let mut has_warned = false;
         while !self.urls.is_empty() {
@@ -77,31 +121,40 @@ impl FormerCluster {
             if !is_unchanged(&self.founders, &backend.node.membership().current().membership) {
                 break;
             }
-            for (url, found) in &answers {
-                let has_answered = |id| {
-                    answers
-                        .iter()
-                        .any(|(_, other)| other.cluster == found.cluster && other.node == id)
-                };
-                if found.membership.has_quorum(has_answered) {
-                    return self.refusal(url, found);
-                }
-                if !std::mem::replace(&mut has_warned, true) {
-                    tracing::warn!(%url, "a minority of the former cluster answers; stop it, or this \
-                        node will refuse its next start");
-                }
+            if let Err(error) = self.judge(&answers) {
+                return error;
+            }
+            let Some((url, found)) = answers.first().filter(|_| !has_warned) else { continue };
+            has_warned = true;
+            if self.is_predecessor(found) {
+                tracing::warn!(%url, "a minority of the former cluster answers; stop it, because this \
+                    node stops if that cluster regains a majority");
+            } else {
+                tracing::warn!(%url, "another cluster answers at the URL of a former peer; make sure \
+                    that no client uses the endpoints of both clusters");
             }
         }
         std::future::pending().await
     }
 
-    /// Returns the answers of the clusters beside which this node must not serve.
-    async fn ask(&self) -> Vec<(HttpUrl, Discovered)> {
+    /// Fails if the node must not serve beside the clusters that have answered.
+    fn judge(&self, answers: &[Answer]) -> Result<(), ServeError> {
+        if !self.has_served {
+            return answers.first().map_or(Ok(()), |answer| Err(self.refusal(answer)));
+        }
+        let proven = || answers.iter().filter(|(_, found)| self.is_predecessor(found));
+        let has_answered = |id| proven().any(|(_, found)| found.group.node == id);
+        let majority = proven().find(|(_, found)| found.group.membership.has_quorum(has_answered));
+        majority.map_or(Ok(()), |answer| Err(self.reason_to_stop(answer)))
+    }
+
+    /// Returns the answers of the other clusters that may be related to this one.
+    async fn ask(&self) -> Vec<Answer> {
         let answers = join_all(self.urls.iter().map(|url| self.ask_at(url))).await;
         answers.into_iter().flatten().collect()
     }
 
-    async fn ask_at(&self, url: &HttpUrl) -> Option<(HttpUrl, Discovered)> {
+    async fn ask_at(&self, url: &HttpUrl) -> Option<Answer> {
         let address = url.to_string();
         let transport = transport(&self.config);
         let asking = find_groups(&address, &transport);
@@ -111,9 +164,24 @@ impl FormerCluster {
             .ok()?
             .pop()?;
         let members = &found.group.membership;
-        let is_related =
-            self.is_known_to(members) || members.members().len() < self.members_in_backup;
-        (is_related && self.is_other_cluster(&found)).then(|| (url.clone(), found.group))
+        let is_related = self.is_predecessor(&found)
+            || members.members().iter().any(|member| self.has_settings_of(member))
+            || self.initial_id().is_some_and(|id| members.was_removed(id))
+            || members.members().len() < self.members_in_backup;
+        (is_related && self.is_other_cluster(&found)).then(|| (url.clone(), found))
+    }
+
+    /// Returns whether the answer proves that it comes from the predecessor. Ids and URLs prove nothing,
+    /// because an empty cluster with the old settings has them too.
+    fn is_predecessor(&self, found: &Found) -> bool {
+        if let Some(source) = &self.source {
+            return source.has_given(found);
+        }
+        // Earlier backups name no disks. A cluster records a disk only for a member that has run, so this
+        // node has then belonged to it.
+        let mut members = found.group.membership.members().iter();
+        members
+            .any(|member| self.has_settings_of(member) && found.group.joined.contains(&member.id))
     }
 
     /// Restores with the same flags give the same ids, so that only their disks tell the clusters apart.
@@ -124,17 +192,28 @@ impl FormerCluster {
             || found.marks.iter().any(|&(node, disk)| node == node_id && Some(disk) != own_disk)
     }
 
-    /// Returns whether the settings of this node are those of a present or removed member.
-    fn is_known_to(&self, cluster: &Membership) -> bool {
-        let config = &self.config;
-        let own = config.initial_cluster.iter().find(|member| member.name == config.name);
-        let mut addresses =
-            cluster.members().iter().filter_map(|member| member.address.parse().ok());
-        own.is_some_and(|own| cluster.member(own.id).is_some() || cluster.was_removed(own.id))
-            || addresses.any(|UrlList(urls)| is_own(config, &urls))
+    /// Returns whether the settings of this node have the id or a URL of a member.
+    fn has_settings_of(&self, member: &Member) -> bool {
+        self.initial_id() == Some(member.id)
+            || member.address.parse().is_ok_and(|UrlList(urls)| is_own(&self.config, &urls))
     }
 
-    fn refusal(&self, url: &HttpUrl, found: &Discovered) -> ServeError {
+    fn initial_id(&self) -> Option<NodeId> {
+        let mut members = self.config.initial_cluster.iter();
+        members.find(|member| member.name == self.config.name).map(|member| member.id)
+    }
+
+    /// Creates or removes the file [`FIRST_START`], durably.
+    fn change_first_start(
+        &self,
+        change: impl FnOnce(PathBuf) -> io::Result<()>,
+    ) -> Result<(), ServeError> {
+        let dir = &self.config.data_dir;
+        let changed = change(dir.join(FIRST_START)).and_then(|()| File::open(dir)?.sync_all());
+        changed.map_err(|error| ServeError::DataDir { path: dir.display().to_string(), error })
+    }
+
+    fn refusal(&self, (url, found): &Answer) -> ServeError {
         let dir = self.config.data_dir.display();
         ServeError::Join(format!(
             "{dir} holds a second cluster, {:x}, while a former peer of this node serves cluster {:x} at \
@@ -143,21 +222,30 @@ impl FormerCluster {
              with its --name and --initial-advertise-peer-urls, and with one --initial-cluster; to \
              run two clusters, take the others out of --initial-cluster and delete any file {dir}/{}",
             self.identity.cluster_id,
-            found.cluster.0,
+            found.group.cluster.0,
+            former_members::FILE,
+        ))
+    }
+
+    fn reason_to_stop(&self, (url, found): &Answer) -> ServeError {
+        let dir = self.config.data_dir.display();
+        ServeError::Join(format!(
+            "{dir} holds a second cluster, {:x}, and its former cluster {:x} has a majority again at {url}; \
+             each may have writes that the other lacks, so keep both; to continue with this cluster, stop \
+             the members of the former one and start this node again; to run two clusters, take the others \
+             out of --initial-cluster and delete any file {dir}/{}",
+            self.identity.cluster_id,
+            found.group.cluster.0,
             former_members::FILE,
         ))
     }
 }
 
-/// Returns the URLs of each member of the backup from which the directory was restored.
-fn members_in_backup(config: &ServeConfig) -> Result<Vec<Vec<HttpUrl>>, ServeError> {
-    former_members::read(&config.data_dir).map_err(|error| {
-        let file = config.data_dir.join(former_members::FILE);
-        ServeError::Join(format!(
-            "cannot read {}: {error}; make sure that the cluster of the backup is stopped, and delete this file",
-            file.display()
-        ))
-    })
+fn unreadable(file: PathBuf, error: &io::Error) -> ServeError {
+    ServeError::Join(format!(
+        "cannot read {}: {error}; make sure that the cluster of the backup is stopped, and delete this file",
+        file.display()
+    ))
 }
 
 /// Returns the URLs of the other members in the lists that have this node, and more than `founders` members.

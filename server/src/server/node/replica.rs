@@ -72,7 +72,8 @@ impl Replica {
         for repair in &opened.recovered().repairs {
             tracing::warn!("{repair}");
         }
-        let former_cluster = FormerCluster::new(Arc::clone(&config), opened.recovered(), &reader)?;
+        let mut former_cluster =
+            FormerCluster::new(Arc::clone(&config), opened.recovered(), &reader)?;
         former_cluster.check().await?;
         let base = opened.recovered().log.base().index;
         if let Some(protocol) = restore.and_then(|note| note.protocol_min(reader.revision(), base))
@@ -96,6 +97,10 @@ impl Replica {
         };
         // This starts no admin service on the peer port, which would bypass users and roles.
         let node = opened.start_with_snapshots(machine, snapshots)?;
+        if let Err(error) = former_cluster.admit().await {
+            node.shutdown().await;
+            return Err(error);
+        }
         if let Some(warning) = alone_warning(&config, &node.membership().current().membership) {
             tracing::warn!("{warning}");
         }
