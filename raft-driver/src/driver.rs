@@ -36,7 +36,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use kontiki_core::{
     AdminRequest, Effect, Entries, Event, Index, Instant, LogPosition, Outcome, Raft, Refusal,
-    Requests, RoleKind, Snapshot,
+    Requests, RoleKind, Snapshot, Term,
 };
 
 use crate::clock::ReplicatedClock;
@@ -394,6 +394,17 @@ impl<W> Driver<W> {
     pub fn missing_entry(&self, progress: Progress) -> Option<Index> {
         let is_short = progress.applied < progress.last && self.installs == 0;
         is_short.then(|| progress.applied.next())
+    }
+
+    /// Returns whether the log still has the entries of a load that has begun in `term`.
+    ///
+    /// A read runs beside the writes, which may truncate or compact its entries. So a failed read is a
+    /// [failure of the storage](Input::StorageFailed) only if this returns true. Otherwise, report it as
+    /// [`Input::Loaded`] without entries.
+    pub fn has_entries_of(&self, load: &Load, term: Term) -> bool {
+        // Raft §5.3: a leader never truncates its log.
+        let still_leads = self.raft.role() == RoleKind::Leader && self.raft.term() == term;
+        still_leads && load.first > self.raft.base().index
     }
 
     /// Returns whether no caller is waiting for a response.

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use kontiki_core::{Entries, NodeId, PeerReport, Snapshot, SnapshotSource, Term, Ticket};
 use kontiki_driver::sessions::stopwatch::Laps;
-use kontiki_driver::{Captured, TaskError, TaskOutput};
+use kontiki_driver::{Captured, Load, TaskError, TaskOutput};
 
 use crate::engine::mailbox::Mailbox;
 use crate::engine::slots::Slot;
@@ -21,10 +21,11 @@ pub(crate) enum Completion<A> {
     /// The writes up to this ticket are durable.
     Persisted(Ticket),
     StorageFailed(String),
-    /// Entries for a peer were read from the log.
+    /// A read of entries for a peer, which began in `term`, has ended.
     Loaded {
-        peer: NodeId,
-        entries: Entries,
+        load: Load,
+        term: Term,
+        entries: Result<Entries, String>,
     },
     /// The state machine has performed a task. The laps are missing unless it was timed.
     Task(Result<TaskOutput<A>, TaskError>, Option<Laps>),

@@ -7,6 +7,7 @@ mod log;
 mod logs;
 #[path = "../../examples/parts/network.rs"]
 mod network;
+mod reads;
 #[path = "../../examples/parts/snapshots.rs"]
 mod snapshots;
 mod suite;

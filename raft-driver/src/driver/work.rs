@@ -23,7 +23,8 @@ pub enum Input {
     Receive(Envelope),
     /// This write and all earlier ones are durable.
     Persisted(Ticket),
-    /// A write, sync or read failed. This is the last input.
+    /// A write, sync or read failed. This is the last input. For a read, ask
+    /// [`Driver::has_entries_of`](super::Driver::has_entries_of) first.
     StorageFailed,
     /// A [`Load`] is complete.
     Loaded {

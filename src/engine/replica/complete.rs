@@ -24,7 +24,12 @@ impl<R: Send + 'static> Replica<R> {
     ) -> Option<StopReason> {
         let input = match done {
             Completion::Persisted(ticket) => Input::Persisted(ticket),
-            Completion::Loaded { peer, entries } => Input::Loaded { peer, entries },
+            Completion::Loaded { load, term, entries } => match entries {
+                Err(reason) if self.driver.has_entries_of(&load, term) => {
+                    return Some(self.fail(now, StopReason::Storage(reason)));
+                }
+                entries => Input::Loaded { peer: load.peer, entries: entries.unwrap_or_default() },
+            },
             Completion::ReportRequest(IncomingReport { report, answer, .. }) => {
                 // Ignore the error: the peer has cancelled its request.
                 let _ = answer.send(self.driver.answer(now, &report, &mut self.work));

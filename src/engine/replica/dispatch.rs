@@ -7,7 +7,7 @@
 
 use std::sync::Arc;
 
-use kontiki_core::{LogReader, NodeId, RoleChange, RoleKind};
+use kontiki_core::{LogReader, NodeId, RoleChange, RoleKind, Term};
 use kontiki_driver::{Load, MembershipUpdate};
 
 use super::Replica;
@@ -21,9 +21,10 @@ impl<R: Send + 'static> Replica<R> {
     pub(crate) fn dispatch(&mut self) {
         let process_of = self.process_of;
         let work = &mut self.work;
+        let term = self.driver.raft().term();
         for load in work.loads.drain(..) {
             let (reader, completions) = (self.reader.clone(), Arc::clone(&self.worker.completions));
-            self.facilities.blocking.spawn(move || _ = completions.send(read(&reader, load)));
+            self.facilities.blocking.spawn(move || _ = completions.send(read(&reader, load, term)));
         }
         for members in work.members.drain(..) {
             match members {
@@ -110,11 +111,9 @@ fn warn_of_late_founder(voter: NodeId) {
         "a founder that missed the first election counts only after the others have recorded its disk");
 }
 
-fn read<A>(reader: &impl LogReader, load: Load) -> Completion<A> {
-    let Load { peer, first, last, bytes_max } = load;
+fn read<A>(reader: &impl LogReader, load: Load, term: Term) -> Completion<A> {
     let mut entries = Vec::new();
-    match reader.read(first, last, bytes_max, &mut entries) {
-        Ok(()) => Completion::Loaded { peer, entries: entries.into() },
-        Err(error) => Completion::StorageFailed(error.to_string()),
-    }
+    let read = reader.read(load.first, load.last, load.bytes_max, &mut entries);
+    let entries = read.map(|()| entries.into()).map_err(|error| error.to_string());
+    Completion::Loaded { load, term, entries }
 }

@@ -91,8 +91,12 @@ pub(super) enum Job {
 pub(super) enum FileJob {
     Build(Snapshot, Box<dyn Read + Send>),
     Retain(LogPosition),
-    Open { peer: NodeId, term: Term },
-    Load(Load),
+    Open {
+        peer: NodeId,
+        term: Term,
+    },
+    /// A load, and the term in which it has begun.
+    Load(Load, Term),
     Receive(Packet),
 }
 
@@ -208,7 +212,7 @@ impl Turn<'_> {
         self.replica.tasks.extend(self.work.tasks.drain(..));
         self.apply_next();
         for load in mem::take(&mut self.work.loads) {
-            self.begin_file(FileJob::Load(load));
+            self.begin_file(FileJob::Load(load, self.replica.driver.raft().term()));
         }
         for job in mem::take(&mut self.work.snapshots) {
             match job {
@@ -323,11 +327,14 @@ impl Turn<'_> {
                 }
             }
             FileJob::Open { peer, term } => self.begin_sending(peer, term),
-            FileJob::Load(Load { peer, first, last, bytes_max }) => {
+            FileJob::Load(load @ Load { peer, first, last, bytes_max }, term) => {
                 let mut entries = Vec::new();
                 match self.replica.reader.read(first, last, bytes_max, &mut entries) {
+                    Err(error) if self.replica.driver.has_entries_of(&load, term) => {
+                        self.process.fail(error.to_string());
+                    }
+                    Err(_) => self.input(Input::Loaded { peer, entries: Vec::new().into() }),
                     Ok(()) => self.input(Input::Loaded { peer, entries: entries.into() }),
-                    Err(error) => self.process.fail(error.to_string()),
                 }
             }
             FileJob::Receive(packet) => self.receive(&packet),
@@ -383,7 +390,7 @@ impl Replica {
                 FileJob::Receive(packet) => {
                     packet.deliver(&mut self.incoming, &*self.snapshots);
                 }
-                FileJob::Open { .. } | FileJob::Load(_) => {}
+                FileJob::Open { .. } | FileJob::Load(..) => {}
             }
         }
     }
