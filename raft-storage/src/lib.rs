@@ -78,6 +78,20 @@
 //! 4. `files` appends the sectors to the segment, with one write and one sync of the `disk`.
 //! 5. `logs` adds the entries to its index. Readers see them from then on, and `persist` returns.
 //!
+//! # Syncs
+//!
+//! A batch takes one sync. A call that starts or removes a segment waits for more:
+//!
+//! | further syncs | log of one group | log with [groups](#groups) |
+//! |---|---|---|
+//! | to start a segment | 6 | 9 |
+//! | to remove segments | 4 | 1 for each |
+//!
+//! These numbers hold with [`Preparation::Inline`], for segments of up to 1 MiB. They include one sync for
+//! each MiB that is preallocated, and those of the directory after a removal. By default, a background thread
+//! does both, and a call preallocates only if that thread is behind. After a large compaction, a log with
+//! groups also writes batches of copies.
+//!
 //! # Files
 //!
 //! ```text

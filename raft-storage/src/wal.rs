@@ -119,9 +119,9 @@ impl Wal {
         self.files.clone()
     }
 
-    /// Writes the writes of the root and those of the other groups, in order, as one batch with one
-    /// sync (group commit). After a crash, the log contains either all or none of them. Changes of
-    /// a removed replica are ignored.
+    /// Writes the writes of the root and those of the other groups, in order, as one batch (group
+    /// commit). After a crash, the log contains either all or none of them. Changes of a removed
+    /// replica are ignored. Most calls take one sync, and [some take more](crate#syncs).
     ///
     /// The first write of another group converts the directory, which copies the entries of the
     /// root. A call that leaves more than half of the log unused also copies entries, until the log
@@ -234,8 +234,8 @@ impl LogStore for Wal {
     type Error = WalError;
     type Reader = WalReader;
 
-    /// Writes all of `writes` as one batch, with one write and one sync. After a crash, the log
-    /// contains either all or none of them.
+    /// Writes all of `writes` as one batch. After a crash, the log contains either all or none of
+    /// them. Most calls take one sync, and [some take more](crate#syncs).
     fn persist(&mut self, writes: &[Write]) -> Result<(), WalError> {
         self.persist_groups(writes, &[])
     }

@@ -27,14 +27,14 @@ trait Log: Send + Sync {
     /// Adds a job. Returns true if no other one waits.
     fn push(&self, job: Job) -> bool;
 
-    /// Makes all waiting jobs durable with one sync. Returns the function that reports the result, which
-    /// a simulation calls after the time of the sync.
+    /// Makes all waiting jobs durable as one batch. Returns the function that reports the result, which
+    /// a simulation calls after the time of the syncs.
     fn flush(&self) -> Box<dyn FnOnce() + Send>;
 
     fn close(&self);
 }
 
-/// Makes the writes of the root and of the other groups durable with one sync.
+/// Makes the writes of the root and of the other groups durable as one batch.
 pub(crate) type Persist<S> =
     fn(&mut S, &[Write], &[GroupWrite]) -> Result<(), <S as LogStore>::Error>;
 

@@ -18,3 +18,4 @@ mod scrub;
 mod set_aside;
 mod snapshots;
 mod survey;
+mod syncs;
