@@ -91,6 +91,11 @@ impl Cluster {
 
     /// Restarts the caller outside, which learns of the cluster from this machine.
     pub(super) async fn connect_caller(&self, first: &Machine) {
+        self.connect_caller_with(first, self.current_plan().call_time()).await;
+    }
+
+    /// Does the same as [`connect_caller`](Self::connect_caller), with this timeout for calls.
+    pub(super) async fn connect_caller_with(&self, first: &Machine, call_timeout: Duration) {
         let outside = self.world.machine(OUTSIDE);
         outside.kill();
         let address = self.address_of(first);
@@ -100,7 +105,7 @@ impl Cluster {
             #[cfg(feature = "tls")]
             let builder =
                 if plan.has_secret { builder.secret(&super::plan::secret()) } else { builder };
-            builder.call_timeout(plan.call_time()).connect().await
+            builder.call_timeout(call_timeout).connect().await
         });
         let caller = connecting.await.expect("it runs").expect("there is no fault");
         self.facts().caller = Some(caller);
