@@ -87,6 +87,7 @@ pub(super) const KINDS: &[Kind] = kinds! {
     disks::fail_pages [],
     disks::slow_election [],
     disks::slow_write [],
+    disks::truncate_during_read [Usual, FiveFounders, Unplaced],
     networks::stranger [Usual],
     networks::late_founder [Usual],
     networks::relocate [Peers],

@@ -5,10 +5,10 @@ use std::path::PathBuf;
 use kontiki::GroupId;
 use kontiki_storage::Disk;
 use kontiki_testkit::world::Machine;
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
-use super::{Episode, groups, placement};
-use crate::commands::engine::cluster::{Member, host_of, until, within};
+use super::{Episode, FAILOVER, groups, placement};
+use crate::commands::engine::cluster::{Member, PATIENCE, host_of, until, within};
 use crate::commands::engine::operator::node_id;
 use crate::commands::engine::plan::{Need, SECOND};
 use crate::commands::engine::service::Command;
@@ -269,4 +269,50 @@ pub(super) async fn slow_write(episode: &Episode) {
     let stays = status.leadership.is_leader() && status.leadership.term.0 == term;
     assert!(stays, "the leader of term {term} resigns, although all disks are slow: {status:?}");
     machines.iter().for_each(|machine| episode.reset_sync_time(machine));
+}
+
+/// Deposes a leader while it reads entries for a peer, which its successor replaces. The read then fails,
+/// although the disk is only slow.
+pub(super) async fn truncate_during_read(episode: &Episode) {
+    let members = episode.members(GroupId::ROOT).await;
+    let [leader, peer, majority @ ..] = &members[..] else { return };
+    let status = leader.node.status();
+    if !leader.leads() || status.members.membership.voters().len() != 5 || majority.len() != 3 {
+        return;
+    }
+    let network = episode.world.network();
+    let partition = || {
+        for other in majority {
+            network.cut(leader.machine.id(), other.machine.id());
+            network.cut(peer.machine.id(), other.machine.id());
+        }
+    };
+    // These entries are never committed, so their content does not matter.
+    let append = async |count| {
+        for _ in 0..count {
+            drop(timeout(SECOND / 100, leader.node.propose("lost".into())).await);
+        }
+    };
+    partition();
+    append(8).await;
+    // The peer misses two entries, which the leader may then have only on its disk.
+    network.cut(leader.machine.id(), peer.machine.id());
+    append(2).await;
+    // This write waits for the disk before the read does, and takes the truncation along.
+    leader.machine.delay_disk(2 * FAILOVER);
+    append(1).await;
+    members[1..].iter().for_each(|other| network.reset(leader.machine.id(), other.machine.id()));
+    network.heal();
+    partition();
+    append(1).await;
+    let has_replaced = |member: &Member| {
+        let status = member.node.status();
+        member.leads() && status.committed == status.last
+    };
+    within(PATIENCE, "an election", until(async || majority.iter().any(has_replaced))).await;
+    network.heal();
+    sleep(3 * FAILOVER).await;
+    leader.machine.heal();
+    sleep(SECOND).await;
+    assert_eq!(leader.node.status().stopped, None, "a former leader stops on a sound disk");
 }
