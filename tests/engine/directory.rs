@@ -1,7 +1,9 @@
 //! Accidents of the data directory, on real files.
 
 use std::fs;
+use std::os::unix::fs::symlink;
 use std::path::Path;
+use std::time::UNIX_EPOCH;
 
 use kontiki::StopReason;
 use tokio::time::timeout;
@@ -40,10 +42,32 @@ async fn an_idle_node_notices_that_its_directory_is_gone() {
     assert!(matches!(timeout(LIMIT, one.node.stopped()).await, Ok(StopReason::Storage(_))));
 }
 
+/// Tools for backups link and touch the files, and an operator points the link to the volume elsewhere.
+#[tokio::test]
+async fn a_node_continues_while_its_path_leads_to_the_same_files() {
+    let site = Site::new(1);
+    let [volume, linked, alias, next] =
+        ["volume", "linked", "alias", "next"].map(|it| site.path(it));
+    [&volume, &linked].into_iter().try_for_each(fs::create_dir).expect("created");
+    symlink(&volume, site.path(1)).expect("linked");
+    let one = site.establish("a", |it| it).await.remove(0);
+    for file in fs::read_dir(&volume).expect("listed").flatten() {
+        // The log may rename a temporary file meanwhile.
+        drop(fs::hard_link(file.path(), linked.join(file.file_name())));
+        drop(fs::File::open(file.path()).and_then(|it| it.set_modified(UNIX_EPOCH)));
+    }
+    one.add("b").await;
+    symlink(&volume, &alias).and_then(|()| symlink(&alias, &next)).expect("linked");
+    fs::rename(next, site.path(1)).expect("replaced");
+    fs::remove_dir_all(linked).expect("removed");
+    one.add("c").await;
+    assert_eq!(one.read().await, ["a", "b", "c"]);
+}
+
 #[tokio::test]
 async fn a_link_to_a_missing_volume_is_named() {
     let site = Site::new(1);
-    std::os::unix::fs::symlink(site.path("volume"), site.path(1)).expect("linked");
+    symlink(site.path("volume"), site.path(1)).expect("linked");
     for dir in ["1", "1/", "1/raft"] {
         for builder in [site.founder(1), site.node(1).join([&site.addresses[0]])] {
             let refused = builder.data_dir(site.path(dir)).open().await.expect_err("refused");

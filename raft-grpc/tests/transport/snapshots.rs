@@ -279,6 +279,18 @@ async fn a_transfer_without_progress_is_aborted() {
 }
 
 #[tokio::test]
+async fn a_slow_transfer_may_take_longer_than_the_stall_timeout() {
+    let store = Store::default();
+    let config = Config {
+        snapshot_stall_timeout: Duration::from_secs(2),
+        snapshot_bytes_per_second: Some(64 << 10),
+        ..Config::default()
+    };
+    let (leader, _follower) = nodes(config, &store).await;
+    assert_eq!(end(send(&leader, Source::new(90, 192 << 10))).await, Ok(snapshot(90).last));
+}
+
+#[tokio::test]
 async fn a_transfer_from_a_removed_leader_fails_immediately() {
     let store = Store::default();
     let (leader, follower) = nodes(Config::default(), &store).await;

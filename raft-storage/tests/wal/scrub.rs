@@ -3,8 +3,10 @@
 use kontiki_core::{Index, LogStore};
 use kontiki_storage::{Scrubbed, Scrubber, SnapshotError, Wal, WalError};
 use kontiki_testkit::disk::SimDisk;
+use rand::RngExt;
 
-use crate::model::{at, command, create, dir, entries, mark, persist, try_open, voters};
+use crate::groups::world::World;
+use crate::model::{at, command, create, dir, entries, mark, persist, random, try_open, voters};
 
 /// Creates a log with several full segments and a snapshot.
 fn log() -> (SimDisk, Wal) {
@@ -124,4 +126,32 @@ fn a_start_replaces_a_meta_file_with_a_bad_sector() {
     let disk = disk.power_cut(1);
     assert_eq!(try_open(&disk).expect("it is repaired").1.repairs, ["meta.1 is damaged"]);
     assert_eq!(try_open(&disk).expect("it is intact").1.repairs, [""; 0]);
+}
+
+/// Truncations, compactions, the conversion and torn writes leave traces in segments that are no damage.
+#[test]
+fn finds_nothing_in_random_histories_with_power_cuts() {
+    for seed in 0..6 {
+        let (mut random, mut disk) = (random(seed), SimDisk::new());
+        let (mut wal, mut world) = (create(&disk), World::default());
+        let mut scrubber = wal.scrubber();
+        for step in 0..200 {
+            disk.keep_history();
+            world.random_call(if step < 30 * seed { 0 } else { 4 }, &mut random).persist(&mut wal);
+            let scrubbed = if step % 10 == 0 {
+                pass(&mut scrubber, 4096).map(drop)
+            } else {
+                scrubber.step(700).map(drop)
+            };
+            scrubbed.unwrap_or_else(|error| panic!("seed {seed}, step {step}: {error}"));
+            assert_eq!(scrubber.take_damaged_snapshots(), [], "seed {seed}, step {step}");
+            if random.random_ratio(1, 8) {
+                let images = disk.history();
+                let image = &images[random.random_range(0..images.len())];
+                disk = SimDisk::from_image(image.after_power_cut(step));
+                (wal, world) = World::open(&disk);
+                scrubber = wal.scrubber();
+            }
+        }
+    }
 }

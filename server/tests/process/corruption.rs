@@ -3,7 +3,9 @@
 use fjall::{Database, KeyspaceCreateOptions};
 use kontiki_server::proto::etcdserverpb::{AlarmMember, AlarmRequest, AlarmType};
 
-use crate::kit::{Client, Cluster, Load, Node, Ran, advised_commands, kontiki, until, web};
+use crate::kit::{
+    Client, Cluster, Load, Node, Ran, advised_commands, eventually, kontiki, until, web,
+};
 
 const WRITERS: usize = 3;
 
@@ -120,4 +122,29 @@ async fn a_check_names_the_corrupt_member_and_its_replacement_ends_the_alarm() {
         .await;
     assert_eq!(alarms(&client).await, []);
     cluster.same_hash().await;
+}
+
+/// Each member replays its log after a kill, or receives a snapshot, and compares itself at its start.
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+#[ignore = "slow: restarts nodes several times"]
+async fn members_that_are_killed_and_catch_up_under_load_raise_no_alarm() {
+    let mut cluster = Cluster::start_with(&[
+        "--corrupt-check-time=1s",
+        "--experimental-initial-corrupt-check",
+        "--auto-compaction-retention=1s",
+        "--snapshot-count=100",
+        "--log-retention-bytes=5000",
+    ])
+    .await;
+    let load = Load::start("load", &cluster.endpoints(), WRITERS);
+    for (at, missed_writes) in [(0, 5), (1, 1000), (2, 5), (0, 1000)] {
+        cluster.nodes[at].kill();
+        load.wait_for_writes(missed_writes).await;
+        let before = compared(&cluster);
+        cluster.nodes[at].start();
+        eventually("all members are compared", async || compared(&cluster) > before + 1).await;
+        assert_eq!(alarms(&cluster.client(at)).await, []);
+    }
+    load.stop().await;
+    assert!(cluster.nodes.iter().all(|node| !node.log().contains("the members differs")));
 }

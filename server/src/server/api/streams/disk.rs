@@ -72,3 +72,25 @@ fn fill<T, I: Iterator<Item = Result<T, Status>>>(
     }
     Ok(Some(messages))
 }
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use tokio::time::sleep;
+    use tokio_stream::StreamExt;
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn only_a_long_pause_ends_a_stream() {
+        let mut messages = send((0..20).map(Ok), 2, ());
+        for expected in 0..10 {
+            sleep(STREAM_PAUSE_MAX - Duration::from_secs(1)).await;
+            assert_eq!(messages.next().await.expect("open").expect("a message"), expected);
+        }
+        sleep(2 * STREAM_PAUSE_MAX).await;
+        let rest: Result<Vec<_>, _> = messages.collect().await;
+        assert_eq!(rest.expect_err("it has ended").code(), tonic::Code::DeadlineExceeded);
+    }
+}
