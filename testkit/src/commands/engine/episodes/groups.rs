@@ -1,11 +1,12 @@
 //! Groups that share hosts. The trouble of one group or host must not spread to the others.
 
+use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use kontiki::GroupId;
 use kontiki::host::GroupStatus;
 use kontiki::membership::{Change, ChangeMembershipError, ChangeSet, NewMember};
-use kontiki::{ExecuteError, GroupId};
 use kontiki_platform::JoinSet;
 use kontiki_testkit::disk::{Fault, Operation};
 use kontiki_testkit::world::Machine;
@@ -14,7 +15,9 @@ use tokio::time::{Instant, sleep, timeout};
 use super::{Episode, FAILOVER, disks};
 use crate::commands::engine::calls::Via;
 use crate::commands::engine::checks::contents;
-use crate::commands::engine::cluster::{Member, host_of, hosts_of, is_shard, retry, root, within};
+use crate::commands::engine::cluster::{
+    Member, PATIENCE, host_of, hosts_of, is_shard, retry, root, within,
+};
 use crate::commands::engine::load::{Load, Mix};
 use crate::commands::engine::operator::node_id;
 use crate::commands::engine::plan::{Need, SECOND};
@@ -27,6 +30,14 @@ const ABSENT: u64 = 102;
 const MOVE_MAX: Duration = Duration::from_secs(4);
 /// More small calls than one connection between hosts has room for.
 const CROWD: usize = 4200;
+/// The syncs of the batches for which a call waits: the leader and a follower each write its entry after
+/// the batch that is in flight there.
+const CALL_SYNCS: u32 = 4;
+/// The further syncs with which a shared log starts a segment. Removing one takes one.
+/// `raft-storage/tests/wal/syncs.rs` counts both.
+const SEGMENT_START_SYNCS: u32 = 9;
+/// The time of an election, in syncs. A leader may resign while it waits for a new segment.
+const ELECTION_SYNCS: u32 = 6;
 
 /// Restores a backup, or a salvaged replica, as a new group. Its state counts as a read of the old one.
 pub(super) async fn copy(episode: &Episode) {
@@ -283,22 +294,45 @@ pub(super) async fn firewall(episode: &Episode) {
     episode.doom(group);
 }
 
-/// Makes all disks slow. A remote call must succeed, because its timeout allows that. It does not allow
-/// for the many syncs with which a log starts or deletes a segment.
+/// Makes each sync slower than two election timeouts. Remote calls must succeed, and may take only the
+/// time of the syncs for which they can wait.
 pub(super) async fn slow_remote(episode: &Episode) {
+    const SYNC_TIME: Duration = Duration::from_millis(2100);
     let Some(group) = episode.try_pick(episode.shards()) else { return };
-    let before = segments(episode);
-    episode.world.machines().iter().for_each(|machine| machine.set_sync_time(SECOND * 21 / 10));
-    let result = episode.execute(Via::Outside, group, Command::Read(0)).await;
-    let is_excused = matches!(result, Err(ExecuteError::Unknown)) && segments(episode) != before;
-    assert!(result.is_ok() || is_excused, "the slow group {group} answers {result:?}");
-    episode.world.machines().iter().for_each(|machine| episode.reset_sync_time(machine));
+    let call = async || episode.execute(Via::Outside, group, Command::Read(0)).await;
+    episode.connect_caller_with(&episode.machine, PATIENCE).await;
+    call().await.expect("there is no fault");
+    let machines = episode.world.machines();
+    machines.iter().for_each(|machine| machine.set_sync_time(SYNC_TIME));
+    // The syncs add up over the calls, because a call may wait for a write of the one before it.
+    let mut syncs = 0;
+    let mut before = segments(episode);
+    let began = Instant::now();
+    for _ in 0..episode.pick([1, 12]) {
+        let result = call().await;
+        let after = segments(episode);
+        let started = after.difference(&before).count() as u32;
+        let removed = before.difference(&after).count() as u32;
+        before = after;
+        syncs += CALL_SYNCS + started * (SEGMENT_START_SYNCS + ELECTION_SYNCS) + removed;
+        let took = began.elapsed();
+        assert!(
+            result.is_ok() && took <= syncs * SYNC_TIME + SECOND,
+            "the slow group {group} answers {result:?} after {took:?}, and may wait for {syncs} syncs"
+        );
+    }
+    machines.iter().for_each(|machine| episode.reset_sync_time(machine));
+    episode.connect_caller(&episode.machine).await;
 }
 
 /// Returns the segments of the shared logs of all hosts.
-fn segments(episode: &Episode) -> Vec<PathBuf> {
-    let files = episode.world.machines().into_iter().flat_map(|machine| machine.disk().files());
-    files.map(|(path, _)| path).filter(|path| path.extension() == Some("seg".as_ref())).collect()
+fn segments(episode: &Episode) -> BTreeSet<(u64, PathBuf)> {
+    let mut segments = BTreeSet::new();
+    for machine in episode.world.machines() {
+        let paths = machine.disk().files().into_iter().map(|(path, _)| (machine.id(), path));
+        segments.extend(paths.filter(|(_, path)| path.extension() == Some("seg".as_ref())));
+    }
+    segments
 }
 
 /// Moves a replica away and back. Later members on both hosts have other ids than their hosts.
