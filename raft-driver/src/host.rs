@@ -20,12 +20,13 @@
 //! The root group, whose members are the hosts, is not among the replicas. It never sleeps.
 //!
 //! While too many bytes wait for the disk, the host drops messages that carry entries. While its
-//! log is stuck, it sends only `TimeoutNow`, so that all of its groups elect other leaders.
+//! log is stuck and most hosts work, it sends only `TimeoutNow`, so that its groups elect other leaders.
 //!
 //! | Rule | File |
 //! |---|---|
 //! | When a replica is created, and when it is removed | `host/lifecycle.rs` |
 //! | When another host is live | `host/pulses.rs` |
+//! | When a host with a stuck log falls silent | `host/stalls.rs` |
 //! | When a replica falls asleep | `host/turn.rs`, and `raft/sleep.rs` of the core |
 //! | When a replica wakes | `host/waking.rs`, `host/claims.rs` |
 //! | How late the timers of a busy host are | `host/slack.rs` |
@@ -43,6 +44,7 @@ pub mod planner;
 mod pulses;
 mod shedding;
 mod slack;
+mod stalls;
 pub mod transfers;
 mod turn;
 mod waking;
@@ -65,6 +67,7 @@ use note::{GroupNote, Note};
 use pulses::Pulses;
 use shedding::Shedding;
 use slack::Slack;
+use stalls::Stalls;
 use turn::Mail;
 use waking::Waking;
 
@@ -139,7 +142,7 @@ pub struct Host {
     /// The size of the entries in the mail, in `writes` and in `unsynced`.
     unsynced_bytes: usize,
     cached_bytes: usize,
-    is_root_stalled: bool,
+    stalls: Stalls,
 }
 
 /// The host's record of a replica.
@@ -222,7 +225,7 @@ impl Host {
             next_batch: 1,
             unsynced_bytes: 0,
             cached_bytes: 0,
-            is_root_stalled: false,
+            stalls: Stalls::default(),
             config,
         }
     }
@@ -280,6 +283,7 @@ impl Host {
             // A note that cannot be decoded comes from a later release.
             HostMessage::Note { bytes, .. } => match Note::decode(&bytes) {
                 Some(Note::Pulse(pulse)) => self.on_pulse(now, from, pulse),
+                Some(Note::Stalled) => self.stalls.on_stalled(now, from),
                 Some(Note::Following(following)) => self.on_following(from, &following),
                 Some(Note::NotLeading(claims)) => self.on_not_leading(from, &claims),
                 Some(Note::Invite { group, member, founding }) => {
@@ -387,21 +391,15 @@ impl Host {
         }
     }
 
-    /// Sets whether a write of the root has stalled for so long that the disk is
-    /// [stuck](kontiki_core::Raft::is_stuck).
-    pub fn set_root_stalled(&mut self, is_stalled: bool) {
-        self.is_root_stalled = is_stalled;
-    }
-
     /// Returns the messages for other hosts. They may be lost.
     ///
     /// A host whose log is [stuck](Config::disk_stuck_timeout) stops sending, so that all of its
-    /// groups choose other leaders, even those that have not tried to write. Until then it may only
-    /// be slow, and its groups may need it, so each leader decides for itself whether to resign.
+    /// groups choose other leaders, even those that have not tried to write. It does so only while
+    /// a majority of the hosts works. Otherwise, and while it may only be slow, its groups may need
+    /// it, so each leader decides for itself whether to resign.
     pub fn take_sends(&mut self, now: Instant) -> Vec<HostMessage> {
         self.slack.on_sent(mem::take(&mut self.turns));
-        let is_overdue = |it: &Unsynced| now.since(it.since) >= self.config.disk_stuck_timeout();
-        if self.is_root_stalled || self.unsynced.front().is_some_and(is_overdue) {
+        if self.must_be_silent(now) {
             self.sends.retain(|message| {
                 matches!(message, HostMessage::Raft { envelope, .. } if envelope.message == Message::TimeoutNow)
             });

@@ -36,6 +36,8 @@ pub(super) enum Note {
         fingerprint: u64,
         note: GroupNote,
     },
+    /// The log of the sender is stalled. It says so with each pulse.
+    Stalled,
 }
 
 /// A note that only a replica with the same fingerprint accepts.
@@ -122,7 +124,7 @@ mod tests {
         let report = Bytes::from_static(&[8]);
         let report = Report { from: one, to: two, is_reply: true, request_id: (3, 4), report };
         let following = Following { first: GroupId(0), last: group, claims: claims.clone() };
-        let notes: [(Note, &[u8]); 8] = [
+        let notes: [(Note, &[u8]); 9] = [
             (Note::Pulse(Pulse { stamp, echo: Some(stamp), leading: 6 }), &[0, 3, 4, 1, 3, 4, 6]),
             (Note::Following(following), &[1, 0, 7, 1, 7, 5]),
             (Note::NotLeading(claims), &[2, 1, 7, 5]),
@@ -131,6 +133,7 @@ mod tests {
             (of_group(GroupNote::WasRemoved(two)), &[4, 7, 9, 1, 2]),
             (of_group(GroupNote::Removed(two)), &[4, 7, 9, 2, 2]),
             (of_group(GroupNote::Report(report)), &[4, 7, 9, 3, 1, 2, 1, 3, 4, 1, 8]),
+            (Note::Stalled, &[5]),
         ];
         for (note, bytes) in notes {
             assert_eq!(note.encode(), bytes, "{note:?}");

@@ -49,6 +49,11 @@ impl Pulses {
         self.peers.contains_key(&host)
     }
 
+    /// Returns the number of hosts, including this one.
+    pub(super) fn host_count(&self) -> usize {
+        self.peers.len() + 1
+    }
+
     /// Returns whether `member` is on another host that is live.
     pub(super) fn is_live(&self, member: NodeId) -> bool {
         self.peers.get(&member.host()).is_some_and(|peer| peer.is_live)
@@ -70,6 +75,7 @@ impl Host {
         for host in self.pulses.peers.keys().copied().filter(is_removed).collect::<Vec<_>>() {
             self.on_host_gone(now, host);
             self.pulses.peers.remove(&host);
+            self.stalls.forget(host);
         }
         for member in root.members().iter().filter(|member| member.id != self.config.id) {
             self.pulses.peers.entry(member.id).or_insert_with(|| Peer {
@@ -99,6 +105,7 @@ impl Host {
     pub(super) fn on_pulse(&mut self, now: Instant, from: NodeId, pulse: Pulse) {
         let timeout = self.config.election_timeout;
         let Some(peer) = self.pulses.peers.get_mut(&from) else { return };
+        self.stalls.on_pulse(now, from);
         peer.stamp = Some(pulse.stamp);
         let is_recent = |echo: Stamp| {
             echo.run == self.pulses.run && echo.at >= peer.lost_at && now.since(echo.at) <= timeout
@@ -139,6 +146,9 @@ impl Host {
                 if now.since(*heard_at) >= peer.pauses.allowed {
                     self.lose_host(now, host);
                 }
+            }
+            if self.is_stalled(now) {
+                self.send_note(host, &Note::Stalled);
             }
             self.send_note(host, &Note::Pulse(pulse));
         }

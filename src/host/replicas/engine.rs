@@ -244,6 +244,7 @@ impl HostGroups {
             self.host.set_hosts(now, &self.hosts);
         }
         self.host.set_leaving(now < self.empty_until || is_leaving(root.membership(), root.id()));
+        self.host.set_root_slow(root.is_stalled());
         self.host.set_root_stalled(root.is_stuck());
     }
 

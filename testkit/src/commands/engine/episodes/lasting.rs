@@ -52,10 +52,7 @@ pub(super) async fn heal_majority(episode: &Episode) {
 /// Leaves a leader that the others still hear, but that may be unable to commit.
 pub(super) async fn hinder_leader(episode: &Episode) {
     let Some(voters) = Voters::of(episode, episode.pick(episode.groups())).await else { return };
-    // A host whose log is stuck falls silent, whatever the other hosts suffer.
-    if episode.plan.has(Need::Nodes) {
-        voters.expect_leader_while_disks_hang().await;
-    }
+    voters.expect_leader_while_disks_hang().await;
     let (minority, majority) = voters.all.split_at(voters.minority_len());
     let network = episode.world.network();
     let leader = minority[0].machine.id();
