@@ -67,7 +67,7 @@ pub struct Queue<F, C> {
     sequences: BTreeMap<u64, Sequenced<F, C>>,
     /// The ids of those that may have waiting commands. A poll ignores the others.
     backlogged: BTreeSet<u64>,
-    /// The source that has filled the last batch.
+    /// The source that has had the last turn.
     turn: u64,
     /// In the order of their admission.
     admitted: VecDeque<Admitted<F, C>>,
@@ -393,8 +393,11 @@ impl<F: Failure, C: Caller> Queue<F, C> {
         let size = (commands.len(), commands.size_bytes());
         self.window.used += size.0;
         self.window.used_bytes += size.1;
+        // A source that only uses its own part takes no turn. Otherwise it would always restart the round.
+        if self.window.budget.is_below(work_max) {
+            self.turn = source;
+        }
         self.window.budget.on_admitted(source, size.0);
-        self.turn = source;
         self.last_id += 1;
         let id = self.last_id;
         let batch = Batch::new(commands, format, kind);

@@ -63,6 +63,11 @@ impl Budget {
         free.max(of_own_part) as usize
     }
 
+    /// Returns whether all sources together have less work than the limit.
+    pub(super) fn is_below(&self, limit: Duration) -> bool {
+        self.work < limit
+    }
+
     /// Returns the expected time of one command of a source.
     pub(super) fn each(&self, source: u64) -> Duration {
         self.account(source).each
