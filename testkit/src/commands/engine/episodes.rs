@@ -187,6 +187,7 @@ pub(super) const KINDS: &[Kind] = kinds! {
     duties::repair [Usual, Unpaced],
     duties::move_replica [Usual, Unpaced, Hosts, Unplaced],
     slowness::slow_member [Usual, Hosts],
+    slowness::slow_majority [Usual, Hosts, FiveFounders],
     slowness::slow_neighbours [Usual, Hosts],
     parts::own_log [Peers, OwnLog],
     parts::own_machine [Nodes, Last],

@@ -66,6 +66,21 @@ pub(super) async fn slow_member(episode: &Episode) {
     machines[slow].kill();
 }
 
+/// Lets a group depend on a host whose disk is slow, while most hosts work. The group must keep its leader.
+pub(super) async fn slow_majority(episode: &Episode) {
+    let machines = machines(episode);
+    let team = Team::create(episode).await;
+    let term = team.nodes[0].fencing_token();
+    machines[2].kill();
+    machines[1].delay_disk(Duration::MAX);
+    let ending = async {
+        sleep(5 * SECOND).await;
+        machines[1].delay_disk(Duration::ZERO);
+    };
+    let (outcome, ()) = tokio::join!(biased; team.nodes[0].execute(Duration::ZERO), ending);
+    assert_eq!((outcome, team.nodes[0].fencing_token()), (Ok(()), term), "after a slow write");
+}
+
 /// Lets more groups of one host work for long than it has threads. Each query must run once, and a
 /// further group must keep its leader, and answer.
 pub(super) async fn slow_neighbours(episode: &Episode) {
