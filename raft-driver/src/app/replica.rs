@@ -434,12 +434,12 @@ impl<A: AnyApp + ?Sized> Replica<A> {
         let had_work = self.has_background_work();
         let Executor { savepoint, state, state_bytes, pauses, .. } = &mut self.app;
         savepoint.renew_if_slow(state.erased(), *state_bytes, pauses);
-        let start = pauses.now();
+        let start = pauses.unpaused_time();
         let applied = self.apply_entries(entries, answers, weight_max);
         self.pause_watch();
         self.note_skips();
         // Also after an error, the standby must get all steps that the state has.
-        self.app.savepoint.end_batch(self.app.pauses.now().saturating_sub(start));
+        self.app.savepoint.end_batch(self.app.pauses.unpaused_time().saturating_sub(start));
         self.is_news |= !had_work && self.has_background_work();
         applied
     }

@@ -1,7 +1,7 @@
 //! Measures the stop-the-world pauses of a replica: the time for which a snapshot or a digest of
 //! the serving state blocks commands.
 //!
-//! The total is a metric, and decides nothing here. The first pause above 100 ms logs a warning
+//! The total is a metric, and is no part of the time of commands. The first pause above 100 ms logs a warning
 //! that names the remedies; later ones do not.
 
 use std::sync::Arc;
@@ -45,6 +45,11 @@ impl Pauses {
 
     pub(crate) fn total(&self) -> Duration {
         Duration::from_nanos(self.total_ns.load(Relaxed))
+    }
+
+    /// Returns the time on a clock that stands still during the pauses.
+    pub(crate) fn unpaused_time(&self) -> Duration {
+        self.now().saturating_sub(self.total())
     }
 
     pub(crate) fn add(&self, pause: Duration) {
