@@ -4,6 +4,7 @@ mod depth;
 mod format;
 mod generated;
 mod group;
+mod laps;
 mod order;
 mod origins;
 mod prefetch;

@@ -282,11 +282,11 @@ impl<F: Failure, C: Caller> Queue<F, C> {
         let time_left = deadline.since(now);
         match results.last() {
             Some(Ok(_)) => {
-                self.window.on_answered(now, at, times);
                 if batch.is_numbered() {
                     self.window.charge(*source, results.len(), times);
                     self.window.grow(now, in_flight);
                 }
+                self.window.on_answered(now, at, times);
             }
             // The log may still hold the commands, so they must not make room for as many others.
             Some(Err(failure)) if time_left <= RETRY_AFTER && failure.retry() == Retry::Needed => {
@@ -394,7 +394,7 @@ impl<F: Failure, C: Caller> Queue<F, C> {
         self.window.used += size.0;
         self.window.used_bytes += size.1;
         // A source that only uses its own part takes no turn. Otherwise it would always restart the round.
-        if self.window.budget.is_below(work_max) {
+        if self.window.budget.work() < work_max {
             self.turn = source;
         }
         self.window.budget.on_admitted(source, size.0);

@@ -63,9 +63,9 @@ impl Budget {
         free.max(of_own_part) as usize
     }
 
-    /// Returns whether all sources together have less work than the limit.
-    pub(super) fn is_below(&self, limit: Duration) -> bool {
-        self.work < limit
+    /// Returns the expected time of all admitted commands.
+    pub(super) fn work(&self) -> Duration {
+        self.work
     }
 
     /// Returns the expected time of one command of a source.

@@ -3,7 +3,8 @@
 //! The limit is a time. Each reply says how long `apply` has taken for its own commands, and the `budget` admits
 //! 50 ms of such work, plus a round trip with its sync. Reads and the commands of other sessions are not charged,
 //! because a smaller window would not shorten them. If calls wait all the same, the limit grows by an eighth of
-//! their wait, so that they get a share beside long work.
+//! their wait, but at most by the time that those others take. So a session gets a share beside long work, and
+//! keeps the backlog short when it is alone.
 //!
 //! A new load may be slower than the last one. So the number of commands is limited too. It begins small, and
 //! grows only while it is used, as in TCP's slow start.
@@ -73,6 +74,8 @@ struct Sample {
     latency: Duration,
     /// The latency without the wait for `apply`.
     round_trip: Duration,
+    /// The part of that wait which the work of this session does not explain.
+    others: Duration,
 }
 
 impl ApplyTimes {
@@ -111,7 +114,9 @@ impl Window {
     pub(super) fn work_max(&self, oldest: Option<u64>) -> Duration {
         let running = oldest.map_or(Duration::ZERO, |source| self.budget.each(source));
         let usual = WORK + self.round_trip() + running;
-        usual.min(self.call_timeout / TIMEOUT_DIVISOR) + self.longest_wait / TIMEOUT_DIVISOR
+        let others = self.samples.iter().flatten().map(|sample| sample.others).max();
+        let share = (self.longest_wait / TIMEOUT_DIVISOR).min(others.unwrap_or_default());
+        usual.min(self.call_timeout / TIMEOUT_DIVISOR) + share
     }
 
     /// Returns the time that a command needs from its admission. A new call always has a third more.
@@ -133,13 +138,15 @@ impl Window {
         }
     }
 
-    /// Notes the answer to any attempt.
+    /// Notes the answer to any attempt, after its commands were charged.
     pub(super) fn on_answered(&mut self, now: Instant, sent_at: Instant, times: ApplyTimes) {
         self.has_timed_out = false;
         if self.samples[1].is_none_or(|last| last.ended_at <= sent_at) {
             let latency = now.since(sent_at);
             let round_trip = latency.saturating_sub(times.wait);
-            self.samples = [self.samples[1], Some(Sample { ended_at: now, latency, round_trip })];
+            let others = times.wait.saturating_sub(self.budget.work());
+            let sample = Sample { ended_at: now, latency, round_trip, others };
+            self.samples = [self.samples[1], Some(sample)];
         }
     }
 

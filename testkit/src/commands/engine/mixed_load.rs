@@ -53,7 +53,7 @@ pub(super) enum Background {
         members: usize,
         each: Duration,
     },
-    /// One read after the other on the first member.
+    /// One read after the other on the first member, which must run a state machine.
     Reads(Duration),
 }
 
@@ -80,13 +80,10 @@ impl Entrance {
 
     /// Holds the state for this time.
     async fn scan(&self, time: Duration) {
-        match self {
-            Self::Node(node) => drop(node.read(|worker| worker.hold(time)).await),
-            Self::Remote(_) => unreachable!("only a member reads"),
-            Self::Session(node) | Self::Bare(node) => {
-                drop(node.reader(Consistency::Linearizable).await.map(|worker| worker.hold(time)));
-            }
-        }
+        let (Self::Session(node) | Self::Bare(node)) = self else {
+            unreachable!("only a state machine can wait for a reader in virtual time");
+        };
+        drop(node.reader(Consistency::Linearizable).await.map(|worker| worker.hold(time)));
         sleep(time).await;
     }
 

@@ -22,7 +22,7 @@ use crate::commands::engine::plan::SECOND;
 use crate::commands::engine::service::attempt;
 use crate::commands::engine::service::worker::{MACHINE_KIND, WorkerMachine};
 
-/// Makes calls that need at most a tenth of the time of `apply`, beside slow commands or long reads.
+/// Makes calls that need at most a tenth of the time of `apply`, beside slow commands.
 pub(super) async fn beside_slow(episode: &Episode) {
     let team = Team::create(episode).await;
     let members = members_of(&team);
@@ -34,7 +34,6 @@ pub(super) async fn beside_slow(episode: &Episode) {
         Background::Import { at, streams: 1, each: episode.pick([50, 500, 1500]) * MILLI },
         Background::Import { at, streams: 8, each: 200 * MILLI },
         Background::Loops { members: episode.pick([1, 3]), each: episode.pick([100, 300]) * MILLI },
-        Background::Reads(episode.pick([200, 500]) * MILLI),
     ]);
     let entrance = any_entrance(episode, &team);
     episode.world.note(format_args!("{calls:?} through {entrance:?}, beside {background:?}"));
@@ -48,7 +47,7 @@ pub(super) async fn control_run(episode: &Episode) {
     let background = episode.pick([
         Background::Nothing,
         Background::Loops { members: episode.pick([1, 3]), each: episode.pick([100, 300]) * MILLI },
-        Background::Reads(episode.pick([500, 2000]) * MILLI),
+        Background::Reads(episode.pick([200, 500, 2000]) * MILLI),
     ]);
     episode.world.note(format_args!("{calls:?} beside {background:?}"));
     let mut answered = Vec::new();
