@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use kontiki_driver::Applied;
-use kontiki_driver::sessions::queue::{ApplyTimes, Proposal};
+use kontiki_driver::sessions::queue::{ApplyTimes, CommandTime, Proposal};
 use slab::Slab;
 use tokio::sync::{OwnedSemaphorePermit, oneshot};
 use tokio::time::{Instant, timeout_at};
@@ -37,6 +37,9 @@ pub(super) struct OpenRuns<R> {
     runs: Slab<OpenRun<R>>,
     /// The number of commands in the relayed runs.
     pub(super) relayed: usize,
+    /// The number of commands in the runs that name a longest backlog, and the time that such commands take.
+    sheddable: usize,
+    sheddable_time: CommandTime,
 }
 
 struct OpenRun<R> {
@@ -103,7 +106,12 @@ impl<R: Send + 'static> Link<R> {
 
 impl<R> OpenRuns<R> {
     pub(super) fn new() -> Self {
-        Self { runs: Slab::new(), relayed: 0 }
+        Self { runs: Slab::new(), relayed: 0, sheddable: 0, sheddable_time: CommandTime::default() }
+    }
+
+    /// Returns the part of the backlog that this replica could have shed.
+    pub(super) fn sheddable_work(&self) -> Duration {
+        self.sheddable_time.of(self.sheddable as u64)
     }
 
     /// Adds a run, and returns its entries. Pass each seat to [`answer`](Self::answer).
@@ -112,6 +120,7 @@ impl<R> OpenRuns<R> {
         let missing = entries.len();
         let results = RunResults::of_failure(missing, &NoAnswer::Dropped);
         self.relayed += if run.proposal.is_relayed { missing } else { 0 };
+        self.sheddable += if run.proposal.is_sheddable() { missing } else { 0 };
         // The mailbox and the driver limit the number of runs.
         let open = OpenRun { results, missing, wait: Duration::ZERO, work: Duration::ZERO, run };
         let run = self.runs.insert(open) as u32;
@@ -135,7 +144,14 @@ impl<R> OpenRuns<R> {
         if *missing == 0 {
             let OpenRun { mut results, wait, work, run, .. } = self.runs.remove(seat.run as usize);
             results.times = ApplyTimes::new(wait, work);
-            self.relayed -= if run.proposal.is_relayed { results.results.len() } else { 0 };
+            let len = results.results.len();
+            self.relayed -= if run.proposal.is_relayed { len } else { 0 };
+            if run.proposal.is_sheddable() {
+                if results.results.iter().any(Result::is_ok) {
+                    self.sheddable_time.record(work, len, self.sheddable);
+                }
+                self.sheddable -= len;
+            }
             if self.runs.is_empty() {
                 self.runs = Slab::new(); // Most replicas of a host stay idle.
             }

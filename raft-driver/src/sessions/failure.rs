@@ -36,6 +36,12 @@ pub enum NoAnswer {
 pub trait Failure: From<NoAnswer> + Clone {
     /// Returns whether the command gets another attempt.
     fn retry(&self) -> Retry;
+
+    /// Returns whether the group has refused the attempt because it has too much work.
+    #[doc(hidden)]
+    fn is_overload(&self) -> bool {
+        false
+    }
 }
 
 /// The use of another attempt after a failure.
@@ -70,6 +76,10 @@ impl Failure for NoAnswer {
             Self::NoLeader => Retry::IfInDoubt,
             Self::TooLarge | Self::Stopped => Retry::Never,
         }
+    }
+
+    fn is_overload(&self) -> bool {
+        *self == Self::Overloaded
     }
 }
 

@@ -168,6 +168,11 @@ impl Proposal {
     pub fn of_entry(entry: Bytes) -> Self {
         Self { entries: vec![entry], linger: LINGER_MAX, ..Self::default() }
     }
+
+    /// Returns whether a replica may refuse the entries because of its backlog.
+    pub fn is_sheddable(&self) -> bool {
+        self.has_commands && self.backlog_max.is_some()
+    }
 }
 
 impl Submission {
@@ -295,6 +300,9 @@ impl<F: Failure, C: Caller> Queue<F, C> {
             _ => {}
         }
         let failure = results.iter().find_map(|result| result.as_ref().err()).cloned();
+        if *source == CALLS && failure.as_ref().is_some_and(F::is_overload) {
+            self.retry_at = self.retry_at.map(|at| at.max(now + self.calls.haste.retry_pause()));
+        }
         *state = failure.map_or(State::Due, |failure| State::Failed(now, failure));
         batch.on_results(&mut self.session, now, results, time_left);
 

@@ -5,8 +5,8 @@
 //!
 //! Proposals are refused as overloaded while too many entries of the host wait for the disk. A
 //! *run* (a batch of commands) is also refused while the backlog of `apply` is longer than the run can
-//! wait, or while too many commands of other processes are pending. Its session retries. During a
-//! shutdown, all new calls are refused.
+//! wait and shedding can shorten it, or while too many commands of other processes are pending. Its
+//! session retries. During a shutdown, all new calls are refused.
 
 use std::mem;
 
@@ -25,6 +25,9 @@ use crate::error::{ProposeError, Refused};
 
 /// The number of unapplied commands of other processes at which a replica refuses further ones.
 const RELAYED_MAX: Threshold = Threshold { usual: 65_536, shrunk: 256 };
+/// A replica sheds a run only if sheddable commands of its own make up this part of the run's longest backlog.
+/// Otherwise the backlog is the work of others, and would not get shorter.
+const SHEDDABLE_DIVISOR: u32 = 4;
 
 impl<R: Send + 'static> Replica<R> {
     /// Handles new requests, and those that have [lingered](kontiki_driver::sessions::linger) for
@@ -104,15 +107,16 @@ impl<R: Send + 'static> Replica<R> {
 
     /// Load shedding, for the overload that many sessions cause together.
     fn sheds(&self, proposal: &Proposal) -> bool {
-        let Some(backlog_max) = proposal.backlog_max.filter(|_| proposal.has_commands) else {
+        let Some(backlog_max) = proposal.backlog_max.filter(|_| proposal.is_sheddable()) else {
             return false;
         };
         let raft = self.driver.raft();
         let in_log = raft.last().index.0.saturating_sub(raft.applied_index().0);
         // The first entry may be almost done.
         let ahead = (in_log + self.proposed.len() as u64).saturating_sub(1);
-        self.apply_wait.time_for(ahead) > backlog_max
-            || (proposal.is_relayed && self.runs.relayed >= RELAYED_MAX.get())
+        let is_late = self.apply_wait.time_for(ahead) > backlog_max;
+        let helps = self.runs.sheddable_work() > backlog_max / SHEDDABLE_DIVISOR;
+        (is_late && helps) || (proposal.is_relayed && self.runs.relayed >= RELAYED_MAX.get())
     }
 
     /// Adds a run to the next proposal, without its commands that are too large: the core would refuse

@@ -48,6 +48,14 @@ impl Failure for Unanswered {
             Self::NotExecuted(_, retry) => *retry,
         }
     }
+
+    fn is_overload(&self) -> bool {
+        match self {
+            Self::Unknown => false,
+            Self::Waiting => true,
+            Self::NotExecuted(reason, _) => **reason == NotExecuted::Overloaded,
+        }
+    }
 }
 
 impl From<NoAnswer> for Unanswered {

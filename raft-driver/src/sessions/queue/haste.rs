@@ -39,10 +39,16 @@ impl Haste {
         self.calls > 0 && age <= self.patience * 5 / 4 + TIMER_SLACK
     }
 
+    /// Returns the least pause before a retry, after a replica has shed a call. Many sessions would otherwise
+    /// keep the replica busy with refusing them.
+    pub(super) fn retry_pause(&self) -> Duration {
+        if self.calls > 0 { self.patience / 3 } else { Duration::ZERO }
+    }
+
     /// Returns the backlog behind which a hasty call is still answered. It also waits for the later commands
     /// that `apply` takes together with it.
     pub(super) fn backlog_max(&self, age: Duration) -> Option<Duration> {
-        self.is_hasty(age).then(|| self.patience.saturating_sub(age) / 2)
+        self.is_hasty(age).then(|| self.patience.saturating_sub(age) * 2 / 5)
     }
 }
 

@@ -137,6 +137,7 @@ pub(super) const KINDS: &[Kind] = kinds! {
     admission::control_run [Usual, Hosts, FullSize],
     admission::stall_repeatedly [Usual, Hosts, FullSize, DefaultCalls],
     admission::hasty_beside_patient [Usual, Hosts, DefaultCalls],
+    admission::hasty_beside_slow [Usual, Hosts, FullSize],
     admission::hasty_overload [Usual, Hosts, FullSize],
     admission::patient_overload [Usual, Hosts, FullSize, DefaultCalls],
     admission::endless_calls [Usual, Hosts, FullSize, Last],

@@ -4,7 +4,7 @@
 //! |---|---|
 //! | spare capacity: `apply` has time for the calls, so none fails | `beside_slow`, `hasty_beside_patient`, `endless_calls` |
 //! | a control run: the same load without admission is not served clearly better | `control_run` |
-//! | no memory of old faults: each stall costs as little as the first | `stall_repeatedly` |
+//! | no memory of old faults: each stall costs as little as the first | `stall_repeatedly`, `hasty_beside_slow` |
 //! | the guard fires: most work of an overload reaches its callers | `hasty_overload`, `patient_overload` |
 
 use std::time::Duration;
@@ -69,10 +69,7 @@ pub(super) async fn stall_repeatedly(episode: &Episode) {
     for _ in 0..3 {
         let stalling = async {
             episode.pause(2000).await;
-            let machines = episode.world.machines();
-            machines.iter().for_each(|machine| machine.delay_disk(Duration::MAX));
-            sleep(episode.pick([2500, 4500]) * MILLI).await;
-            machines.iter().for_each(|machine| machine.delay_disk(Duration::ZERO));
+            stall(episode, episode.pick([2500, 4500]) * MILLI).await;
         };
         let calls = Calls { time: 7 * SECOND, ..Calls::steady(150, Duration::ZERO) };
         let (tally, ()) = tokio::join!(biased; calls.offer(&entrances), stalling);
@@ -94,6 +91,22 @@ pub(super) async fn hasty_beside_patient(episode: &Episode) {
         }
     });
     tokio::join!(biased; hasty.offer(&entrances), join_all(patient));
+}
+
+/// Lets quick calls wait behind an import for most of their callers' patience. One stall makes some callers give
+/// up, but the later ones must be answered again.
+pub(super) async fn hasty_beside_slow(episode: &Episode) {
+    let team = Team::create(episode).await;
+    let entrances = [any_entrance(episode, &team)];
+    let calls = Calls { patience: 500 * MILLI, ..Calls::steady(100, Duration::ZERO) };
+    let stalling = async {
+        sleep(SECOND).await;
+        stall(episode, SECOND).await;
+    };
+    let load = async { tokio::join!(biased; calls.offer(&entrances), stalling).0 };
+    let import = Background::Import { at: 1, streams: 1, each: 200 * MILLI };
+    let answered = beside(import, &members_of(&team), load).await.answered;
+    assert!(answered >= 1000, "only {answered} of 1,200 quick calls are answered");
 }
 
 /// Offers several times the load that `apply` can take, in one session or four, with callers that give up.
@@ -154,6 +167,14 @@ pub(super) async fn endless_calls(episode: &Episode) {
     let calls = Calls { time: 3 * SECOND, ..Calls::steady(300, 10 * MILLI) };
     let (tally, ()) = tokio::join!(biased; calls.offer(&entrances), probing);
     tally.assert_no_failure();
+}
+
+/// Lets all disks hang for this time.
+async fn stall(episode: &Episode, time: Duration) {
+    let machines = episode.world.machines();
+    machines.iter().for_each(|machine| machine.delay_disk(Duration::MAX));
+    sleep(time).await;
+    machines.iter().for_each(|machine| machine.delay_disk(Duration::ZERO));
 }
 
 fn members_of(team: &Team) -> Vec<Entrance> {
