@@ -45,9 +45,11 @@ pub(super) struct OpenRuns<R> {
 struct OpenRun<R> {
     results: RunResults<R>,
     missing: usize,
-    /// The time for which its last command has waited after the commit, and the time that all have taken.
+    /// The time for which its last command has waited after the commit.
     wait: Duration,
+    /// The time that all its commands have taken, and that of the slowest.
     work: Duration,
+    slowest: Duration,
     run: Run<R>,
 }
 
@@ -122,7 +124,8 @@ impl<R> OpenRuns<R> {
         self.relayed += if run.proposal.is_relayed { missing } else { 0 };
         self.sheddable += if run.proposal.is_sheddable() { missing } else { 0 };
         // The mailbox and the driver limit the number of runs.
-        let open = OpenRun { results, missing, wait: Duration::ZERO, work: Duration::ZERO, run };
+        let [wait, work, slowest] = [Duration::ZERO; 3];
+        let open = OpenRun { results, missing, wait, work, slowest, run };
         let run = self.runs.insert(open) as u32;
         (0..).map(move |position| Seat { run, position }).zip(entries)
     }
@@ -133,6 +136,7 @@ impl<R> OpenRuns<R> {
         let run = &mut self.runs[seat.run as usize];
         run.wait = wait;
         run.work += work;
+        run.slowest = run.slowest.max(work);
     }
 
     /// Notes the result of a command. The last one of a run wakes its caller.
@@ -142,8 +146,9 @@ impl<R> OpenRuns<R> {
         run.results[seat.position as usize] = result;
         *missing -= 1;
         if *missing == 0 {
-            let OpenRun { mut results, wait, work, run, .. } = self.runs.remove(seat.run as usize);
-            results.times = ApplyTimes::new(wait, work);
+            let OpenRun { mut results, wait, work, slowest, run, .. } =
+                self.runs.remove(seat.run as usize);
+            results.times = ApplyTimes::new(wait, work).with_slowest(slowest);
             let len = results.results.len();
             self.relayed -= if run.proposal.is_relayed { len } else { 0 };
             if run.proposal.is_sheddable() {

@@ -2,11 +2,17 @@
 //!
 //! The admitted commands of all sources together may take the *limit*. Beyond it, a source still gets its
 //! equal part of the limit. So quick commands pass beside slow ones, however long they wait behind those.
+//!
+//! The single calls may mix both kinds. Their average then overrates further calls, if only a few callers make the
+//! slow ones. So a source whose time is mostly that of one command may also have the time of a few such commands.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::CALLS;
+
+/// The number of its slowest commands whose time a source of mixed commands may have in flight.
+const SLOWEST_COMMANDS: f64 = 3.0;
 
 /// The average time of recent commands.
 #[derive(Clone, Copy, Default)]
@@ -33,15 +39,19 @@ struct Account {
     commands: u32,
     each: Duration,
     measured: CommandTime,
+    /// The time of the slowest command in that average. It fades like its weight there.
+    slowest: Duration,
     is_released: bool,
 }
 
 impl CommandTime {
     /// Notes the time of some commands among so many pending ones. The average spans about one such backlog.
-    pub fn record(&mut self, time: Duration, commands: usize, pending: usize) {
+    /// Returns the part of their weight that the earlier commands keep.
+    pub fn record(&mut self, time: Duration, commands: usize, pending: usize) -> f64 {
         let kept = 1.0 - commands as f64 / pending.max(commands).max(1) as f64;
         self.seconds = kept * self.seconds + time.as_secs_f64();
         self.commands = kept * self.commands + commands as f64;
+        kept
     }
 
     /// Returns the expected time of so many commands.
@@ -60,7 +70,9 @@ impl Budget {
         let sources = self.busy_sources + u32::from(own.commands == 0);
         let free = limit.saturating_sub(self.work).div_duration_f64(own.each).ceil();
         let of_own_part = (limit / sources).saturating_sub(own.work()).div_duration_f64(own.each);
-        free.max(of_own_part) as usize
+        // This is negative if the commands are alike.
+        let of_mix = SLOWEST_COMMANDS * (own.slowest.div_duration_f64(own.each) - 2.0);
+        free.max(of_own_part).max(of_mix - f64::from(own.commands)) as usize
     }
 
     /// Returns the expected time of all admitted commands.
@@ -77,10 +89,17 @@ impl Budget {
         self.change(source, |account| account.commands += len as u32);
     }
 
-    /// Notes the time that so many admitted commands have taken.
-    pub(super) fn on_applied(&mut self, source: u64, len: usize, time: Duration) {
+    /// Notes the time that so many admitted commands have taken, and that of the slowest.
+    pub(super) fn on_applied(
+        &mut self,
+        source: u64,
+        len: usize,
+        time: Duration,
+        slowest: Duration,
+    ) {
         self.change(source, |account| {
-            account.measured.record(time, len, account.commands as usize);
+            let kept = account.measured.record(time, len, account.commands as usize);
+            account.slowest = account.slowest.mul_f64(kept).max(slowest);
             account.each = account.measured.of(1);
         });
         self.last_each = self.each(source);
@@ -141,7 +160,7 @@ mod tests {
     /// Lets a source learn the time of its commands.
     fn measure(budget: &mut Budget, source: u64, each: Duration) {
         budget.on_admitted(source, 1);
-        budget.on_applied(source, 1, each);
+        budget.on_applied(source, 1, each, each);
         budget.on_ended(source, 1);
     }
 

@@ -38,7 +38,7 @@ const TIMEOUT_DIVISOR: u32 = 8;
 /// The margin in the time that a command needs, because `apply` varies.
 const MARGIN: f64 = 1.25;
 
-/// The times that a replica reports with its results. Both are zero if they are unknown.
+/// The times that a replica reports with its results. They are zero if they are unknown.
 // Hosts exchange it in bincode, so never change it.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
 pub struct ApplyTimes {
@@ -46,6 +46,9 @@ pub struct ApplyTimes {
     wait: Duration,
     /// The part of that wait which the entries have not taken themselves.
     foreign: Duration,
+    /// The time of the slowest entry. It is known only in the process of the replica.
+    #[serde(skip)]
+    slowest: Duration,
 }
 
 #[derive(Default)]
@@ -81,7 +84,13 @@ struct Sample {
 impl ApplyTimes {
     /// Returns the times of entries that have waited so long after their commit, and have taken `work` of it.
     pub fn new(wait: Duration, work: Duration) -> Self {
-        Self { wait: wait.max(work), foreign: wait.saturating_sub(work) }
+        Self { wait: wait.max(work), foreign: wait.saturating_sub(work), slowest: Duration::ZERO }
+    }
+
+    /// Adds the time of the slowest entry.
+    #[must_use]
+    pub fn with_slowest(self, slowest: Duration) -> Self {
+        Self { slowest, ..self }
     }
 }
 
@@ -152,8 +161,9 @@ impl Window {
 
     /// Charges a source for so many commands.
     pub(super) fn charge(&mut self, source: u64, len: usize, times: ApplyTimes) {
-        let work = times.wait.saturating_sub(times.foreign);
-        self.budget.on_applied(source, len, work.min(self.call_timeout));
+        let work = times.wait.saturating_sub(times.foreign).min(self.call_timeout);
+        let slowest = times.slowest.clamp(work / len as u32, work);
+        self.budget.on_applied(source, len, work, slowest);
     }
 
     /// Notes the success of a batch that was sent with so many commands in flight, including its own.

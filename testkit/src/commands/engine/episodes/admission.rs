@@ -2,7 +2,7 @@
 //!
 //! | check | episodes |
 //! |---|---|
-//! | spare capacity: `apply` has time for the calls, so none fails | `beside_slow`, `hasty_beside_patient`, `endless_calls` |
+//! | spare capacity: `apply` has time for the calls, so none fails | `beside_slow`, `beside_own_slow`, `hasty_beside_patient`, `endless_calls` |
 //! | a control run: the same load without admission is not served clearly better | `control_run` |
 //! | no memory of old faults: each stall costs as little as the first | `stall_repeatedly`, `hasty_beside_slow` |
 //! | the guard fires: most work of an overload reaches its callers | `hasty_overload`, `patient_overload` |
@@ -38,6 +38,15 @@ pub(super) async fn beside_slow(episode: &Episode) {
     let entrance = any_entrance(episode, &team);
     episode.world.note(format_args!("{calls:?} through {entrance:?}, beside {background:?}"));
     beside(background, &members, calls.offer(&[entrance])).await.assert_no_failure();
+}
+
+/// Makes quick calls in a session that also has a caller of very slow commands, as the other members do.
+pub(super) async fn beside_own_slow(episode: &Episode) {
+    let members = members_of(&Team::create(episode).await);
+    let (count, each) = episode.pick([(3, 1000), (1, 2500)]);
+    let background = Background::Loops { members: count, each: each * MILLI };
+    let calls = Calls { time: 20 * SECOND, ..Calls::steady(30, Duration::ZERO) };
+    beside(background, &members, calls.offer(&members[..1])).await.assert_no_failure();
 }
 
 /// Offers one load to a state machine twice: through its session, and as bare proposals, which nothing refuses.
