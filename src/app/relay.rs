@@ -175,7 +175,8 @@ impl dyn Relay {
         let entries: Vec<_> = admitted.iter_mut().flatten().map(std::mem::take).collect();
         let has_commands = entries.first().is_some_and(|entry| is_command(entry));
         // Nothing limits the number of sessions in other processes, and some of their releases ignore `apply`.
-        let in_time = (deadline - Instant::now()) / 2;
+        // A read may wait twice as long as the backlog, whose estimate is rough when a load begins.
+        let in_time = (deadline - Instant::now()) / 4;
         let backlog_max = Some(proposal.backlog_max.map_or(in_time, |max| max.min(in_time)));
         let proposal =
             Proposal { entries, has_commands, is_relayed: true, backlog_max, ..proposal };

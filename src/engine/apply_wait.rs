@@ -28,6 +28,7 @@ pub(super) struct Charges {
     /// The share of each entry in the time that no slow entry has taken.
     each: Duration,
     slow: Vec<(Index, Duration)>,
+    skipped: Vec<Index>,
 }
 
 impl ApplyWait {
@@ -47,17 +48,19 @@ impl ApplyWait {
         now: Instant,
         before: Index,
         last: Index,
-        Laps { total, slow }: Laps,
+        Laps { total, slow, skipped }: Laps,
     ) -> Charges {
         let len = (last.0 - before.0).max(1) as usize;
         let pending = self.commits.back().map_or(0, |(last, _)| last.0.saturating_sub(before.0));
-        self.entry_time.record(total, len, pending as usize);
+        if skipped.len() < len {
+            self.entry_time.record(total, len - skipped.len(), pending as usize);
+        }
         let rest = total.saturating_sub(slow.iter().map(|(_, time)| *time).sum());
         self.fixed = if len == 1 { rest } else { self.fixed.min(rest) };
         let each = if len == 1 { rest } else { (rest - self.fixed).div_f64(len as f64) };
         let first = self.commits.iter().find(|(last, _)| *last > before);
         let wait = first.map_or(Duration::ZERO, |(_, committed_at)| now.since(*committed_at));
-        Charges { wait, each, slow }
+        Charges { wait, each, slow, skipped }
     }
 
     /// Returns an estimate of the time in which so many entries are applied.
@@ -67,11 +70,12 @@ impl ApplyWait {
 }
 
 impl Charges {
-    /// Returns the time that the entry at this index has taken.
+    /// Returns the time that the entry at this index has taken, if its command was executed.
     #[inline]
-    pub(super) fn of(&self, index: Index) -> Duration {
+    pub(super) fn of(&self, index: Index) -> Option<Duration> {
         let found = self.slow.binary_search_by_key(&index, |(slow, _)| *slow);
-        found.map_or(self.each, |at| self.each + self.slow[at].1)
+        let time = found.map_or(self.each, |at| self.each + self.slow[at].1);
+        self.skipped.binary_search(&index).is_err().then_some(time)
     }
 }
 
@@ -85,10 +89,25 @@ mod tests {
     fn an_entry_pays_neither_for_a_slow_neighbour_nor_for_the_fixed_time_of_a_task() {
         let mut waits = ApplyWait::default();
         let mut apply = |before, last, total, slow| {
-            waits.on_applied(Instant(0), Index(before), Index(last), Laps { total, slow })
+            let laps = Laps { total, slow, skipped: Vec::new() };
+            waits.on_applied(Instant(0), Index(before), Index(last), laps)
         };
-        assert_eq!(apply(0, 1, 100 * MILLI, vec![]).of(Index(1)), 100 * MILLI);
+        assert_eq!(apply(0, 1, 100 * MILLI, vec![]).of(Index(1)), Some(100 * MILLI));
         let charges = apply(1, 5, 608 * MILLI, vec![(Index(3), 500 * MILLI)]);
-        assert_eq!([2, 3].map(|index| charges.of(Index(index))), [2 * MILLI, 502 * MILLI]);
+        let times = [2, 3].map(|index| charges.of(Index(index)));
+        assert_eq!(times, [Some(2 * MILLI), Some(502 * MILLI)]);
+    }
+
+    #[test]
+    fn repetitions_do_not_make_commands_look_quick() {
+        let mut waits = ApplyWait::default();
+        let mut apply = |before, last, total, skipped: &[u64]| {
+            let skipped = skipped.iter().copied().map(Index).collect();
+            let laps = Laps { total, slow: Vec::new(), skipped };
+            waits.on_applied(Instant(0), Index(before), Index(last), laps)
+        };
+        assert_eq!(apply(0, 2, 500 * MILLI, &[2]).of(Index(2)), None);
+        apply(2, 4, Duration::ZERO, &[3, 4]);
+        assert_eq!(waits.time_for(2), 1000 * MILLI);
     }
 }

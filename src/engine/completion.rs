@@ -27,7 +27,7 @@ pub(crate) enum Completion<A> {
         term: Term,
         entries: Result<Entries, String>,
     },
-    /// The state machine has performed a task. The laps are missing unless it was timed.
+    /// The state machine has performed a task. Only the tasks of the thread pool have laps.
     Task(Result<TaskOutput<A>, TaskError>, Option<Laps>),
     /// A snapshot file was written.
     Built {

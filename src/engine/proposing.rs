@@ -38,8 +38,10 @@ pub(super) struct OpenRuns<R> {
     /// The number of commands in the relayed runs.
     pub(super) relayed: usize,
     /// The number of commands in the runs that name a longest backlog, and the time that such commands take.
-    sheddable: usize,
+    pub(super) sheddable: usize,
     sheddable_time: CommandTime,
+    /// The last time at which such a command was executed.
+    measured_at: Option<kontiki_core::Instant>,
 }
 
 struct OpenRun<R> {
@@ -47,7 +49,8 @@ struct OpenRun<R> {
     missing: usize,
     /// The time for which its last command has waited after the commit.
     wait: Duration,
-    /// The time that all its commands have taken, and that of the slowest.
+    /// The number of its commands that were executed, the time that all have taken, and that of the slowest.
+    executed: usize,
     work: Duration,
     slowest: Duration,
     run: Run<R>,
@@ -108,12 +111,24 @@ impl<R: Send + 'static> Link<R> {
 
 impl<R> OpenRuns<R> {
     pub(super) fn new() -> Self {
-        Self { runs: Slab::new(), relayed: 0, sheddable: 0, sheddable_time: CommandTime::default() }
+        Self {
+            runs: Slab::new(),
+            relayed: 0,
+            sheddable: 0,
+            sheddable_time: CommandTime::default(),
+            measured_at: None,
+        }
     }
 
-    /// Returns the part of the backlog that this replica could have shed.
-    pub(super) fn sheddable_work(&self) -> Duration {
-        self.sheddable_time.of(self.sheddable as u64)
+    /// Returns the time of the pending commands that could have been shed, if such commands were measured within
+    /// `age_max`.
+    pub(super) fn sheddable_work(
+        &self,
+        now: kontiki_core::Instant,
+        age_max: Duration,
+    ) -> Option<Duration> {
+        let is_recent = now.since(self.measured_at?) <= age_max;
+        is_recent.then(|| self.sheddable_time.of(self.sheddable as u64))
     }
 
     /// Adds a run, and returns its entries. Pass each seat to [`answer`](Self::answer).
@@ -125,16 +140,27 @@ impl<R> OpenRuns<R> {
         self.sheddable += if run.proposal.is_sheddable() { missing } else { 0 };
         // The mailbox and the driver limit the number of runs.
         let [wait, work, slowest] = [Duration::ZERO; 3];
-        let open = OpenRun { results, missing, wait, work, slowest, run };
+        let open = OpenRun { results, missing, wait, executed: 0, work, slowest, run };
         let run = self.runs.insert(open) as u32;
         (0..).map(move |position| Seat { run, position }).zip(entries)
     }
 
-    /// Notes the times of a command that was applied, before its result.
+    /// Notes the times of a command that was applied, before its result. `work` is missing for a repetition.
     #[inline]
-    pub(super) fn charge(&mut self, seat: &Seat, wait: Duration, work: Duration) {
+    pub(super) fn charge(
+        &mut self,
+        now: kontiki_core::Instant,
+        seat: &Seat,
+        wait: Duration,
+        work: Option<Duration>,
+    ) {
         let run = &mut self.runs[seat.run as usize];
         run.wait = wait;
+        let Some(work) = work else { return };
+        if run.run.proposal.is_sheddable() {
+            self.measured_at = Some(now);
+        }
+        run.executed += 1;
         run.work += work;
         run.slowest = run.slowest.max(work);
     }
@@ -146,14 +172,14 @@ impl<R> OpenRuns<R> {
         run.results[seat.position as usize] = result;
         *missing -= 1;
         if *missing == 0 {
-            let OpenRun { mut results, wait, work, slowest, run, .. } =
+            let OpenRun { mut results, wait, executed, work, slowest, run, .. } =
                 self.runs.remove(seat.run as usize);
             results.times = ApplyTimes::new(wait, work).with_slowest(slowest);
             let len = results.results.len();
             self.relayed -= if run.proposal.is_relayed { len } else { 0 };
             if run.proposal.is_sheddable() {
-                if results.results.iter().any(Result::is_ok) {
-                    self.sheddable_time.record(work, len, self.sheddable);
+                if executed > 0 {
+                    self.sheddable_time.record(work, executed, self.sheddable);
                 }
                 self.sheddable -= len;
             }

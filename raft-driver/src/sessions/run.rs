@@ -17,7 +17,7 @@ use kontiki_core::Entry;
 use super::frame::{Head, Order};
 use super::responses::RunResponses;
 use super::version::VERSION_SESSION;
-use super::{Answer, Context, Key, Outcome, Session, Sessions};
+use super::{Answer, Context, Key, Outcome, Session, Sessions, stopwatch};
 
 /// The decision about a command.
 pub(crate) enum Admission<'a> {
@@ -43,7 +43,10 @@ impl Sessions {
         self.advance(head.clock_ms);
         let context = self.context(entry);
         let clock_ms = self.clock_ms;
-        let answered = |outcome| Admission::Answered(Answer { clock_ms, outcome });
+        let answered = |outcome| {
+            stopwatch::skip(entry.index);
+            Admission::Answered(Answer { clock_ms, outcome })
+        };
         let id = head.session;
         let session = self.sessions.get_mut(&id).filter(|_| id != VERSION_SESSION);
         let Some(session) = session.filter(|session| !session.is_expired(clock_ms)) else {

@@ -24,6 +24,9 @@ pub struct Laps {
     pub total: Duration,
     /// The entries that have taken long, in their order.
     pub slow: Vec<(Index, Duration)>,
+    /// The commands that the session table has answered by itself, such as repetitions, in their order. They
+    /// say nothing about the time of other commands.
+    pub skipped: Vec<Index>,
 }
 
 struct Stopwatch {
@@ -31,16 +34,21 @@ struct Stopwatch {
     /// `None` until the first entry begins.
     first_began: Option<Duration>,
     lap_began: Duration,
-    slow: Vec<(Index, Duration)>,
+    laps: Laps,
 }
 
 /// Runs a task, which must not panic, and times its entries by this monotonic clock.
 pub fn measure<T>(clock: fn() -> Duration, task: impl FnOnce() -> T) -> (T, Laps) {
     let began = clock();
-    RUNNING.set(Some(Stopwatch { clock, first_began: None, lap_began: began, slow: Vec::new() }));
+    RUNNING.set(Some(Stopwatch {
+        clock,
+        first_began: None,
+        lap_began: began,
+        laps: Laps::default(),
+    }));
     let output = task();
-    let Stopwatch { first_began, slow, .. } = RUNNING.take().expect("it was set above");
-    (output, Laps { total: clock().saturating_sub(first_began.unwrap_or(began)), slow })
+    let Stopwatch { first_began, laps, .. } = RUNNING.take().expect("it was set above");
+    (output, Laps { total: clock().saturating_sub(first_began.unwrap_or(began)), ..laps })
 }
 
 /// Notes that the state machine has its state, and begins with an entry.
@@ -61,8 +69,16 @@ pub(crate) fn end_lap(index: Index) {
         let time = now.saturating_sub(stopwatch.lap_began);
         stopwatch.lap_began = now;
         if time >= SLOW {
-            stopwatch.slow.push((index, time));
+            stopwatch.laps.slow.push((index, time));
         }
+    });
+}
+
+/// Notes that the command at this index is not executed.
+pub(crate) fn skip(index: Index) {
+    RUNNING.with_borrow_mut(|running| {
+        let Some(stopwatch) = running else { return };
+        stopwatch.laps.skipped.push(index);
     });
 }
 
@@ -93,6 +109,6 @@ mod tests {
         };
         let ((), laps) = measure(|| NOW.get(), task);
         let slow = vec![(Index(2), Duration::from_micros(3000))];
-        assert_eq!(laps, Laps { total: Duration::from_micros(3220), slow });
+        assert_eq!(laps, Laps { total: Duration::from_micros(3220), slow, skipped: Vec::new() });
     }
 }

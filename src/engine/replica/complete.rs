@@ -5,7 +5,7 @@
 //! nothing further. A failed snapshot is only reported. Damage that is found in the background
 //! begins an orderly shutdown, in which a leader first transfers its leadership.
 
-use kontiki_core::{Instant, PeerReport};
+use kontiki_core::{Index, Instant, PeerReport};
 use kontiki_driver::sessions::stopwatch::Laps;
 use kontiki_driver::{BuildFailed, Input, TaskError, TaskOutput};
 
@@ -101,9 +101,8 @@ impl<R: Send + 'static> Replica<R> {
         let busy_for = ended_at.since(std::mem::replace(&mut self.busy_since, ended_at));
         let input = match done {
             TaskOutput::Applied { progress, answers } => {
-                let before = self.driver.raft().applied_index();
-                let laps = laps.unwrap_or(Laps { total: busy_for, slow: Vec::new() });
-                let charges = self.apply_wait.on_applied(ended_at, before, progress.applied, laps);
+                let laps = laps.unwrap_or(Laps { total: busy_for, ..Laps::default() });
+                self.charge(ended_at, progress.applied, laps, &answers);
                 if self.facilities.config.snapshots_follow_size() {
                     let snapshot_bytes = self.worker.applier.snapshot_bytes();
                     self.driver.follow_snapshot_size(snapshot_bytes, busy_for);
@@ -111,9 +110,6 @@ impl<R: Send + 'static> Replica<R> {
                 self.proposals.on_answered(answers.len());
                 for (caller, applied) in answers {
                     if let Caller::Propose(seat) = caller {
-                        if let Some(applied) = &applied {
-                            self.runs.charge(&seat, charges.wait, charges.of(applied.index));
-                        }
                         // The response is lost if a snapshot has replaced the entry.
                         self.runs.answer(seat, applied.ok_or(ProposeError::Unknown));
                     }
@@ -134,6 +130,17 @@ impl<R: Send + 'static> Replica<R> {
         };
         self.driver.handle(now, input, &mut self.work);
         None
+    }
+
+    /// Charges the runs of this replica for their commands in a task, which has ended with the entry `last`.
+    fn charge(&mut self, now: Instant, last: Index, laps: Laps, answers: &[AnswerOf<R>]) {
+        let before = self.driver.raft().applied_index();
+        let charges = self.apply_wait.on_applied(now, before, last, laps);
+        for answer in answers {
+            if let (Caller::Propose(seat), Some(applied)) = answer {
+                self.runs.charge(now, seat, charges.wait, charges.of(applied.index));
+            }
+        }
     }
 
     /// Stops the core as after a storage failure, so that it acknowledges nothing further.

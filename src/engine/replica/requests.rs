@@ -27,7 +27,7 @@ use crate::error::{ProposeError, Refused};
 const RELAYED_MAX: Threshold = Threshold { usual: 65_536, shrunk: 256 };
 /// A replica sheds a run only if sheddable commands of its own make up this part of the run's longest backlog.
 /// Otherwise the backlog is the work of others, and would not get shorter.
-const SHEDDABLE_DIVISOR: u32 = 4;
+const SHEDDABLE_DIVISOR: u32 = 16;
 
 impl<R: Send + 'static> Replica<R> {
     /// Handles new requests, and those that have [lingered](kontiki_driver::sessions::linger) for
@@ -52,7 +52,7 @@ impl<R: Send + 'static> Replica<R> {
                 }
                 Request::ReleaseEntries => self.driver.release_entries(&mut self.work),
                 request if is_shutting_down => self.reject(request, RequestResult::Stopped),
-                Request::Propose(ref run) if !self.has_room || self.sheds(&run.proposal) => {
+                Request::Propose(ref run) if !self.has_room || self.sheds(now, &run.proposal) => {
                     self.reject(request, RequestResult::Refused(Refusal::Overloaded));
                 }
                 Request::Propose(run) => self.gather(now, run),
@@ -106,7 +106,7 @@ impl<R: Send + 'static> Replica<R> {
     }
 
     /// Load shedding, for the overload that many sessions cause together.
-    fn sheds(&self, proposal: &Proposal) -> bool {
+    fn sheds(&self, now: Instant, proposal: &Proposal) -> bool {
         let Some(backlog_max) = proposal.backlog_max.filter(|_| proposal.is_sheddable()) else {
             return false;
         };
@@ -115,7 +115,10 @@ impl<R: Send + 'static> Replica<R> {
         // The first entry may be almost done.
         let ahead = (in_log + self.proposed.len() as u64).saturating_sub(1);
         let is_late = self.apply_wait.time_for(ahead) > backlog_max;
-        let helps = self.runs.sheddable_work() > backlog_max / SHEDDABLE_DIVISOR;
+        // Callers that another replica has shed may be the first ones here.
+        let measured = self.runs.sheddable_work(now, self.config().call_timeout);
+        let own = measured.unwrap_or_else(|| self.apply_wait.time_for(self.runs.sheddable as u64));
+        let helps = own > backlog_max / SHEDDABLE_DIVISOR;
         (is_late && helps) || (proposal.is_relayed && self.runs.relayed >= RELAYED_MAX.get())
     }
 

@@ -56,21 +56,20 @@ impl<R: Send + 'static> Worker<R> {
         }
         move || {
             if let Some((result, laps)) = done {
-                self.completions.send(Completion::Task(result, laps));
+                self.completions.send(Completion::Task(result, Some(laps)));
             }
         }
     }
 
-    /// Times each entry of a task only if a caller of this replica is charged for one.
-    fn perform_timed(
-        &self,
-        task: Task<Caller>,
-    ) -> (TaskResult<Caller, AnyMachine<R>>, Option<Laps>) {
-        if !matches!(&task, Task::Apply(batch) if !batch.waiters.is_empty()) {
-            return (self.applier.perform(task), None);
+    /// Times a task. It times each entry only if a caller of this replica is charged for one.
+    fn perform_timed(&self, task: Task<Caller>) -> (TaskResult<Caller, AnyMachine<R>>, Laps) {
+        let clock = self.work_clock;
+        if matches!(&task, Task::Apply(batch) if !batch.waiters.is_empty()) {
+            return stopwatch::measure(clock, || self.applier.perform(task));
         }
-        let (result, laps) = stopwatch::measure(self.work_clock, || self.applier.perform(task));
-        (result, Some(laps))
+        let began = clock();
+        let (result, laps) = stopwatch::measure(|| Duration::ZERO, || self.applier.perform(task));
+        (result, Laps { total: clock().saturating_sub(began), ..laps })
     }
 }
 

@@ -25,7 +25,9 @@ fn a_command_takes_neither_the_time_of_its_neighbours_nor_the_wait_for_the_state
     let mut machine = Runner::new(Slow).expect("encodable");
     let open = entry(1, Request::Open { lifetime_ms: 1000 });
     machine.apply(&[open], &mut Vec::new()).expect("opened");
-    let entries = entries(2, [0_u64, 30, 0].map(|time_ms| encode(&time_ms).expect("encodable")));
+    let mut entries =
+        entries(2, [0_u64, 30, 0].map(|time_ms| encode(&time_ms).expect("encodable")));
+    entries.push(Entry { index: Index(5), ..entries[2].clone() });
     let clock = || Duration::from_millis(NOW_MS.load(Ordering::Relaxed));
     let (applied, laps) = stopwatch::measure(clock, || {
         NOW_MS.fetch_add(500, Ordering::Relaxed); // A reader holds the state.
@@ -33,5 +35,5 @@ fn a_command_takes_neither_the_time_of_its_neighbours_nor_the_wait_for_the_state
     });
     applied.expect("applied");
     let time = Duration::from_millis(30);
-    assert_eq!(laps, Laps { total: time, slow: vec![(Index(3), time)] });
+    assert_eq!(laps, Laps { total: time, slow: vec![(Index(3), time)], skipped: vec![Index(5)] });
 }
