@@ -65,8 +65,13 @@ pub(super) async fn control_run(episode: &Episode) {
         answered.push(beside(background, &members, calls.offer(&members[..1])).await.answered);
     }
     let [guarded, control] = answered[..] else { unreachable!("there are two runs") };
+    // The control run can get more than half of the time only by taking it from the other work.
+    let due = match background {
+        Background::Nothing => control,
+        _ => control.min((calls.time / 2).div_duration_f64(each) as usize),
+    };
     assert!(
-        10 * guarded >= 9 * control,
+        10 * guarded >= 9 * due,
         "{guarded} calls are answered, and {control} without admission"
     );
 }
