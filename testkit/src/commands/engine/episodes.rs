@@ -134,7 +134,7 @@ pub(super) const KINDS: &[Kind] = kinds! {
     calls::overload [Usual, LongCalls],
     calls::abandon [Usual, OldRelease],
     admission::beside_slow [Usual, Hosts, FullSize],
-    admission::beside_own_slow [Usual, Hosts, FullSize],
+    admission::beside_very_slow [Usual, Hosts, FullSize],
     admission::control_run [Usual, Hosts, FullSize],
     admission::stall_repeatedly [Usual, Hosts, FullSize, DefaultCalls],
     admission::hasty_beside_patient [Usual, Hosts, DefaultCalls],

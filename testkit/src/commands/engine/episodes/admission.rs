@@ -2,7 +2,7 @@
 //!
 //! | check | episodes |
 //! |---|---|
-//! | spare capacity: `apply` has time for the calls, so none fails | `beside_slow`, `beside_own_slow`, `hasty_beside_patient`, `endless_calls` |
+//! | spare capacity: `apply` has time for the calls, so none fails | `beside_slow`, `beside_very_slow`, `hasty_beside_patient`, `endless_calls` |
 //! | a control run: the same load without admission is not served clearly better | `control_run` |
 //! | no memory of old faults: each stall costs as little as the first | `stall_repeatedly`, `hasty_beside_slow` |
 //! | the guard fires: most work of an overload reaches its callers | `hasty_overload`, `patient_overload` |
@@ -40,13 +40,17 @@ pub(super) async fn beside_slow(episode: &Episode) {
     beside(background, &members, calls.offer(&[entrance])).await.assert_no_failure();
 }
 
-/// Makes quick calls in a session that also has a caller of very slow commands, as the other members do.
-pub(super) async fn beside_own_slow(episode: &Episode) {
-    let members = members_of(&Team::create(episode).await);
-    let (count, each) = episode.pick([(3, 1000), (1, 2500)]);
+/// Makes quick calls while members run one very slow command at a time: in the session of such a member, or
+/// from another process.
+pub(super) async fn beside_very_slow(episode: &Episode) {
+    let team = Team::create(episode).await;
+    let members = members_of(&team);
+    let entrances = [any_entrance(episode, &team)];
+    let (count, each, per_second) = episode.pick([(3, 1000, 30), (3, 1200, 1), (1, 2500, 30)]);
     let background = Background::Loops { members: count, each: each * MILLI };
-    let calls = Calls { time: 20 * SECOND, ..Calls::steady(30, Duration::ZERO) };
-    beside(background, &members, calls.offer(&members[..1])).await.assert_no_failure();
+    let calls = Calls { time: 20 * SECOND, ..Calls::steady(per_second, Duration::ZERO) };
+    episode.world.note(format_args!("{calls:?} through {entrances:?}, beside {background:?}"));
+    beside(background, &members, calls.offer(&entrances)).await.assert_no_failure();
 }
 
 /// Offers one load to a state machine twice: through its session, and as bare proposals, which nothing refuses.
@@ -112,15 +116,17 @@ pub(super) async fn hasty_beside_patient(episode: &Episode) {
 pub(super) async fn hasty_beside_slow(episode: &Episode) {
     let team = Team::create(episode).await;
     let entrances = [any_entrance(episode, &team)];
-    let calls = Calls { patience: 500 * MILLI, ..Calls::steady(100, Duration::ZERO) };
-    let stalling = async {
-        sleep(SECOND).await;
-        stall(episode, SECOND).await;
+    let per_second = episode.pick([10, 100]);
+    let calls = Calls { patience: 700 * MILLI, ..Calls::steady(per_second, Duration::ZERO) };
+    let load = async {
+        let during_stall = Calls { time: 2 * SECOND, ..calls }.offer(&entrances);
+        tokio::join!(biased; during_stall, stall(episode, SECOND));
+        calls.offer(&entrances).await
     };
-    let load = async { tokio::join!(biased; calls.offer(&entrances), stalling).0 };
-    let import = Background::Import { at: 1, streams: 1, each: 200 * MILLI };
-    let answered = beside(import, &members_of(&team), load).await.answered;
-    assert!(answered >= 1000, "only {answered} of 1,200 quick calls are answered");
+    let import = Background::Import { at: 1, streams: 1, each: 320 * MILLI };
+    let answered = beside(import, &members_of(&team), load).await.answered as u64;
+    let offered = u64::from(per_second) * calls.time.as_secs();
+    assert!(100 * answered >= 98 * offered, "only {answered} of {offered} calls are answered");
 }
 
 /// Offers several times the load that `apply` can take, in one session or four, with callers that give up.
