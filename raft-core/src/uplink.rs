@@ -5,7 +5,7 @@
 //! no entries. Another leader would have the same link. **A follower therefore takes no part in a
 //! [poll](crate::straw_poll) while its acknowledgement may still be on a supported link.**
 //!
-//! That time is bounded by the commands that were unanswered when the entries became durable. Later
+//! The wait is bounded by the commands that were unanswered when the entries became durable. Later
 //! commands are behind the acknowledgement, so a steady load cannot keep a faulty leader in power.
 
 use alloc::collections::VecDeque;

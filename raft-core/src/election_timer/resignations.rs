@@ -14,7 +14,7 @@ use crate::{Config, Index, Instant};
 /// The number of election timeouts for which a leader that could not commit does not campaign: one
 /// for the other voters to notice its loss, and two for their election.
 const SIT_OUT_TIMEOUTS: u32 = 3;
-/// That time doubles if the others have not taken over, because they may have longer timeouts.
+/// The sit-out doubles if the others have not taken over, because they may have longer timeouts.
 const SIT_OUT_DOUBLINGS_MAX: u32 = 4;
 /// The length of the probation in [stuck timeouts](Config::disk_stuck_timeout), and of the memory in
 /// stalls. If the node's fault lasts and its priority keeps bringing the leadership back, the group is

@@ -9,7 +9,7 @@
 //! 1. **Waiting.** `execute` encodes its command, and [submits](Queue::submit) it. Until its admission, it is
 //!    certainly not executed if its caller leaves. It is refused once its deadline is nearer than the time that
 //!    recent commands have needed. In a busy session, single `calls` linger for up to 2 ms, to share a batch.
-//!    They go in order, unless their callers are about to give up (`haste`).
+//!    The calls go in order, unless their callers are about to give up (`haste`).
 //! 2. **Admission.** The `window` limits the commands in flight to about 50 ms of work for `apply`. It begins
 //!    small, as in TCP's slow start, and is one command from a missed deadline to the next answer. The sources
 //!    take turns to fill a batch, and each is charged the time of its own commands (`budget`). The single calls

@@ -42,7 +42,7 @@ pub(super) struct Calls {
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Background {
     Nothing,
-    /// So many streams of commands on the member at this position.
+    /// Concurrent streams of commands on the member at this position.
     Import {
         at: usize,
         streams: usize,

@@ -1,5 +1,5 @@
 //! A service whose commands, reads and queries take time, and whose state a machine may fail to encode.
-//! It exists as an `App`, and as a `StateMachine` with sessions.
+//! The service exists as an `App`, and as a `StateMachine` with sessions.
 
 use std::cell::Cell;
 use std::io::{self, Cursor, Read};
