@@ -4,7 +4,8 @@
 //! equal part of the limit. So quick commands pass beside slow ones, however long they wait behind those.
 //!
 //! The single calls may mix both kinds. Their average then overrates further calls, if only a few callers make the
-//! slow ones. So a source whose time is mostly that of one command may also have the time of a few such commands.
+//! slow ones. So a source that has had one slow command among many may have a few times as many commands. Its
+//! commands in flight count among those, because the slow one may just have been the first to end.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -41,6 +42,8 @@ struct Account {
     measured: CommandTime,
     /// The time of the slowest command in that average. It fades like its weight there.
     slowest: Duration,
+    /// The number of commands that it may have because few of them are slow.
+    mixed_max: f64,
     is_released: bool,
 }
 
@@ -70,9 +73,7 @@ impl Budget {
         let sources = self.busy_sources + u32::from(own.commands == 0);
         let free = limit.saturating_sub(self.work).div_duration_f64(own.each).ceil();
         let of_own_part = (limit / sources).saturating_sub(own.work()).div_duration_f64(own.each);
-        // This is negative if the commands are alike.
-        let of_mix = SLOWEST_COMMANDS * (own.slowest.div_duration_f64(own.each) - 2.0);
-        free.max(of_own_part).max(of_mix - f64::from(own.commands)) as usize
+        free.max(of_own_part).max(own.mixed_max - f64::from(own.commands)) as usize
     }
 
     /// Returns the expected time of all admitted commands.
@@ -101,6 +102,10 @@ impl Budget {
             let kept = account.measured.record(time, len, account.commands as usize);
             account.slowest = account.slowest.mul_f64(kept).max(slowest);
             account.each = account.measured.of(1);
+            let all = account.measured.commands.max(account.commands.into());
+            let slow = account.measured.seconds / account.slowest.as_secs_f64();
+            // This is about zero if the commands are alike.
+            account.mixed_max = SLOWEST_COMMANDS * (all / slow.max(1.0) - 1.0);
         });
         self.last_each = self.each(source);
     }
@@ -172,6 +177,18 @@ mod tests {
         assert_eq!([CALLS, 1].map(|source| budget.room(source, LIMIT)), [50, 1]);
         budget.on_admitted(1, 1);
         assert_eq!([CALLS, 1, 2].map(|source| budget.room(source, LIMIT)), [25, 0, 0]);
+    }
+
+    #[test]
+    fn one_slow_command_does_not_mark_all_in_flight_as_slow_but_several_do() {
+        let mut budget = Budget::default();
+        budget.on_admitted(CALLS, 30);
+        let mut end_slow_command = || {
+            budget.on_applied(CALLS, 1, 1000 * MILLI, 1000 * MILLI);
+            budget.on_ended(CALLS, 1);
+            budget.room(CALLS, LIMIT)
+        };
+        assert_eq!([(); 4].map(|()| end_slow_command()), [58, 13, 0, 0]);
     }
 
     #[test]
