@@ -206,6 +206,8 @@ pub struct Status {
     pub(crate) hosts: Option<Arc<Membership>>,
     /// The commit index that the leader has confirmed for a read, while this node's log ends before it.
     pub(crate) missing: Option<Index>,
+    /// The time at which the oldest entry in the log was written, on the clock of the engine.
+    pub(crate) oldest_entry_at: Option<kontiki_core::Instant>,
 }
 
 /// The state of a node's [`App`](crate::App).
@@ -332,6 +334,7 @@ impl Status {
             plaintext: Vec::new(),
             hosts: None,
             missing: None,
+            oldest_entry_at: None,
         };
         status.refresh(raft, transfers);
         status
@@ -346,6 +349,7 @@ impl Status {
             self.members = Members::of(raft);
         }
         self.base = raft.base().index;
+        self.oldest_entry_at = raft.oldest_entry_at();
         self.last = raft.last().index;
         self.durable = raft.durable_index();
         self.committed = raft.commit_index();

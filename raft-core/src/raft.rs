@@ -212,6 +212,13 @@ impl Raft {
         self.node.history_after.0 = index;
     }
 
+    /// Returns about when the oldest entry in the log was written. Entries from before the start count as
+    /// written at the start.
+    #[doc(hidden)]
+    pub fn oldest_entry_at(&self) -> Option<Instant> {
+        self.node.oldest_entry_at()
+    }
+
     /// Returns whether this leader keeps entries for a peer that gets a snapshot, or catches up after one.
     #[doc(hidden)]
     pub fn keeps_log_for_peers(&self) -> bool {

@@ -62,6 +62,7 @@ impl Retention {
             && let Some(oldest) = self.0.pop_front()
             && let Some(next) = self.0.front_mut()
         {
+            next.since = oldest.since;
             next.bytes = next.bytes.zip(oldest.bytes).map(|(next, oldest)| next + oldest);
         }
     }
@@ -78,6 +79,11 @@ impl Retention {
     /// Removes everything up to `base`.
     pub(crate) fn compact(&mut self, base: Index) {
         while self.0.pop_front_if(|bucket| bucket.last <= base).is_some() {}
+    }
+
+    /// Returns the time at which the oldest bucket was begun.
+    pub(crate) fn oldest(&self) -> Option<Instant> {
+        self.0.front().map(|bucket| bucket.since)
     }
 
     /// Returns the last entry that is not retained, in a log that begins after `base`.
@@ -160,6 +166,18 @@ mod tests {
         write(&mut log, 0, 1, &config);
         assert_eq!(log.expired(Index::ZERO, at(59), &config), Index::ZERO);
         assert_eq!(log.expired(Index::ZERO, at(63), &config), Index(100));
+    }
+
+    #[test]
+    fn the_oldest_time_follows_compaction_and_outlasts_merges() {
+        let config = config(u64::MAX, 64);
+        let mut log = Retention::default();
+        write(&mut log, 0, 300, &config);
+        assert_eq!(log.oldest(), Some(at(0)));
+        log.compact(Index(10_000));
+        assert_eq!(log.oldest(), Some(at(100)));
+        log.compact(Index(30_000));
+        assert_eq!(log.oldest(), None);
     }
 
     #[test]

@@ -12,7 +12,7 @@ mod transport;
 #[cfg(feature = "wal")]
 mod wal;
 
-use kontiki_core::NodeId;
+use kontiki_core::{Instant, NodeId};
 use prometheus::TextEncoder;
 use prometheus::proto::{LabelPair, MetricFamily, MetricType};
 
@@ -31,7 +31,7 @@ pub fn families<R: Send + 'static>(node: &Handle<R>) -> Vec<MetricFamily> {
 pub(crate) fn of_link<R: Send + 'static>(link: &Link<R>) -> Vec<MetricFamily> {
     let status = link.current_status();
     let mut families = leadership(&status);
-    families.extend(log(&status));
+    families.extend(log(&status, link.clock.now()));
     families.extend(replication(&status));
     families.extend(status.app.iter().flat_map(app));
     families.push(commits(&link.metrics.commits));
@@ -104,7 +104,7 @@ fn leadership(status: &Status) -> Vec<MetricFamily> {
     ]
 }
 
-fn log(status: &Status) -> Vec<MetricFamily> {
+fn log(status: &Status, now: Instant) -> Vec<MetricFamily> {
     let Status { last, committed, applied, snapshot, .. } = status;
     vec![
         gauge("kontiki_last_index", "The index of the last entry in the log.", last.0 as f64),
@@ -118,6 +118,11 @@ fn log(status: &Status) -> Vec<MetricFamily> {
             "kontiki_snapshot_index",
             "The index of the last entry in the newest snapshot.",
             snapshot.0 as f64,
+        ),
+        gauge(
+            "kontiki_log_oldest_entry_age_seconds",
+            "The age of the oldest entry in the log, at most the time since the start of this node.",
+            status.oldest_entry_at.map_or(0.0, |at| now.since(at).as_secs_f64()),
         ),
         gauge(
             "kontiki_snapshot_failing",

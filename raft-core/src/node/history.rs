@@ -61,6 +61,10 @@ impl Node {
         if self.withheld.0 <= self.snapshot.index { base.max(self.withheld.0) } else { base }
     }
 
+    pub(crate) fn oldest_entry_at(&self) -> Option<crate::Instant> {
+        self.retention.oldest()
+    }
+
     /// Handles a durable snapshot of this node's state: compacts the log before it (Raft §7),
     /// except for retained entries and those after `keep_after`.
     pub(crate) fn on_snapshot_taken(&mut self, snapshot: Snapshot, keep_after: Option<Index>) {
