@@ -16,7 +16,6 @@ mod maintenance;
 pub(crate) mod querying;
 mod reading;
 mod registry;
-mod rejecting;
 #[cfg(all(feature = "wal", feature = "grpc-plaintext"))]
 pub(crate) mod relay;
 mod route;

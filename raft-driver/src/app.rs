@@ -14,7 +14,8 @@
 //! | `replica` | applies entries, and tells the engine what to propose |
 //! | `copies` | rolls back a command that has panicked; keeps a standby, which must equal the state |
 //! | `snapshot` | writes a snapshot only if it can be read, and reads one only if nothing is lost |
-//! | `group` | the replicated metadata: versions, keys, rejections, comparisons and the registry |
+//! | `group` | the replicated metadata: versions, keys and the registry |
+//! | `supervisor` | decides whether the replica may answer: comparisons, vetoes, skips and repairs |
 //! | `any` | erases the type of the state, so that the layers above are compiled once |
 //! | `outside` | rewrites the entry of a caller that is not a member, before it is proposed |
 //! | `command` | encodes commands and responses; a command runs only if all of it is decoded |
@@ -40,6 +41,7 @@ mod listing;
 mod outside;
 mod replica;
 mod snapshot;
+mod supervisor;
 
 pub use contract::App;
 pub use contract::query::{Queries, Query};
@@ -59,15 +61,18 @@ pub mod protocol {
     pub use super::entry::{
         Control, FirstPart, Roster, admit_key, has_key, ids_in, is_command, is_in_format_4,
     };
-    pub use super::group::comparison::{Divergence, Remedy, Standing};
     pub use super::group::registry::{Directives, Registry};
-    pub use super::group::skips::Skip;
     pub use super::group::{Founding, Phase};
     pub use super::listing::{Listed, StateSink, list_state};
     pub use super::outside::{Stamp, rewrite_entry, rewrite_frame};
     pub use super::replica::duties::{Activation, is_active};
-    pub use super::replica::{AbortNote, Executed, Overview, PROMISES_MAX, RejectReply, Replica};
+    pub use super::replica::{AbortNote, Executed, Overview, Replica, Supervision};
     pub use super::snapshot::Image;
+    pub use super::supervisor::Supervisor;
+    pub use super::supervisor::duties::{Duty, Effect, Outcome, Pause, Surroundings};
+    pub use super::supervisor::gate::{Claim, Closed, Held};
+    pub use super::supervisor::standing::{Cause, Divergence, Remedy, Standing};
+    pub use super::supervisor::veto::RejectReply;
     pub use crate::panics::without_panic;
     pub use crate::source_reader::SourceReader;
     pub use crate::tables::database::{

@@ -180,7 +180,7 @@ impl Destination for Service {
     }
 
     fn known(&self) -> Option<Serving> {
-        let own = self.facts.borrow().serving()?.ok()?;
+        let own = self.facts.borrow().serving().ok()?;
         Some(self.with_root(own))
     }
 

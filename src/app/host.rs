@@ -8,12 +8,11 @@
 //! other.
 
 use std::io;
-use std::sync::atomic::Ordering::{Relaxed, Release};
-use std::sync::atomic::{AtomicBool, AtomicU64};
+use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Condvar, LazyLock, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use kontiki_core::Index;
 use kontiki_driver::View;
 use kontiki_driver::protocol::{AnyApp, Host, Replica};
 use kontiki_platform::{Platform, Pool, Threads, Work};
@@ -31,12 +30,6 @@ pub(super) struct TokioHost {
     pub(super) overview_changed: Notify,
     /// The size of the keys, which a call reads without waiting for `apply`.
     pub(super) key_bytes: AtomicU64,
-    /// [`Replica::is_in_doubt`]. It is set before the responses of a batch are delivered.
-    pub(super) is_in_doubt: AtomicBool,
-    /// The number of states that were replaced while they were in doubt.
-    pub(super) discarded_states: AtomicU64,
-    /// The index at which the state was last replaced.
-    replaced_at: AtomicU64,
     unlocked: Notify,
     readers: Mutex<Readers>,
     have_read: Condvar,
@@ -62,9 +55,6 @@ impl TokioHost {
         Self {
             overview_changed: Notify::new(),
             key_bytes: AtomicU64::new(0),
-            is_in_doubt: AtomicBool::new(false),
-            discarded_states: AtomicU64::new(0),
-            replaced_at: AtomicU64::new(0),
             unlocked: Notify::new(),
             readers: Mutex::default(),
             have_read: Condvar::new(),
@@ -160,16 +150,6 @@ impl Host for TokioHost {
 
     fn note_key_bytes(&self, bytes: u64) {
         self.key_bytes.store(bytes, Relaxed);
-    }
-
-    fn note_doubt(&self, is_in_doubt: bool, Index(replaced_at): Index) {
-        if self.replaced_at.swap(replaced_at, Relaxed) != replaced_at
-            && self.is_in_doubt.load(Relaxed)
-        {
-            self.discarded_states.fetch_add(1, Relaxed);
-        }
-        // A reader that sees the end of the doubt also sees the count.
-        self.is_in_doubt.store(is_in_doubt, Release);
     }
 
     fn spawn(&self, job: Box<dyn FnOnce() + Send>) -> io::Result<()> {

@@ -1,9 +1,9 @@
-//! The background task of a replica: bootstrap, digest checks, repair, timers, format upgrades and
-//! compaction.
+//! The background task of a replica: bootstrap, digest checks, timers, format upgrades, compaction, and the
+//! effects of its supervisor.
 //!
 //! Each of these *duties* is a loop that waits until the [facts](super::service::Facts) show work
 //! for it, and most then propose a control entry. A *check* is an entry at which every replica
-//! computes the digest of its state, and a *report* is an entry with that digest.
+//! computes the digest of its state.
 //!
 //! A group of a host runs its duties only while it has any (quiescence). So an idle replica takes
 //! little memory. A restart with the same version proposes nothing: the replica is compared with
@@ -12,9 +12,11 @@
 //! The futures that an idle replica does not await are boxed to save memory too.
 
 mod checkpoint;
-mod poison;
+mod checks;
 mod repair;
 mod source;
+mod supervising;
+mod veto;
 
 use std::io;
 use std::sync::{Arc, PoisonError};
@@ -24,11 +26,11 @@ use bytes::Bytes;
 use kontiki_core::Index;
 use kontiki_driver::View;
 use kontiki_driver::codec::CodecError;
-use kontiki_driver::protocol::{Control, FormatNumber, Overview, Phase, Standing};
+use kontiki_driver::protocol::{Control, FormatNumber, Overview, Phase};
 use kontiki_driver::sessions::Outcome;
 use kontiki_platform::JoinSet;
 use tokio::task::JoinError;
-use tokio::time::{Instant, sleep, sleep_until, timeout};
+use tokio::time::{sleep, timeout};
 
 use super::deployment::{Deployment, OldEntries};
 use super::service::{Facts, Service};
@@ -41,8 +43,6 @@ use source::Source;
 
 /// The pause after a proposal has failed.
 const RETRY_AFTER: Duration = Duration::from_millis(50);
-/// The time for which a node waits for the reports of others, besides the time for their digests.
-const REPORT_TIMEOUT: Duration = Duration::from_secs(2);
 /// The longest pause between the snapshots that the maintenance task asks for. It doubles with each one.
 const SNAPSHOT_PAUSE_MAX: Duration = Duration::from_secs(60);
 
@@ -136,23 +136,24 @@ impl Service {
 
     async fn perform_duties(self: &Arc<Self>) {
         let has_joined = self.facts.borrow().has_joined;
-        let caught_up = if has_joined { None } else { Some(self.catch_up().await) };
-        let join = async {
-            if let Some(index) = caught_up {
-                self.join(index).await;
+        if !has_joined {
+            let index = self.catch_up().await;
+            self.supervision.change(|supervisor| supervisor.on_caught_up(index));
+        }
+        // The check of a start lets the group compare this replica before it serves.
+        let announce = async {
+            while !has_joined && self.check(true).await.is_err() {
+                sleep(RETRY_AFTER).await;
             }
         };
         tokio::join!(
-            join,
+            announce,
             self.session.keep_time(),
-            self.report(),
+            self.supervise(),
             self.propose_checks(),
             self.convert(),
-            self.decide_panics(),
-            self.decide_skips(),
             self.fire_timers(),
             self.compact(),
-            self.repair(),
         );
     }
 
@@ -187,12 +188,9 @@ impl Service {
             it.phase != Phase::New && it.versions.get(&self.id.get()) != Some(&self.version());
         (!facts.has_joined && (facts.is_wanted || is_misreported))
             || it.needs_check
-            || it.unreported.is_some()
+            || facts.has_supervisor_duties
             || it.undigested.is_some()
-            || !it.undecided.is_empty()
             || !it.next_timers_ms.is_empty()
-            || it.standing != Standing::Sound
-            || it.repairs > 0
             || self.uncompacted(facts).is_some()
     }
 
@@ -260,19 +258,6 @@ impl Service {
         }
     }
 
-    /// Returns the time between two checks. Digests take a hundredth of the time, or up to a twentieth
-    /// where that finds a divergence within ten seconds.
-    fn check_interval(&self) -> Duration {
-        let digest_time = self.facts.borrow().usual_digest_time;
-        let usual = (100 * digest_time).clamp(Duration::from_millis(100), Duration::from_secs(10));
-        usual.max(20 * digest_time)
-    }
-
-    /// Returns the time that a digest of the state takes.
-    fn digest_time(&self) -> Duration {
-        self.facts.borrow().overview.digest_time
-    }
-
     /// Waits until this node has applied what the group had committed at its start, and the group
     /// has a state. Returns that index.
     async fn catch_up(&self) -> Index {
@@ -319,57 +304,6 @@ impl Service {
             if !is_accepted || self.link.fencing_token().is_none() {
                 return Ok(());
             }
-        }
-    }
-
-    /// Announces the start of this node with a check, and lets the node serve once its digest was
-    /// compared with the group's.
-    async fn join(&self, caught_up: Index) {
-        let announce = async {
-            while self.check(true).await.is_err() {
-                sleep(RETRY_AFTER).await;
-            }
-        };
-        let admit = async {
-            self.wait(|it| it.is_replay_verified).await;
-            // Members of an unconverted group may not report. Others may be slow, or unable to.
-            let confirmed = self.wait(|it| it.confirmed > caught_up || it.phase != Phase::Founded);
-            let _ = timeout(REPORT_TIMEOUT + 3 * self.digest_time(), confirmed).await;
-            self.facts.send_modify(|facts| facts.has_joined = true);
-        };
-        tokio::join!(announce, admit);
-    }
-
-    /// Proposes the digests of this replica after each check.
-    async fn report(&self) {
-        let mut facts = self.facts.subscribe();
-        loop {
-            self.wait(|it| it.unreported.is_some()).await;
-            facts.mark_unchanged();
-            match self.look(|replica| replica.report(self.link.entry_bytes_max)).await {
-                Some(report) => {
-                    if self.propose(&report, self.link.deadline()).await.is_err() {
-                        sleep(RETRY_AFTER).await;
-                    }
-                }
-                None => drop(facts.changed().await),
-            }
-        }
-    }
-
-    /// Proposes checks periodically, while commands are executed and this node leads.
-    async fn propose_checks(&self) {
-        let mut earliest = Instant::now();
-        loop {
-            self.wait_as_leader(|it| it.needs_check).await;
-            let due = self.link.checks.reserve().max(earliest);
-            if due > Instant::now() {
-                sleep_until(due).await;
-            }
-            // Ignore the error: the check is still needed then.
-            let _ = self.check(false).await;
-            self.publish().await;
-            earliest = Instant::now() + self.check_interval();
         }
     }
 
@@ -436,7 +370,7 @@ impl Service {
         loop {
             let released = self
                 .until(|facts| {
-                    facts.serving()?.ok()?;
+                    facts.serving().ok()?;
                     self.uncompacted(facts)
                 })
                 .await;

@@ -18,7 +18,7 @@ use kontiki_driver::protocol::{AnyApp, Replica};
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, timeout_at};
 
-use super::reading::{Admission, is_sound};
+use super::reading::Admission;
 use super::service::Service;
 use super::typed::Typed;
 use crate::engine::reads::{Consistency, ReadPermit};
@@ -137,12 +137,13 @@ impl Service {
         let mut admission =
             timeout_at(deadline, self.admit_read(consistency)).await.map_err(late)??;
         loop {
-            let Admission { permit, decided, .. } = admission;
+            let Admission { permit, at_least, .. } = admission;
             let preparing = async {
                 let slot = Arc::clone(&self.queries).acquire_owned().await;
                 // Keeps a busy state machine from locking the state again before the thread does.
                 let mut waiter = self.host.register();
-                let changed_at = self.look_at_sound(decided, deadline, Replica::changed_at).await?;
+                let changed_at =
+                    self.look_through_gate(at_least, deadline, Replica::changed_at).await?;
                 // All groups share the threads, so a query waits for its state without one, and for a
                 // thread without holding up its commands.
                 let thread = match self.link.locking.reserve().now_or_never() {
@@ -165,7 +166,7 @@ impl Service {
             let OpenQuery { query, ref argument, .. } = *open;
             let argument = argument.clone();
             let app = self.app;
-            let job = move || (try_query(app, &view, query, &argument, permit, decided), slot);
+            let job = move || (try_query(app, &view, query, &argument, permit, at_least), slot);
             match thread.run(job).await.map_err(|_| ReadError::Stopped)?.0 {
                 JobResult::Ended(end) => return Ok(Some(end)),
                 JobResult::NoAnswerAt(changed_at) => {
@@ -193,16 +194,14 @@ fn try_query(
     query: usize,
     argument: &[u8],
     permit: ReadPermit,
-    decided: Index,
+    at_least: Option<Index>,
 ) -> JobResult {
     let attempt = |replica: &Replica<dyn AnyApp>| {
         // The state cannot change while it is locked, so a lease need not outlast the query.
         if !permit.still_valid() {
             return JobResult::LeaseExpired;
         }
-        if !is_sound(replica, decided) {
-            return JobResult::Unready;
-        }
+        let Ok(replica) = replica.for_read(at_least) else { return JobResult::Unready };
         match replica.guarded(|replica| app.answer(query, replica.state(), argument)) {
             Ok(Ok(Some(answer))) => JobResult::Ended(Queried::Answered(answer.into())),
             Ok(Ok(None)) => JobResult::NoAnswerAt(replica.changed_at()),

@@ -1,10 +1,9 @@
 //! The read path of a [`Node`]: linearizable (ReadIndex), lease and stale reads, and a watch on the
 //! state.
 //!
-//! A read first waits until its index is applied. It then waits until the replica [is
-//! sound](is_sound), which means that its digest is not in dispute, and that the group has decided
-//! every panic up to that index. So the read does not show a state which the group may still
-//! replace.
+//! A read first waits until its index is applied. It then waits for the gate of the supervisor, which opens when
+//! the digest of the replica is not in dispute, and the group has decided every panic whose outcome the read could
+//! see. So the read does not show a state which the group may still replace.
 //!
 //! A stale read is weaker: it waits neither for those decisions, nor for the first comparison of
 //! digests after a start. A lease read whose lease has expired meanwhile is repeated as a
@@ -16,13 +15,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use kontiki_core::Index;
-use kontiki_driver::protocol::{AnyApp, Replica, Standing};
+use kontiki_driver::protocol::{AnyApp, Claim, Closed, Replica};
 use kontiki_driver::{App, ReadKind};
 use tokio::time::{Instant, sleep, timeout_at};
 
 use super::Node;
 use super::host::WaitingReader;
-use super::service::Service;
+use super::service::{Service, describe};
 use crate::engine::reads::{Consistency, ReadPermit};
 use crate::error::{NotExecuted, ReadError};
 use crate::sync::SyncBoxed;
@@ -108,9 +107,7 @@ impl<A: App> Changes<A> {
             let looking = async {
                 match is_first {
                     true => service.read(look).await,
-                    false => {
-                        service.look_at_sound(Index::ZERO, service.link.deadline(), look).await
-                    }
+                    false => service.look_through_gate(None, service.link.deadline(), look).await,
                 }
             };
             let is_unchanged = match looking.await {
@@ -142,16 +139,9 @@ impl<A> fmt::Debug for Changes<A> {
 /// A read whose index is applied.
 pub(super) struct Admission {
     pub(super) permit: ReadPermit,
-    /// The index up to which no panic may be undecided.
-    pub(super) decided: Index,
+    /// The index that the read must see. `None` for a stale read.
+    pub(super) at_least: Option<Index>,
     deadline: Instant,
-}
-
-/// Returns whether the replica agrees with its group, and has no undecided panic up to `decided`:
-/// another node may have executed that command.
-pub(super) fn is_sound(replica: &Replica<dyn AnyApp>, decided: Index) -> bool {
-    *replica.standing() == Standing::Sound
-        && replica.first_undecided().is_none_or(|index| index > decided)
 }
 
 impl Service {
@@ -160,7 +150,7 @@ impl Service {
         let deadline = self.link.deadline();
         let permit = self.link.read_until(ReadKind::Confirmed, deadline).await?;
         self.readable(deadline).await?;
-        self.look_at_sound(permit.index, deadline, read).await
+        self.look_through_gate(Some(permit.index), deadline, read).await
     }
 
     async fn read_with<T>(
@@ -168,8 +158,8 @@ impl Service {
         consistency: Consistency,
         mut read: impl FnMut(&Replica<dyn AnyApp>) -> T,
     ) -> Result<T, ReadError> {
-        let Admission { permit, decided, deadline } = self.admit_read(consistency).await?;
-        let seen = self.look_at_sound(decided, deadline, &mut read).await?;
+        let Admission { permit, at_least, deadline } = self.admit_read(consistency).await?;
+        let seen = self.look_through_gate(at_least, deadline, &mut read).await?;
         if permit.still_valid() {
             return Ok(seen);
         }
@@ -183,14 +173,14 @@ impl Service {
     ) -> Result<Admission, ReadError> {
         let mut deadline = self.link.deadline();
         let permit = self.link.read(consistency).await?;
-        let decided = if let Consistency::Stale { .. } = consistency {
+        let at_least = if let Consistency::Stale { .. } = consistency {
             deadline = self.link.deadline();
-            Index::ZERO
+            None
         } else {
             self.readable(deadline).await?;
-            permit.index
+            Some(permit.index)
         };
-        Ok(Admission { permit, decided, deadline })
+        Ok(Admission { permit, at_least, deadline })
     }
 
     /// Waits until the node serves, and converts the error to that of a read.
@@ -204,10 +194,10 @@ impl Service {
         }
     }
 
-    /// Calls `read` once the replica [is sound](is_sound).
-    pub(super) async fn look_at_sound<T>(
+    /// Calls `read` once the gate opens for a read that must see this index, or else for a stale one.
+    pub(super) async fn look_through_gate<T>(
         &self,
-        decided: Index,
+        at_least: Option<Index>,
         deadline: Instant,
         read: impl FnOnce(&Replica<dyn AnyApp>) -> T,
     ) -> Result<T, ReadError> {
@@ -215,7 +205,8 @@ impl Service {
         let mut waiter = None;
         loop {
             let attempt = |replica: &Replica<dyn AnyApp>| {
-                read.take_if(|_| is_sound(replica, decided)).map(|read| replica.guarded(read))
+                let replica = replica.for_read(at_least).ok()?;
+                read.take().map(|read| replica.guarded(read))
             };
             // No variable may hold the result across an `await`, because it need not be `Send`.
             match self.view.try_look(attempt).ok().flatten() {
@@ -223,29 +214,29 @@ impl Service {
                 Some(Err(_)) => break,
                 None => drop(waiter),
             }
-            waiter = self.wait_until_sound(decided, deadline).await?;
+            waiter = self.wait_until_open(at_least, deadline).await?;
         }
         drop(waiter);
         Err(self.on_tables_failed(deadline).await)
     }
 
-    /// Waits until the replica is sound and unlocked. A reader that had to wait for the lock gets
+    /// Waits until the gate is open and the replica is unlocked. A reader that had to wait for the lock gets
     /// its registration, which holds the next change back for a moment. Any other reader may find
     /// the replica locked again.
-    fn wait_until_sound(
+    fn wait_until_open(
         &self,
-        decided: Index,
+        at_least: Option<Index>,
         deadline: Instant,
     ) -> SyncBoxed<'_, Result<Option<WaitingReader<'_>>, ReadError>> {
         let attempts = async move {
             loop {
                 let mut facts = None;
-                let attempt = |replica: &Replica<dyn AnyApp>| match replica.standing() {
-                    _ if is_sound(replica, decided) => Some(Ok(())),
-                    Standing::Diverged(reason) => {
+                let attempt = |replica: &Replica<dyn AnyApp>| match replica.for_read(at_least) {
+                    Ok(_) => Some(Ok(())),
+                    Err(Closed::Diverged(reason)) => {
                         Some(Err(ReadError::Diverged(reason.to_string())))
                     }
-                    Standing::Sound | Standing::Disputed(_) => {
+                    Err(_) => {
                         facts = Some(self.facts.subscribe());
                         None
                     }
@@ -263,7 +254,11 @@ impl Service {
                 }
             }
         };
-        let late = |_| self.facts.borrow().doubt().map_or(ReadError::TimedOut, ReadError::Diverged);
+        let late = |_| {
+            let closed =
+                self.supervision.look(|supervisor| supervisor.admits(Claim::StaleRead)).err();
+            closed.as_ref().and_then(describe).map_or(ReadError::TimedOut, ReadError::Diverged)
+        };
         Box::pin(async move { timeout_at(deadline, attempts).await.map_err(late)? })
     }
 

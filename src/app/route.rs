@@ -1,21 +1,15 @@
-//! Output commit: proposes the entries of a replica, and withholds their responses while a poison
-//! command is undecided. The replica's own callers and those of other processes share this route.
-//!
-//! **A response leaves only once the group has decided every earlier panic as this replica did.** Another
-//! member may have executed such a command, and its state then replaces the one that gave the response. So a
-//! caller that is told of a panic knows that the rejection is final.
+//! Output commit: proposes the entries of a replica, and holds their responses until the gate of its supervisor
+//! releases them. The replica's own callers and those of other processes share this route.
 
-use std::sync::atomic::Ordering::{Acquire, Relaxed};
-use std::sync::{Arc, Weak};
+use std::sync::Weak;
 
-use kontiki_driver::protocol::{FormatNumber, Response, Standing};
+use kontiki_driver::protocol::{Closed, FormatNumber, Held, Response, Supervisor};
 use kontiki_driver::sessions::queue::{Proposal, Terms};
 use kontiki_driver::sessions::{Answer, Outcome};
 use kontiki_platform::Boxed;
 use tokio::time::{Instant, sleep_until};
-use tracing::Instrument;
 
-use super::service::{Facts, Service};
+use super::service::Service;
 use crate::engine::link::Link;
 use crate::error::NotExecuted;
 use crate::handle::sessions::{Replies, Route, Unanswered};
@@ -25,43 +19,26 @@ pub(super) struct ReplicaRoute {
     pub(super) service: Weak<Service>,
 }
 
-/// The validity of responses that a replica has computed while it was in doubt.
-#[derive(Clone, Copy)]
-enum Verdict {
-    Valid,
-    /// A retry may get the responses of the group.
-    Retry,
-    /// The replica has diverged, and may stay so.
-    Invalid,
-}
-
 impl Route for ReplicaRoute {
     fn propose(&self, proposal: Proposal, deadline: Instant) -> Boxed<'_, Replies> {
         Box::pin(async move {
             let Some(service) = self.service.upgrade() else {
                 return Replies::refusing(&proposal, NotExecuted::Stopped);
             };
-            let host = &service.host;
             let is_relayed = proposal.is_relayed;
             let last = service.arrivals.wait_for_turn(&proposal).await;
-            // The state can be replaced between two entries of one proposal.
-            let discarded = host.discarded_states.load(Relaxed);
+            let epoch = service.supervision.look(Supervisor::epoch);
             let noting = async { last.map(|last| service.arrivals.on_proposed(last)) };
             let proposing = Route::propose(&self.link, proposal, deadline);
-            let (mut replies, _) = tokio::join!(biased; proposing, noting);
-            let results = &mut replies.results;
-            if (host.is_in_doubt.load(Acquire) || host.discarded_states.load(Relaxed) != discarded)
-                && results.iter().any(|result| response_in(result).is_some())
-            {
-                Box::pin(service.confirm(results, discarded, deadline)).await;
-            }
-            if is_relayed && matches!(service.facts.borrow().serving(), Some(Err(_))) {
-                // This replica has diverged, so the sender should retry on another one.
-                for result in results.iter_mut().filter(|result| result.is_ok()) {
-                    *result = Err(Unanswered::Unknown);
-                }
-            }
-            replies
+            let (replies, _) = tokio::join!(biased; proposing, noting);
+            let open = |supervisor: &Supervisor| supervisor.hold(replies, epoch).open(supervisor);
+            let released = match service.supervision.look(open) {
+                Ok(replies) => return replies,
+                Err((held, _)) => Box::pin(service.wait_for_gate(held, deadline)).await,
+            };
+            released.unwrap_or_else(|(held, closed)| {
+                held.withdraw(|replies| withdraw(replies, &closed, is_relayed))
+            })
         })
     }
 
@@ -76,59 +53,59 @@ impl Route for ReplicaRoute {
 }
 
 impl Service {
-    /// Waits for the decisions on which the responses depend, and withdraws the responses unless they hold.
-    async fn confirm(
-        self: &Arc<Self>,
-        results: &mut [Result<Answer, Unanswered>],
-        discarded: u64,
+    /// Waits until the gate releases the responses, or never will, or the time is up.
+    async fn wait_for_gate(
+        &self,
+        mut held: Held<Replies>,
         deadline: Instant,
-    ) {
-        let responses = results.iter().filter_map(response_in);
-        let mut panics = Vec::from_iter(responses.filter_map(Response::panicked_at));
-        panics.sort_unstable();
-        if !panics.is_empty() {
-            // Other responses wait for the decision too, so it must outlive these callers.
-            let service = Arc::clone(self);
-            let deciding = async move {
-                service.publish().await;
-                service.conclude(service.poll_members(&panics).await).await;
+    ) -> Result<Replies, (Held<Replies>, Closed)> {
+        let has_responses = held.inspect(|replies| responses_in(replies).next().is_some());
+        let panicked =
+            |replies: &Replies| responses_in(replies).filter_map(Response::panicked_at).max();
+        if let Some(command) = held.inspect(panicked) {
+            self.supervision.change(|supervisor| supervisor.on_caller_waits(command));
+            self.facts.send_modify(|_| {}); // Wakes the task that performs the effects.
+        }
+        let mut facts = self.facts.subscribe();
+        loop {
+            facts.mark_unchanged();
+            let closed;
+            (held, closed) = match self.supervision.look(|supervisor| held.open(supervisor)) {
+                Ok(replies) => return Ok(replies),
+                Err(still_closed) => still_closed,
             };
-            self.session.sender.home.spawn(deciding.in_current_span());
-        }
-        let verdict = tokio::select! {
-            biased;
-            verdict = self.verdict(discarded) => verdict,
-            _ = self.link.stopped() => Verdict::Retry,
-            () = sleep_until(deadline) => Verdict::Retry,
-        };
-        for result in results.iter_mut().filter(|result| response_in(result).is_some()) {
-            match (verdict, result) {
-                (Verdict::Valid, _) => {}
-                (Verdict::Invalid, Ok(answer)) => answer.outcome = Outcome::Forgotten,
-                (Verdict::Invalid | Verdict::Retry, result) => *result = Err(Unanswered::Unknown),
+            if !has_responses || matches!(closed, Closed::Diverged(_) | Closed::Discarded) {
+                return Err((held, closed));
+            }
+            tokio::select! {
+                biased;
+                _ = self.link.stopped() => return Err((held, closed)),
+                () = sleep_until(deadline) => return Err((held, closed)),
+                _ = facts.changed() => {}
             }
         }
-    }
-
-    /// Waits until the group has decided on all panics so far.
-    async fn verdict(&self, discarded: u64) -> Verdict {
-        self.publish().await;
-        let last = self.facts.borrow().overview.undecided.last().copied().unwrap_or_default();
-        let judge = |facts: &Facts| match &facts.overview.standing {
-            Standing::Diverged(_) => Some(Verdict::Invalid),
-            _ if self.host.discarded_states.load(Relaxed) != discarded => Some(Verdict::Retry),
-            Standing::Sound | Standing::Disputed(_) => {
-                let first = facts.overview.undecided.first();
-                first.is_none_or(|first| *first > last).then_some(Verdict::Valid)
-            }
-        };
-        self.until(judge).await
     }
 }
 
-fn response_in(result: &Result<Answer, Unanswered>) -> Option<&[u8]> {
-    match result {
-        Ok(Answer { outcome: Outcome::Executed(response), .. }) => Some(response),
-        _ => None,
+/// Removes the responses that the gate has not released. A retry may get those of the group.
+fn withdraw(replies: &mut Replies, closed: &Closed, is_relayed: bool) {
+    let has_diverged = matches!(closed, Closed::Diverged(_));
+    for result in &mut replies.results {
+        match result {
+            // The sender should retry on another replica.
+            Ok(_) if has_diverged && is_relayed => *result = Err(Unanswered::Unknown),
+            Ok(Answer { outcome: outcome @ Outcome::Executed(_), .. }) if has_diverged => {
+                *outcome = Outcome::Forgotten; // A retry here would be in vain.
+            }
+            Ok(Answer { outcome: Outcome::Executed(_), .. }) => *result = Err(Unanswered::Unknown),
+            Ok(_) | Err(_) => {}
+        }
     }
+}
+
+fn responses_in(replies: &Replies) -> impl Iterator<Item = &[u8]> {
+    replies.results.iter().filter_map(|result| match result {
+        Ok(Answer { outcome: Outcome::Executed(response), .. }) => Some(&response[..]),
+        _ => None,
+    })
 }

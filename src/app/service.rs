@@ -1,8 +1,8 @@
 //! The untyped core of a `Node`: the state that its calls share with its maintenance task.
 //!
 //! [`Facts`] is a copy of the replica's status in a watch channel, so that tasks can wait for a
-//! condition without locking the state. A node *serves* once it has caught up after its start, and
-//! its digest is not known to differ from the group's.
+//! condition without locking the state. It may lag, so it only lets calls begin. Their results pass the gate of
+//! the supervisor itself.
 
 use std::mem;
 use std::sync::{Arc, PoisonError};
@@ -11,7 +11,7 @@ use std::time::Duration;
 use kontiki_core::{Index, NodeId};
 use kontiki_driver::View;
 use kontiki_driver::protocol::{
-    AnyApp, Control, Divergence, Format, FormatNumber, Overview, Replica, Roster, Skip, Standing,
+    AnyApp, Claim, Closed, Control, Format, FormatNumber, Overview, Replica, Roster, Supervision,
 };
 use kontiki_driver::sessions::{Answer, Outcome};
 use kontiki_driver::threshold::Threshold;
@@ -46,6 +46,7 @@ pub(crate) struct Service {
     pub(super) link: Link<Answer>,
     pub(super) session: Session,
     pub(super) view: View<dyn AnyApp>,
+    pub(super) supervision: Supervision,
     pub(super) host: Arc<TokioHost>,
     pub(super) facts: watch::Sender<Facts>,
     pub(super) decode_tests: DecodeTests,
@@ -64,12 +65,11 @@ pub(super) struct Facts {
     pub(super) known_format: Option<FormatNumber>,
     pub(super) has_background_work: bool,
     pub(super) usual_digest_time: Duration,
-    /// The commands that this replica has skipped, and on which the group has not decided.
-    pub(super) open_skips: Vec<Skip>,
+    /// The reason why no call may begin.
+    closed: Option<Closed>,
+    pub(super) has_supervisor_duties: bool,
     pub(super) last_skipped: Index,
     pub(super) converted_at: Index,
-    /// The last command whose rejection was vetoed, and the time until which that holds without a reply.
-    pub(super) veto: Option<(Index, Instant)>,
     pub(super) has_warned_of_keys: bool,
     /// True once the node has caught up after its start, and was compared with the group.
     pub(super) has_joined: bool,
@@ -101,32 +101,11 @@ impl Facts {
         (self.format.has_order_and_keys() || self.has_joined).then_some(self.format)
     }
 
-    /// Returns whether the node serves, or `None` while that is undecided.
-    pub(super) fn serving(&self) -> Option<Result<Serving, Divergence>> {
-        let Overview { active_version, starts, ref standing, .. } = self.overview;
-        match standing {
-            Standing::Sound => self.has_joined.then_some(Ok(Serving {
-                format: self.format,
-                active_version,
-                starts,
-                may_lag: false,
-            })),
-            Standing::Disputed(_) => None,
-            Standing::Diverged(reason) => Some(Err(reason.clone())),
-        }
-    }
-
-    /// Returns the undecided panics, unless a doubt or an open skip forbids this replica to reject them.
-    pub(super) fn open_panics(&self) -> &[Index] {
-        if self.overview.standing == Standing::Sound { &self.overview.undecided } else { &[] }
-    }
-
-    /// Returns the reason why the state is not known to be the group's.
-    pub(super) fn doubt(&self) -> Option<String> {
-        match &self.overview.standing {
-            Standing::Sound => None,
-            Standing::Disputed(reason) | Standing::Diverged(reason) => Some(reason.to_string()),
-        }
+    /// Returns the facts for a call, or the reason why none may begin.
+    pub(super) fn serving(&self) -> Result<Serving, &Closed> {
+        let Overview { active_version, starts, .. } = self.overview;
+        let serving = Serving { format: self.format, active_version, starts, may_lag: false };
+        self.closed.as_ref().map_or(Ok(serving), Err)
     }
 }
 
@@ -134,6 +113,7 @@ impl Facts {
 pub(crate) struct Unstarted {
     app: &'static dyn Typed,
     view: View<dyn AnyApp>,
+    supervision: Supervision,
     host: Arc<TokioHost>,
     deployment: Deployment,
     has_tables: bool,
@@ -142,7 +122,7 @@ pub(crate) struct Unstarted {
 impl Unstarted {
     /// Starts the tasks of the service, once its state machine runs behind this link.
     pub(crate) fn start(self, link: Link<Answer>) -> Arc<Service> {
-        let Self { app, view, host, deployment, has_tables } = self;
+        let Self { app, view, supervision, host, deployment, has_tables } = self;
         let mut status = link.status.lock().unwrap_or_else(PoisonError::into_inner);
         status.app = Some(AppStatus { version: app.constants().version, ..AppStatus::default() });
         let id = status.id;
@@ -161,8 +141,9 @@ impl Unstarted {
             ),
             link,
             view,
+            supervision,
             host,
-            facts: watch::Sender::default(),
+            facts: watch::channel(Facts { closed: Some(Closed::Behind), ..Facts::default() }).0,
             decode_tests: DecodeTests::default(),
             queries: Arc::new(Semaphore::new(QUERIES_MAX.get())),
             deployment,
@@ -185,7 +166,9 @@ impl Service {
     ) -> Unstarted {
         let host = Arc::new(TokioHost::new());
         view.change(|replica| replica.set_host(host.clone()));
-        Unstarted { app, has_tables: view.look(Replica::has_tables), view, host, deployment }
+        let supervision = view.look(|replica| replica.supervision().clone());
+        let has_tables = view.look(Replica::has_tables);
+        Unstarted { app, view, supervision, host, deployment, has_tables }
     }
 
     /// Returns the version of this release.
@@ -216,7 +199,12 @@ impl Service {
                 facts.format = replica.format();
                 facts.known_format = replica.known_format();
                 facts.usual_digest_time = replica.usual_digest_time();
-                facts.open_skips = replica.open_skips().cloned().collect();
+                let has_open_skip = self.supervision.look(|supervisor| {
+                    facts.closed = supervisor.admits(Claim::Call).err();
+                    facts.has_joined = supervisor.has_joined();
+                    facts.has_supervisor_duties = supervisor.has_duties();
+                    supervisor.has_open_skip()
+                });
                 facts.last_skipped = replica.last_skipped();
                 facts.converted_at = replica.converted_at();
                 *lock(&self.link.changed_at) = Some(facts.overview.changed_at);
@@ -227,14 +215,14 @@ impl Service {
                 let app = AppStatus {
                     version: self.version(),
                     active_version,
-                    divergence: facts.doubt(),
+                    divergence: facts.closed.as_ref().and_then(describe),
                     repairs,
                     rejected_commands: rejected,
                     state_bytes,
                     capture_wait_ms: replica.capture_wait().as_millis() as u64,
                     key_bytes: replica.key_bytes(),
                     key_bytes_max: self.key_bytes_max(),
-                    has_open_skip: !facts.open_skips.is_empty(),
+                    has_open_skip,
                 };
                 self.link.status.lock().unwrap_or_else(PoisonError::into_inner).app = Some(app);
             });
@@ -256,14 +244,12 @@ impl Service {
 
     /// Waits until this node serves.
     pub(super) async fn serving(&self, deadline: Instant) -> Result<Serving, NotExecuted> {
-        let known = self.facts.borrow().serving();
+        let known = self.facts.borrow().serving().ok();
         let serving = match known {
             Some(serving) => serving,
-            None => {
-                self.wait_for_serving(deadline).await.map_err(|error| self.link.explain(error))?
-            }
+            None => self.wait_for_serving(deadline).await?,
         };
-        Ok(self.with_root(serving.map_err(|reason| NotExecuted::Diverged(reason.to_string()))?))
+        Ok(self.with_root(serving))
     }
 
     /// Adds the facts of the host's root.
@@ -290,20 +276,22 @@ impl Service {
         }
     }
 
-    fn wait_for_serving(
-        &self,
-        deadline: Instant,
-    ) -> SyncBoxed<'_, Result<Result<Serving, Divergence>, NotExecuted>> {
+    fn wait_for_serving(&self, deadline: Instant) -> SyncBoxed<'_, Result<Serving, NotExecuted>> {
         self.facts.send_if_modified(|facts| !mem::replace(&mut facts.is_wanted, true));
-        let late = |_| match self.facts.borrow().doubt() {
-            Some(reason) => NotExecuted::Diverged(reason),
-            None => self.link.lag(),
+        let decided = |facts: &Facts| match facts.serving() {
+            Ok(serving) => Some(Ok(serving)),
+            Err(Closed::Diverged(reason)) => Some(Err(NotExecuted::Diverged(reason.to_string()))),
+            Err(_) => None,
+        };
+        let late = |_| {
+            let difference = self.facts.borrow().closed.as_ref().and_then(describe);
+            self.link.explain(difference.map_or_else(|| self.link.lag(), NotExecuted::Diverged))
         };
         Box::pin(async move {
             tokio::select! {
                 biased;
-                _ = self.link.stopped() => Err(NotExecuted::Stopped),
-                serving = timeout_at(deadline, self.until(Facts::serving)) => serving.map_err(late),
+                _ = self.link.stopped() => Err(self.link.explain(NotExecuted::Stopped)),
+                serving = timeout_at(deadline, self.until(decided)) => serving.map_err(late)?,
             }
         })
     }
@@ -364,7 +352,7 @@ impl Service {
     async fn last_check(&self) {
         let is_running = self.link.stopped.borrow().is_none();
         let has_leader = self.link.leadership().current().leader.is_some();
-        if !is_running || !has_leader || !matches!(self.facts.borrow().serving(), Some(Ok(_))) {
+        if !is_running || !has_leader || self.facts.borrow().serving().is_err() {
             return;
         }
         let is_applied = {
@@ -389,4 +377,9 @@ impl Service {
         let members = self.link.members.borrow();
         members.membership.members().iter().map(|it| it.id).filter(|id| *id != self.id).collect()
     }
+}
+
+/// Returns the text of the difference that closes the gate.
+pub(super) fn describe(closed: &Closed) -> Option<String> {
+    closed.divergence().map(ToString::to_string)
 }

@@ -131,7 +131,16 @@ const DRIVER: Layers = Layers {
 const APP: Layers = in_driver(
     "app",
     &[
-        "listing", "replica", "copies", "snapshot", "group", "any", "outside", "command", "entry",
+        "listing",
+        "replica",
+        "copies",
+        "snapshot",
+        "group",
+        "supervisor",
+        "any",
+        "outside",
+        "command",
+        "entry",
         "contract",
     ],
     &["App"],
@@ -144,7 +153,7 @@ const DRIVER_LAYERS: [Layers; 4] = [
         &["savepoint", "standby", "steps", "pauses"],
         &["DIGESTS_MAX", "digest_state"],
     ),
-    in_driver("app/group", &["comparison", "skips", "rejections", "registry", "keys"], &[]),
+    in_driver("app/group", &["registry", "keys"], &[]),
     in_driver("app/entry", &["skip_vote", "registration", "key", "format"], &[]),
     in_driver("values", &["fidelity", "completeness", "digest"], &[]),
 ];

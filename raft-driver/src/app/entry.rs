@@ -122,6 +122,7 @@ pub struct FirstPart {
 
 /// The members at a check.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(Hash))]
 pub struct Roster {
     /// The voters, of which a majority decides.
     pub voters: Vec<u64>,
@@ -131,9 +132,10 @@ pub struct Roster {
 
 /// The digests of a replica at a check. An empty one agrees with any other.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(Hash))]
 pub struct Digests {
     /// The responses since the previous check. It also names the newest format that the node knows,
-    /// from format 3 on.
+    /// from format 3 on, and the index of its last repair.
     pub(super) responses: Digest,
     pub(super) state: Digest,
 }
@@ -221,6 +223,11 @@ impl Roster {
     /// Returns all members.
     pub fn members(&self) -> impl Iterator<Item = u64> {
         self.voters.iter().chain(&self.learners).copied()
+    }
+
+    /// Returns whether `counts` returns true for more than half of the voters.
+    pub(super) fn is_majority(&self, counts: impl Fn(u64) -> bool) -> bool {
+        2 * self.voters.iter().filter(|id| counts(**id)).count() > self.voters.len()
     }
 }
 

@@ -20,17 +20,11 @@
 //!
 //! | module | job |
 //! |---|---|
-//! | `comparison` | compares the digests of the replicas through the log |
-//! | `skips` | lets an operator skip a poison command, if no member has executed it |
-//! | `rejections` | rejects a command that panics by an entry, so that no later release executes it |
 //! | `registry` | registers the id of each group once, in the root of the hosts |
 //! | `keys` | executes a command once while the group remembers its idempotency key |
 
-pub(super) mod comparison;
 pub(super) mod keys;
 pub(super) mod registry;
-pub(super) mod rejections;
-pub(super) mod skips;
 
 use std::collections::BTreeMap;
 use std::io::{self, Read};
@@ -40,9 +34,9 @@ use serde::{Deserialize, Serialize};
 
 use super::entry::format::{Format, FormatNumber};
 use super::entry::{Control, FirstPart, Label, origin_in};
+use super::supervisor::Rejections;
 use keys::Keys;
 use registry::Registry;
-use rejections::Rejections;
 
 /// The gap in terms that counts as a restore if a check names no origin, as before format 5. A founder that
 /// restores late causes such a gap too, but those entries must keep the effect that they have had.
@@ -79,6 +73,7 @@ pub(super) struct Group {
     pub(super) changed_at: u64,
     /// The version that each member has last reported.
     pub(super) versions: BTreeMap<u64, u32>,
+    /// Empty except in a snapshot. The supervisor of a replica keeps this record.
     pub(super) rejections: Rejections,
     /// For each shape of a command, the lowest version that has proposed it.
     shapes: BTreeMap<u32, u32>,

@@ -11,8 +11,9 @@
 //! | `runner` | implements `StateMachine`, and shares the replica with readers |
 //! | `execute`, `control` | apply commands and timers, and control entries |
 //! | `bootstrap`, `duties` | replicate the initial state, and decide what the engine proposes |
-//! | `digests`, `replay`, `repair` | detect and repair a divergence |
-//! | `veto`, `poison` | handle commands that panic, or that abort the process |
+//! | `supervision` | shares the supervisor, which decides whether the replica may answer |
+//! | `digests`, `repair` | compute digests, and replace a diverged state |
+//! | `poison` | names a command that aborts the process |
 //! | `snapshots`, `saving`, `prefetching` | take snapshots, and save and read tables |
 //! | `offline` | replays a log outside of a node |
 
@@ -25,11 +26,10 @@ mod offline;
 mod poison;
 mod prefetching;
 mod repair;
-mod replay;
 pub(super) mod runner;
 mod saving;
 mod snapshots;
-mod veto;
+mod supervision;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::mem;
@@ -42,12 +42,12 @@ use super::any::{AnyApp, AppType};
 use super::contract::host::Host;
 use super::copies::pauses::Pauses;
 use super::copies::savepoint::Savepoint;
-use super::entry::format::{Format, FormatNumber, NEWEST_FORMAT_NUMBER};
+use super::entry::format::{Format, FormatNumber};
 use super::entry::{Command, Contents, Control, format_begun_by};
-use super::group::comparison::{Comparison, Naming, Standing};
 use super::group::registry::Registry;
-use super::group::skips::Skips;
 use super::group::{Group, Phase};
+use super::supervisor::Supervisor;
+use super::supervisor::standing::Standing;
 use crate::codec::CodecError;
 use crate::sessions::{Admission, Answer, Head, Outcome, Sessions, stopwatch};
 use crate::threshold::Threshold;
@@ -56,15 +56,11 @@ use bootstrap::{BootstrapChunks, InitialState};
 use execute::Executor;
 pub use offline::Executed;
 pub use poison::AbortNote;
-use replay::Replay;
 use runner::WeakView;
-pub use veto::{PROMISES_MAX, RejectReply};
+pub use supervision::Supervision;
 
 /// The most due timers that the engine fires at once.
 const FIRED_MAX: Threshold = Threshold { usual: 256, shrunk: 64 };
-/// The size of a report without its fields, and of each field, at most.
-const REPORT_BYTES: usize = 40;
-const FIELD_BYTES: usize = 18;
 /// The size of responses at which a run of consecutive commands ends. They are freed together.
 const RUN_BYTES_MAX: Threshold = Threshold { usual: 64 << 10, shrunk: 256 };
 /// The largest batch that is applied on the engine's thread.
@@ -72,7 +68,7 @@ const QUICK_BYTES_MAX: Threshold = Threshold { usual: 1 << 20, shrunk: 512 };
 /// The largest state that is encoded or compared on the engine's thread.
 const QUICK_STATE_BYTES_MAX: Threshold<u64> = Threshold { usual: 16 << 10, shrunk: 512 };
 
-/// The state of an app, and everything that decides whether it may be served.
+/// The state of an app, with the metadata of its group and the sessions.
 pub struct Replica<A: ?Sized> {
     sessions: Sessions,
     /// The size of their responses at the last check, less those of the sessions that were closed since.
@@ -83,13 +79,10 @@ pub struct Replica<A: ?Sized> {
     first: InitialState,
     /// The chunks of the group's initial state that have arrived, during the bootstrap.
     founding: Option<BootstrapChunks>,
-    comparison: Comparison,
+    /// A copy of the standing that the supervisor has found, which [`standing`](Self::standing) lends.
+    standing: Standing,
     /// The copies of the state whose digests are still to be computed, by check.
     copies: VecDeque<(Index, Rules, Box<dyn AnyApp>)>,
-    /// For each node, the last check for which the unapplied log has its report. The state is not
-    /// compared at other checks before them, so that a replay computes few digests.
-    last_reported: BTreeMap<u64, Index>,
-    replay: Replay,
     /// The index up to which a fetched state already has the effects of the entries.
     fetched: Index,
     /// The entry that has founded the group, if it was applied since the start.
@@ -196,7 +189,8 @@ impl<A: ?Sized> Replica<A> {
     /// Returns the newest format that each member has named in its report on the last check.
     #[doc(hidden)]
     pub fn known_format(&self) -> Option<FormatNumber> {
-        self.comparison.known_format().map(|number| FormatNumber(number).min(FormatNumber::NEWEST))
+        let known = self.supervision().look(Supervisor::known_format);
+        known.map(|number| FormatNumber(number).min(FormatNumber::NEWEST))
     }
 
     /// Returns whether the group has begun format 4.
@@ -228,12 +222,12 @@ impl<A: ?Sized> Replica<A> {
 
     /// Returns the first command that has panicked here and waits for a decision.
     pub fn first_undecided(&self) -> Option<Index> {
-        self.group.rejections.undecided().next()
+        self.supervision().look(|supervisor| supervisor.undecided().next())
     }
 
     /// Returns the result of the comparisons.
     pub fn standing(&self) -> &Standing {
-        &self.comparison.result().0
+        &self.standing
     }
 
     /// Lets the replica use the threads and the clock of an engine.
@@ -244,13 +238,13 @@ impl<A: ?Sized> Replica<A> {
 
     /// Tells the replica the id of its node, without which it makes no reports.
     pub fn identify(&mut self, node: u64) {
-        self.comparison.identify(node);
+        self.tell(|supervisor| supervisor.identify(node));
         self.is_news = true;
     }
 
     /// Works like [`identify`](Self::identify) for a hosted group, whose findings name hosts.
     pub fn identify_on_host(&mut self, member: u64) {
-        self.comparison.naming = Naming::Hosts;
+        self.tell(Supervisor::name_hosts);
         self.identify(member);
     }
 
@@ -280,12 +274,14 @@ impl<A: AnyApp> Replica<A> {
                 state_bytes: first.bytes,
                 changed_at: Index::ZERO,
                 responses: Some(Digester::for_responses(Rules::Format2)),
-                to_reject: BTreeSet::new(),
+                executed_at: Index::ZERO,
+                to_skip: Vec::new(),
                 complete_shapes: BTreeSet::new(),
                 rejected: 0,
                 exceeded: BTreeMap::new(),
                 poison_watch: None,
-                skips: Skips::default(),
+                group: None,
+                supervision: Supervision::default(),
             },
             sessions: Sessions::default(),
             response_bytes: 0,
@@ -293,10 +289,8 @@ impl<A: AnyApp> Replica<A> {
             applied: Index::ZERO,
             first,
             founding: None,
-            comparison: Comparison::default(),
+            standing: Standing::Sound,
             copies: VecDeque::new(),
-            last_reported: BTreeMap::new(),
-            replay: Replay::default(),
             fetched: Index::ZERO,
             founded_at: Index::ZERO,
             converted_at: Index::ZERO,
@@ -327,25 +321,24 @@ impl<A: AnyApp + ?Sized> Replica<A> {
 
     /// Returns the facts that the engine needs.
     pub fn overview(&self) -> Overview {
-        let (standing, confirmed) = self.comparison.result().clone();
         let rows = self.app.rows.as_deref();
-        Overview {
+        self.supervision().look(|supervisor| Overview {
             phase: self.group.phase,
             format: self.format().values(),
             active_version: self.group.active_version,
             changed_at: Index(self.group.changed_at).max(self.fetched),
             founded_at: self.founded_at,
             versions: self.group.versions.clone(),
-            standing,
-            confirmed,
+            standing: supervisor.standing().clone(),
+            confirmed: supervisor.confirmed(),
             needs_check: self.needs_check(),
-            reporters: self.comparison.reporters(),
-            known_format: self.comparison.known_format().map(Format::shared_with),
-            unreported: self.comparison.unreported().map(|(check, _)| check),
+            reporters: supervisor.reporters(),
+            known_format: supervisor.known_format().map(Format::shared_with),
+            unreported: supervisor.unreported(),
             undigested: self.copies.front().map(|(check, ..)| *check),
-            is_replay_verified: !self.replay.awaits_digest(&self.comparison),
+            is_replay_verified: !supervisor.awaits_replay_digest(),
             digest_time: self.digest_times[0],
-            undecided: self.group.rejections.undecided().collect(),
+            undecided: supervisor.undecided().collect(),
             next_timers_ms: self.next_timers_ms.clone(),
             starts: self.starts,
             repairs: self.repairs,
@@ -355,7 +348,7 @@ impl<A: AnyApp + ?Sized> Replica<A> {
                 + rows.map_or(0, |rows| rows.size().bytes),
             durable: self.durable(),
             failure: rows.and_then(|rows| rows.failure()).map(str::to_owned),
-        }
+        })
     }
 
     /// Returns the approximate size of a snapshot without its rows.
@@ -369,17 +362,7 @@ impl<A: AnyApp + ?Sized> Replica<A> {
 
     /// Returns the report that this node should propose, with at most `bytes_max`.
     pub fn report(&self, bytes_max: usize) -> Option<Control> {
-        let (check, mut digests) = self.comparison.unreported()?;
-        let is_decided = self.first_undecided().is_none_or(|index| index > check);
-        if !is_decided || self.comparison.has_diverged_before(check) {
-            return None;
-        }
-        let fields_max = bytes_max.saturating_sub(REPORT_BYTES) / FIELD_BYTES / 2;
-        digests.responses.name_format(NEWEST_FORMAT_NUMBER);
-        digests.state.truncate(fields_max);
-        digests.responses.truncate(fields_max);
-        let node = self.comparison.node()?;
-        Some(Control::Report { node, version: self.version(), check: check.0, digests })
+        self.supervision().look(|supervisor| supervisor.report(self.version(), bytes_max))
     }
 
     /// Returns whether these entries cause no work that grows with a large state: no new savepoint,
@@ -396,32 +379,10 @@ impl<A: AnyApp + ?Sized> Replica<A> {
     }
 
     pub(super) fn preview(&mut self, entries: &mut dyn Iterator<Item = Entry>) {
-        let mut replay = Replay::default();
         let mut last = Index::ZERO;
         let entries = entries.inspect(|entry| last = entry.index);
-        let controls = entries.filter_map(|entry| control_in(&entry));
-        self.look_ahead(controls.inspect(|(index, control)| replay.preview(*index, control)));
-        self.replay = replay;
+        self.tell(|supervisor| supervisor.preview(entries.filter_map(|entry| control_in(&entry))));
         self.begin_watch(last);
-    }
-
-    /// Notes the rejections and the reports among entries that are not applied yet.
-    fn look_ahead(&mut self, controls: impl Iterator<Item = (Index, Control)>) {
-        let mut reported = self.group.rejections.reported();
-        for (_, control) in controls {
-            match control {
-                Control::Reject { index } if index > reported.max(self.applied.0) => {
-                    self.app.to_reject.insert(Index(index));
-                }
-                Control::Report { node, check, .. } => {
-                    let last = self.last_reported.entry(node).or_default();
-                    *last = Index(check).max(*last);
-                    reported = reported.max(check);
-                }
-                _ => {}
-            }
-        }
-        self.last_reported.retain(|_, check| *check > self.applied);
     }
 
     /// Applies entries until their writes to the tables exceed `weight_max`. Returns their number.
@@ -435,9 +396,13 @@ impl<A: AnyApp + ?Sized> Replica<A> {
         let Executor { savepoint, state, state_bytes, pauses, .. } = &mut self.app;
         savepoint.renew_if_slow(state.erased(), *state_bytes, pauses);
         let start = pauses.unpaused_time();
+        let last = entries.last().map_or(self.applied, |entry| entry.index);
+        let controls = entries.iter().filter_map(control_in);
+        self.app.to_skip = self.tell(|supervisor| supervisor.begin_batch(last, controls));
         let applied = self.apply_entries(entries, answers, weight_max);
+        let reached = self.applied;
+        self.tell(|supervisor| supervisor.end_batch(reached));
         self.pause_watch();
-        self.note_skips();
         // Also after an error, the standby must get all steps that the state has.
         self.app.savepoint.end_batch(self.app.pauses.unpaused_time().saturating_sub(start));
         self.is_news |= !had_work && self.has_background_work();
@@ -452,7 +417,6 @@ impl<A: AnyApp + ?Sized> Replica<A> {
     ) -> Result<usize, CodecError> {
         stopwatch::begin_lap();
         let before = (self.needs_check(), self.app.rejected, self.group.changed_at);
-        self.look_ahead(entries.iter().filter_map(control_in));
         answers.reserve(entries.len());
         let mut done = 0;
         let mut prefetched = 0;
@@ -466,10 +430,6 @@ impl<A: AnyApp + ?Sized> Replica<A> {
             if self.app.exceeds(weight_max) {
                 break;
             }
-        }
-        self.replay.on_applied(self.applied);
-        if self.last_reported.values().all(|check| *check <= self.applied) {
-            self.last_reported = BTreeMap::new(); // An emptied map would keep its memory.
         }
         self.is_news |= before != (self.needs_check(), self.app.rejected, self.group.changed_at);
         self.note_timers();
@@ -513,7 +473,7 @@ impl<A: AnyApp + ?Sized> Replica<A> {
             }
             Contents::SkipVote(vote) if vote.index < entry.index => {
                 self.is_news = true;
-                self.app.skips.on_vote(vote);
+                self.tell(|supervisor| supervisor.on_vote(vote));
                 Outcome::Ticked
             }
             Contents::SkipVote(_) | Contents::Foreign => Outcome::Foreign,
@@ -579,6 +539,12 @@ impl<A: AnyApp + ?Sized> Replica<A> {
             self.group.begin_format(format);
             self.is_news = true;
         }
+    }
+
+    /// Begins the metadata of a group that has format 2 or a later one.
+    fn found(&mut self, group: Group) {
+        self.group = group;
+        self.tell(Supervisor::on_founded);
     }
 
     /// Bootstraps a group of format 1, which has no entry for that, and begins with the request of

@@ -66,6 +66,7 @@ impl Rules {
 
 /// The digest of one or more values.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(Hash))]
 pub struct Digest {
     /// The id and the sum of each field, in the order of the ids.
     fields: Vec<(u64, u64)>,
@@ -103,9 +104,15 @@ impl Digest {
         self.fields.truncate(count);
     }
 
-    /// Adds an empty field with the number of a format as its id. Earlier releases ignore it.
-    pub(crate) fn name_format(&mut self, number: u8) {
-        self.fields.insert(0, (number.into(), 0));
+    /// Adds a field with the number of a format as its id, and the index of a repair or zero as its sum. No digest
+    /// of a value has that field, so it is never compared.
+    pub(crate) fn name_format(&mut self, number: u8, repaired_at: u64) {
+        self.fields.insert(0, (number.into(), repaired_at));
+    }
+
+    /// Returns the index that [`name_format`](Self::name_format) has added, or zero.
+    pub(crate) fn named_repair(&self) -> u64 {
+        self.fields.first().filter(|(id, _)| *id < FORMAT_IDS).map_or(0, |(_, sum)| *sum)
     }
 
     /// Returns the number that [`name_format`](Self::name_format) has added.

@@ -1,14 +1,6 @@
 //! State transfer for a diverged replica: it fetches a snapshot from a healthy (*sound*) member,
 //! and replaces its own state.
 //!
-//! A diverged leader first tries to transfer its leadership. The `Remedy` of the divergence then
-//! decides when the replica fetches:
-//! - `Repair` (its digest differs): at once, but no sooner than ten minutes after the last `Repair`
-//!   or `Adopt`, because the cause may persist.
-//! - `Adopt` (the group has decided for another outcome) and `Rebuild` (its state is lost): at
-//!   once.
-//! - `Release` (this release executes old entries differently): never, because no state would help.
-//!
 //! The replica stops applying entries, and asks one member after the other for a state that
 //! includes all entries which it has applied. The chunks arrive in the replies to RPCs, and a
 //! thread decodes them meanwhile. [`source`](super::source) is the sending side.
@@ -20,25 +12,20 @@ use std::time::Duration;
 use bytes::{Buf, Bytes, TryGetError};
 use kontiki_core::{Index, NodeId};
 use kontiki_driver::codec::CodecError;
-use kontiki_driver::protocol::{Incoming, Remedy, Standing};
+use kontiki_driver::protocol::{Incoming, Outcome, Supervisor};
 use kontiki_driver::transfer::{PATIENCE, Window, checksum};
 use tokio::task::JoinError;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep};
 
 use super::source::{Refused, granted};
-use crate::app::service::{Facts, Service};
+use crate::app::service::Service;
 use crate::engine::link::Request;
 use crate::peers::transfer::{self, Asked, Chunks, Stalled};
 use crate::peers::wire::ReplicaRpc;
 use crate::peers::{AskError, QUESTION_BYTES_MAX};
 
-/// The pause after no member has sent its state.
-const RETRY_AFTER: Duration = Duration::from_secs(1);
 /// The pause before a transfer is resumed.
 const RESUME_AFTER: Duration = Duration::from_millis(250);
-/// The least time between two repairs. A replica that diverges again has a cause that persists, and
-/// would give wrong answers after every repair.
-const REPAIR_INTERVAL: Duration = Duration::from_secs(600);
 
 /// The reason why the state of a peer was not installed.
 #[derive(Debug, thiserror::Error)]
@@ -66,40 +53,12 @@ enum NotFetched {
 }
 
 impl Service {
-    /// Repairs this replica whenever it has diverged.
-    pub(super) async fn repair(&self) {
-        let mut earliest = Instant::now();
-        loop {
-            let reason = self.until(|facts| facts.serving()?.err()).await;
-            tracing::error!(%reason, "this node has diverged, and does not serve");
-            if self.link.fencing_token().is_some() {
-                // Ignore the error: a diverged leader still orders the commands of the others.
-                let _ = self.link.transfer_leadership(None).await;
-            }
-            loop {
-                let Some(remedy) = remedy_of(&self.facts.borrow()) else { break };
-                let is_due = match remedy {
-                    Remedy::Release => false,
-                    Remedy::Repair => Instant::now() >= earliest,
-                    Remedy::Adopt | Remedy::Rebuild => true,
-                };
-                if is_due && Box::pin(self.fetch_from_any()).await {
-                    if remedy != Remedy::Rebuild {
-                        earliest = Instant::now() + REPAIR_INTERVAL;
-                    }
-                    break;
-                }
-                let changed = self.until(|facts| (remedy_of(facts) != Some(remedy)).then_some(()));
-                let _ = timeout(RETRY_AFTER, changed).await;
-            }
-        }
-    }
-
-    /// Returns whether the state of a member was installed.
-    async fn fetch_from_any(&self) -> bool {
+    /// Asks one member after the other for its state, until one is installed.
+    pub(super) async fn fetch_from_any(&self) -> Outcome {
         let _permit = self.link.fetching.acquire().await;
+        let mut refusals = Vec::new();
         for member in self.peers() {
-            if remedy_of(&self.facts.borrow()).is_none() {
+            if !self.needs_state() {
                 break;
             }
             let peer = self.deployment.process_of(member);
@@ -111,14 +70,21 @@ impl Service {
                 Ok(()) => {
                     tracing::warn!(peer = %peer.display(), "replaced the state of this node by that of a peer");
                     self.publish().await;
-                    return true;
+                    return Outcome::Done;
                 }
                 Err(reason) => {
-                    tracing::debug!(peer = %peer.display(), %reason, "cannot fetch the state")
+                    tracing::debug!(peer = %peer.display(), %reason, "cannot fetch the state");
+                    if let NotFetched::Refused(Refused { cause: Some(cause), .. }) = reason {
+                        refusals.push((member.get(), cause));
+                    }
                 }
             }
         }
-        false
+        Outcome::NotFetched(refusals)
+    }
+
+    fn needs_state(&self) -> bool {
+        self.supervision.look(Supervisor::cause).is_some()
     }
 
     /// Downloads and installs a snapshot of `peer` that includes the entry `at_least`.
@@ -152,7 +118,7 @@ impl Service {
         let downloaded = tokio::select! {
             biased;
             downloaded = fetch.download(chunks_max.into()) => downloaded,
-            () = self.until(|facts| remedy_of(facts).is_none().then_some(())) => {
+            () = self.until(|_| (!self.needs_state()).then_some(())) => {
                 return Err(NotFetched::Needless);
             }
         };
@@ -282,14 +248,6 @@ fn verified(answer: Bytes) -> Result<Bytes, NotFetched> {
             Ok(answer.slice(..chunk.len()))
         }
         _ => Err(NotFetched::Checksum),
-    }
-}
-
-/// Returns the action that resolves the divergence, or `None` if the replica has not diverged.
-fn remedy_of(facts: &Facts) -> Option<Remedy> {
-    match &facts.overview.standing {
-        Standing::Diverged(reason) => Some(reason.remedy),
-        Standing::Sound | Standing::Disputed(_) => None,
     }
 }
 

@@ -8,6 +8,8 @@
 //! ```text
 //!   reply:     0 │ the contents
 //!              1 │ the reason for a refusal
+//!              2 │ the same, from a replica that is outvoted
+//!              3 │ the same, from a replica that is overruled
 //! ```
 
 use std::sync::{Arc, Mutex};
@@ -15,6 +17,7 @@ use std::sync::{Arc, Mutex};
 use bytes::{Buf, Bytes};
 use kontiki_core::{Index, NodeId};
 use kontiki_driver::codec::CodecError;
+use kontiki_driver::protocol::{Cause, Supervisor};
 use kontiki_driver::transfer::{PATIENCE, STALL_TIMEOUT, Stream, Window, checksum};
 use tokio::sync::Notify;
 use tokio::task::JoinError;
@@ -29,6 +32,8 @@ use crate::sync::lock;
 
 const GRANTED: u8 = 0;
 const REFUSED: u8 = 1;
+const OUTVOTED: u8 = 2;
+const OVERRULED: u8 = 3;
 
 /// The size of a part for a replica of an earlier release, which must get it within its call timeout.
 const PART_BYTES: usize = 256 << 10;
@@ -69,17 +74,24 @@ enum Refusal {
     Panicked(#[from] JoinError),
 }
 
-/// The text of another replica's [`Refusal`].
+/// The [`Refusal`] of another replica.
 #[derive(Debug, thiserror::Error)]
-#[error("{0}")]
-pub(super) struct Refused(String);
+#[error("{text}")]
+pub(super) struct Refused {
+    text: String,
+    /// The cause for which that replica has diverged, if the reply names one.
+    pub(super) cause: Option<Cause>,
+}
 
 /// Returns the contents of a reply, or the reason why there are none.
 pub(super) fn granted(mut answer: Bytes) -> Result<Bytes, Refused> {
-    match answer.try_get_u8() {
-        Ok(GRANTED) => Ok(answer),
-        _ => Err(Refused(String::from_utf8_lossy(&answer).into_owned())),
-    }
+    let cause = match answer.try_get_u8() {
+        Ok(GRANTED) => return Ok(answer),
+        Ok(OUTVOTED) => Some(Cause::Outvoted),
+        Ok(OVERRULED) => Some(Cause::Overruled),
+        _ => None,
+    };
+    Err(Refused { text: String::from_utf8_lossy(&answer).into_owned(), cause })
 }
 
 impl Source {
@@ -117,7 +129,14 @@ impl Source {
         };
         match answer {
             Ok(answer) => [&[GRANTED], &answer[..]].concat().into(),
-            Err(reason) => [&[REFUSED], reason.to_string().as_bytes()].concat().into(),
+            Err(reason) => {
+                let kind = match service.supervision.look(Supervisor::cause) {
+                    Some(Cause::Outvoted) => OUTVOTED,
+                    Some(Cause::Overruled) => OVERRULED,
+                    Some(Cause::Unwitnessed | Cause::Other) | None => REFUSED,
+                };
+                [&[kind], reason.to_string().as_bytes()].concat().into()
+            }
         }
     }
 

@@ -9,8 +9,6 @@
 use std::io;
 use std::time::Duration;
 
-use kontiki_core::Index;
-
 /// The threads and the clock of an engine. This is unrelated to the [host](crate::host) of many
 /// groups.
 pub trait Host: Send + Sync {
@@ -20,10 +18,6 @@ pub trait Host: Send + Sync {
     /// Called with the size of the keys before the replica is unlocked.
     #[doc(hidden)]
     fn note_key_bytes(&self, _: u64) {}
-
-    /// Called with `Replica::is_in_doubt` and `Replica::replaced_at` before the replica is unlocked.
-    #[doc(hidden)]
-    fn note_doubt(&self, _: bool, _: Index) {}
 
     /// Runs a job on a thread of its own.
     ///

@@ -2,7 +2,7 @@
 //! process, and that an operator has told this member to skip.
 //!
 //! The entry names the command's index and the member. The command is rejected only once the log
-//! has the vote of every member (`group/skips.rs`). A vote changes no replicated state, and earlier
+//! has the vote of every member (`supervisor/skips.rs`). A vote changes no replicated state, and earlier
 //! releases ignore it, so it may be written in any format.
 
 use bytes::{Buf, Bytes};

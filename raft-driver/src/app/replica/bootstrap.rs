@@ -110,7 +110,7 @@ impl<A: AnyApp + ?Sized> Replica<A> {
                 tracing::info!("the group was founded with another first state; using that one");
             }
         }
-        self.group = Group::new(format, version, at.0);
+        self.found(Group::new(format, version, at.0));
         self.app.responses = Some(Digester::for_responses(format.comparison(self.version())));
         self.founded_at = at;
         Ok(EFFECTIVE)

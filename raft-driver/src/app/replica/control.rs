@@ -8,17 +8,14 @@
 //! - A founded (bootstrapped) group takes all entries except those chunks and the conversion.
 //!
 //! A *check* makes every replica compute its digests, and a *report* carries those of one member.
-//! The replica has diverged if it has executed a command that the group rejects, or has skipped one
-//! that a reporter has executed.
+//! The [supervisor](crate::app::supervisor) decides what follows from reports and rejections.
 
 use kontiki_core::{Entry, Index};
 
 use super::Replica;
 use crate::app::any::AnyApp;
 use crate::app::entry::format::Format;
-use crate::app::entry::{Control, Digests, Roster};
-use crate::app::group::comparison::Remedy;
-use crate::app::group::rejections::Rejection;
+use crate::app::entry::{Control, Roster};
 use crate::app::group::{Group, Phase};
 use crate::app::snapshot::check_version;
 use crate::codec::CodecError;
@@ -55,11 +52,11 @@ impl<A: AnyApp + ?Sized> Replica<A> {
             }
             (_, Control::Report { node, version, check, digests }) => {
                 self.group.versions.insert(node, version);
-                self.on_report(node, Index(check), digests);
+                self.tell(|supervisor| supervisor.on_report(node, Index(check), digests));
             }
             (_, Control::Force { node }) => self.force(at, node),
             (Phase::Unconverted, Control::Convert) => {
-                self.group = Group::new(Format::Two, 1, at.0);
+                self.found(Group::new(Format::Two, 1, at.0));
                 self.converted_at = at;
             }
             (Phase::Founded, Control::BeginFormat3) => {
@@ -75,10 +72,10 @@ impl<A: AnyApp + ?Sized> Replica<A> {
             (Phase::Founded, Control::Register(change)) => {
                 self.group.registry.apply(change, self.group.format.values())
             }
-            (Phase::Founded, Control::Reject { index }) => return Ok(self.on_reject(index)),
+            (Phase::Founded, Control::Reject { index }) => return Ok(self.reject(Index(index))),
             (Phase::Founded, Control::Fire { clock_ms }) => {
                 self.sessions.advance(clock_ms);
-                let panicked = self.app.timer(&mut self.group, &self.sessions.context(entry))?;
+                let panicked = self.app.timer(&self.group, &self.sessions.context(entry))?;
                 return Ok(panicked.map_or(EFFECTIVE, Outcome::Executed));
             }
             (Phase::Unconverted | Phase::Founded, _) => return Ok(IGNORED),
@@ -99,35 +96,15 @@ impl<A: AnyApp + ?Sized> Replica<A> {
         let responses = self.app.responses.replace(Digester::for_responses(rules));
         let responses = responses.unwrap_or_default().completed();
         let state = self.take_digest(entry.index, rules);
-        self.comparison.on_check(entry.index, roster, responses, state);
+        self.tell(|supervisor| supervisor.on_check(entry.index, roster, responses, state));
     }
 
-    fn on_report(&mut self, node: u64, check: Index, digests: Digests) {
-        if let Some(index) = self.group.rejections.on_report(check.0) {
-            let reporter = self.comparison.naming.of(node);
-            let finding = match self.app.skips.get(index) {
-                Some(_) => format!(
-                    "this node has skipped entry {index}, which {reporter} has executed; if {reporter} skips \
-                     it too, delete its file skip-*-{index}, and restart it"
-                ),
-                None => format!(
-                    "the command in entry {index} panicked on this node, but not on {reporter}"
-                ),
-            };
-            self.comparison.diverge(finding, Remedy::Adopt);
+    fn reject(&mut self, command: Index) -> Outcome {
+        if !self.tell(|supervisor| supervisor.on_reject(command)) {
+            return IGNORED;
         }
-        self.comparison.on_report(check, node, digests);
-    }
-
-    fn on_reject(&mut self, index: u64) -> Outcome {
-        match self.group.rejections.on_reject(index) {
-            Rejection::Final => {}
-            Rejection::Contradicted => {
-                let finding = format!("this node executed entry {index}, which the group rejected");
-                self.comparison.diverge(finding, Remedy::Adopt);
-            }
-            Rejection::TooLate => return IGNORED,
-        }
+        // A check since the command shows no difference, so another one must follow.
+        self.checked = self.checked.min(Index(command.0.saturating_sub(1)));
         EFFECTIVE
     }
 
@@ -136,6 +113,6 @@ impl<A: AnyApp + ?Sized> Replica<A> {
         self.app.responses = None;
         self.group.changed_at = at.0;
         self.app.savepoint.restart(self.app.state.erased(), self.app.state_bytes);
-        self.comparison.force(at, node);
+        self.tell(|supervisor| supervisor.on_force(at, node));
     }
 }

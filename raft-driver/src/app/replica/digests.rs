@@ -3,9 +3,8 @@
 //!
 //! The digest is computed in the background if there is a *standby* (a second copy of the state in
 //! this process) or a cheap clone. Otherwise it blocks commands. A replica skips a digest if too
-//! many are waiting. It also skips an old check: the log ahead has reports on a later one, and no
-//! member's newest report is on this one. If the standby turns out to differ from the serving copy,
-//! the replica has diverged.
+//! many are waiting. It also skips an old check. If the standby turns out to differ from the serving
+//! copy, the replica has diverged.
 
 use std::mem;
 use std::sync::Arc;
@@ -20,7 +19,8 @@ use crate::app::contract::host::Host;
 use crate::app::copies::savepoint::Savepoint;
 use crate::app::copies::standby::{Finding, Owner, OwnerLock, Standby};
 use crate::app::copies::{DIGESTS_MAX, digest_state};
-use crate::app::group::comparison::{OwnDigest, Remedy};
+use crate::app::supervisor::standing::{Divergence, Remedy};
+use crate::app::supervisor::{OwnDigest, Supervisor};
 use crate::values::digest::{Digester, Rules};
 
 impl<A: AnyApp + ?Sized> Replica<A> {
@@ -45,8 +45,7 @@ impl<A: AnyApp + ?Sized> Replica<A> {
 
     /// Computes the digest of the state, or leaves that to a thread that has a copy.
     pub(super) fn take_digest(&mut self, check: Index, rules: Rules) -> OwnDigest {
-        let reported = || self.last_reported.values();
-        if reported().any(|last| *last > check) && !reported().any(|last| *last == check) {
+        if !self.supervision().look(|supervisor| supervisor.needs_digest(check)) {
             return OwnDigest::Skipped;
         }
         self.app.savepoint.end_batch(Duration::ZERO);
@@ -63,7 +62,7 @@ impl<A: AnyApp + ?Sized> Replica<A> {
             return self.note_digest(check, digester, time);
         };
         if let Some(dropped) = dropped {
-            self.comparison.on_digest(dropped, OwnDigest::Skipped);
+            self.tell(|supervisor| supervisor.on_digest(dropped, OwnDigest::Skipped));
         }
         OwnDigest::Pending
     }
@@ -86,7 +85,7 @@ impl<A: AnyApp + ?Sized> Replica<A> {
     fn on_digest(&mut self, check: Index, digest: Option<(Digester, Duration)>) {
         let own = digest
             .map_or(OwnDigest::Skipped, |(digester, time)| self.note_digest(check, digester, time));
-        self.comparison.on_digest(check, own);
+        self.tell(|supervisor| supervisor.on_digest(check, own));
         self.is_news = true;
     }
 }
@@ -110,12 +109,12 @@ impl Replica<dyn AnyApp> {
     }
 
     fn on_difference(&mut self, finding: String) {
-        self.comparison.diverge(finding, Remedy::Repair);
+        self.tell(|supervisor| supervisor.on_difference(Divergence::new(finding, Remedy::Repair)));
         self.is_news = true;
         // The replica still executes commands, and `force_state` may keep its state.
         if let Ok(savepoint) = Savepoint::new(&self.app.state, self.app.state_bytes, None) {
             self.app.savepoint = savepoint;
-            self.comparison.skip_pending(); // The old standby had them in its queue.
+            self.tell(Supervisor::on_digests_lost); // The old standby had them in its queue.
         }
     }
 }

@@ -17,6 +17,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use kontiki_core::{GroupId, Index};
 
+use super::Supervision;
 use super::poison::PoisonWatch;
 use crate::app::any::{AnyApp, Call, Execution, ResponseHash, Step};
 use crate::app::command::panic_response;
@@ -24,7 +25,6 @@ use crate::app::copies::pauses::Pauses;
 use crate::app::copies::savepoint::Savepoint;
 use crate::app::entry::format::Format;
 use crate::app::entry::{Command, Label};
-use crate::app::group::skips::Skips;
 use crate::app::group::{Group, Phase};
 use crate::app::snapshot::CONVERT_FIRST;
 use crate::codec::{CodecError, Encoding, encode};
@@ -51,10 +51,12 @@ pub(super) struct Executor<A: ?Sized> {
     pub(super) state_bytes: u64,
     /// The last entry that has executed a command or replaced the state.
     pub(super) changed_at: Index,
+    /// The last entry whose effect a read can see. A command that has panicked has none.
+    pub(super) executed_at: Index,
     /// The responses since the last check. `None` if some of them are unknown.
     pub(super) responses: Option<Digester>,
-    /// The commands whose `Reject` was seen ahead in the log, or that this replica has promised to skip.
-    pub(super) to_reject: BTreeSet<Index>,
+    /// The commands of this batch that the supervisor forbids to run, in ascending order.
+    pub(super) to_skip: Vec<Index>,
     /// The versions and shapes of commands that this release decodes without a loss.
     pub(super) complete_shapes: BTreeSet<(u32, u32)>,
     pub(super) rejected: u64,
@@ -62,7 +64,9 @@ pub(super) struct Executor<A: ?Sized> {
     /// that they have panicked, as in every release.
     pub(super) exceeded: BTreeMap<Index, Rejected>,
     pub(super) poison_watch: Option<Box<PoisonWatch>>,
-    pub(super) skips: Skips,
+    /// The group that an operator must name, on a host.
+    pub(super) group: Option<GroupId>,
+    pub(super) supervision: Supervision,
     /// The last field, so that its type can be erased.
     pub(super) state: A,
 }
@@ -123,7 +127,7 @@ impl<A: AnyApp + ?Sized> Executor<A> {
                 return Err(undecodable(own, context.index, label, &error));
             }
         };
-        self.reject(group, context.index);
+        self.reject(context.index);
         responses.truncate(start);
         responses.extend(match label {
             Some(_) => panic_response(context.index),
@@ -140,7 +144,7 @@ impl<A: AnyApp + ?Sized> Executor<A> {
     /// Executes the first timer if it is due. Returns the response if it has panicked.
     pub(super) fn timer(
         &mut self,
-        group: &mut Group,
+        group: &Group,
         context: &Context,
     ) -> Result<Option<Bytes>, CodecError> {
         let context = &context.with_version(group.active_version);
@@ -154,7 +158,7 @@ impl<A: AnyApp + ?Sized> Executor<A> {
         }
         self.state.repeat(Step::DroppedTimer, context, &[])?;
         self.record(Step::DroppedTimer, context, &[]);
-        self.reject(group, context.index);
+        self.reject(context.index);
         Ok(Some(panic_response(context.index)))
     }
 
@@ -167,12 +171,7 @@ impl<A: AnyApp + ?Sized> Executor<A> {
         mut call: Option<Call<'_>>,
     ) -> Result<ExecutionResult, CodecError> {
         let index = context.index;
-        if !self.to_reject.is_empty() && self.to_reject.remove(&index) {
-            return Ok(ExecutionResult::Panicked);
-        }
-        if self.skips.get(index).is_some() {
-            tracing::warn!(%index, "skipped a command at the request of an operator");
-            self.skips.last = index;
+        if self.to_skip.binary_search(&index).is_ok() {
             return Ok(ExecutionResult::Panicked);
         }
         if let Some(poison_watch) = &mut self.poison_watch {
@@ -216,7 +215,7 @@ impl<A: AnyApp + ?Sized> Executor<A> {
                     let mut rebuilt = self
                         .savepoint
                         .rebuild()
-                        .map_err(|error| not_undone(self.skips.group, index, &error))?;
+                        .map_err(|error| not_undone(self.group, index, &error))?;
                     if call.is_none() {
                         let kind = kind(|| (app.kind_of_timer)(&mut *rebuilt));
                         tracing::error!(%index, kind, reason, "{TIMER_PANICKED}");
@@ -231,6 +230,7 @@ impl<A: AnyApp + ?Sized> Executor<A> {
     #[inline(always)]
     fn record(&mut self, step: Step, context: &Context, command: &[u8]) {
         self.changed_at = context.index;
+        self.executed_at = context.index;
         self.savepoint.add(step, context, command);
         self.savepoint.renew(self.state.erased(), self.state_bytes, &self.pauses);
     }
@@ -243,13 +243,11 @@ impl<A: AnyApp + ?Sized> Executor<A> {
         }
     }
 
-    fn reject(&mut self, group: &mut Group, index: Index) {
+    fn reject(&mut self, index: Index) {
         tracing::error!(%index, "rejected a command");
         self.rejected += 1;
         self.changed_at = index; // A check follows, in which a node that executed it reports.
-        if group.phase == Phase::Founded {
-            group.rejections.on_skipped(index);
-        }
+        self.supervision.change(|supervisor| supervisor.on_not_executed(index));
     }
 }
 

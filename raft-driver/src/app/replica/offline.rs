@@ -13,7 +13,8 @@ use super::runner::Runner;
 use super::{Replica, control_in};
 use crate::app::App;
 use crate::app::entry::{Command, Control};
-use crate::app::group::comparison::Standing;
+use crate::app::supervisor::Supervisor;
+use crate::app::supervisor::standing::Standing;
 use crate::codec::{CodecError, Encoding};
 use crate::machine::StateMachine;
 
@@ -38,13 +39,13 @@ impl<A: App> Replica<A> {
     /// Looks for the commands that later entries reject. Unlike the start of a node, this skips no
     /// digest.
     pub fn look_for_rejections(&mut self, entries: impl Iterator<Item = Entry>) {
-        self.look_ahead(entries.filter_map(|entry| control_in(&entry)));
-        self.last_reported.clear();
+        let controls = entries.filter_map(|entry| control_in(&entry));
+        self.tell(|supervisor| supervisor.look_for_rejections(controls));
     }
 
     /// Marks this replica as an offline replay, which keeps its own state after a `Force` entry.
     pub fn become_onlooker(&mut self) {
-        self.comparison.is_offline_replay = true;
+        self.tell(Supervisor::become_onlooker);
     }
 
     /// Returns whether this state is not the result of these entries, which end at its index. A state has the

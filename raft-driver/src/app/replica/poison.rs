@@ -1,5 +1,5 @@
 //! Crash-loop diagnosis: identifies a poison command that aborts the process, and
-//! [skips](crate::app::group::skips) it at the request of an operator.
+//! [skips](crate::app::supervisor) it at the request of an operator.
 //!
 //! Such a command, for example a huge allocation, runs again at each start. It follows the last
 //! check (an entry at which replicas compare digests) for which this node has reported its digest,
@@ -11,7 +11,7 @@ use std::ops::RangeInclusive;
 use kontiki_core::{GroupId, Index};
 
 use super::Replica;
-use crate::app::group::skips::{Skip, Skips};
+use crate::app::supervisor::Supervisor;
 
 /// A record of the running command, which survives a crash of the process.
 #[doc(alias("poison command", "poison pill", "crash loop"))]
@@ -38,20 +38,21 @@ impl<A: ?Sized> Replica<A> {
     pub fn watch_aborts(&mut self, member: u64, note: Box<dyn AbortNote>, skipped: Vec<Index>) {
         let watched = Index::ZERO..=Index::ZERO;
         self.app.poison_watch = Some(Box::new(PoisonWatch { member, note, watched }));
-        self.app.skips = Skips::new(skipped);
+        self.tell(|supervisor| supervisor.request_skips(skipped));
     }
 
-    /// Names the group in the advice to skip a command. Call this after [`watch_aborts`](Self::watch_aborts).
+    /// Names the group in the advice to skip a command.
     #[doc(hidden)]
     pub fn name_group(&mut self, group: GroupId) {
-        self.app.skips.group = (group != GroupId::ROOT).then_some(group);
+        self.app.group = (group != GroupId::ROOT).then_some(group);
     }
 
     /// Begins the watch, once the replica has seen its log up to `last`.
     pub(super) fn begin_watch(&mut self, last: Index) {
         if let Some(poison_watch) = &mut self.app.poison_watch {
+            let member = poison_watch.member;
             let reported =
-                self.last_reported.get(&poison_watch.member).copied().unwrap_or_default();
+                self.app.supervision.look(|supervisor| supervisor.last_report_ahead(member));
             poison_watch.watched = reported..=last;
         }
         self.pause_watch();
@@ -59,19 +60,7 @@ impl<A: ?Sized> Replica<A> {
 
     /// Returns the last entry that this or another member has skipped at the request of an operator, or zero.
     pub fn last_skipped(&self) -> Index {
-        self.app.skips.last
-    }
-
-    /// Returns the skipped commands on which the group has not decided yet.
-    #[doc(hidden)]
-    pub fn open_skips(&self) -> impl Iterator<Item = &Skip> {
-        self.group.rejections.undecided().filter_map(|index| self.app.skips.get(index))
-    }
-
-    /// Keeps the replica out of service while a skip is open.
-    pub(super) fn note_skips(&mut self) {
-        let first = self.open_skips().next().map(|skip| skip.index);
-        self.comparison.await_skip(first);
+        self.supervision().look(Supervisor::last_skipped)
     }
 
     /// Pauses the watch between batches, and ends it after its last entry.

@@ -36,8 +36,7 @@ impl<A: AnyApp + ?Sized> Replica<A> {
         {
             covered += 1;
             if *index > self.fetched
-                && !app.to_reject.contains(index)
-                && app.skips.get(*index).is_none()
+                && app.to_skip.binary_search(index).is_err()
                 && let Payload::Command(entry) = payload
                 && let Some(Command { label: Some(label), bytes, .. }) = Command::decode(entry)
             {

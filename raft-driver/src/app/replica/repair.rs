@@ -11,8 +11,9 @@ use super::Replica;
 use crate::app::any::AnyApp;
 use crate::app::entry::format::Format;
 use crate::app::group::Group;
-use crate::app::group::comparison::{Remedy, Standing};
 use crate::app::snapshot::Image;
+use crate::app::supervisor::standing::{Divergence, Remedy, Standing};
+use crate::app::supervisor::{Replacement, Supervisor};
 use crate::codec::CodecError;
 
 impl<A: AnyApp + ?Sized> Replica<A> {
@@ -21,9 +22,11 @@ impl<A: AnyApp + ?Sized> Replica<A> {
     /// The log stays as it is. So the node still votes and replicates, and its files can be put back.
     pub fn lose_state(&mut self, applied: Index, finding: String) {
         self.applied = applied;
-        self.group = Group::new(Format::Two, 1, 0);
-        self.comparison.diverge(finding, Remedy::Rebuild);
-        self.is_news = true;
+        self.found(Group::new(Format::Two, 1, 0));
+        self.tell(|supervisor| {
+            supervisor.end_batch(applied);
+            supervisor.on_difference(Divergence::new(finding, Remedy::Rebuild));
+        });
     }
 
     /// Returns whether the replica has [lost](Self::lose_state) its state, and its registry with it.
@@ -42,10 +45,18 @@ impl<A: AnyApp + ?Sized> Replica<A> {
         }
         let had_diverged = !self.is_lost();
         self.app.changed_at = applied; // Even an initial state that seems equal is replaced.
-        self.restore(index, image.cast())?;
+        self.install(index, image.cast(), Replacement::Repair)?;
         self.fetched = index;
-        self.applied = applied;
         self.repairs += u64::from(had_diverged);
         Ok(())
+    }
+
+    /// Keeps the state of an overruled replica, because no member has a better one. Returns whether it has.
+    #[doc(hidden)]
+    pub fn keep_state(&mut self) -> bool {
+        let Some(index) = self.tell(Supervisor::keep_state) else { return false };
+        self.fetched = index; // A snapshot follows, as after a repair.
+        self.app.responses = None;
+        true
     }
 }

@@ -115,7 +115,6 @@ fn with_lock<A: ?Sized, T>(
     let (host, is_news) = replica.take_news();
     if let Some(host) = &host {
         host.note_key_bytes(replica.key_bytes());
-        host.note_doubt(replica.is_in_doubt(), replica.replaced_at());
     }
     drop(replica);
     if let Some(host) = host {

@@ -23,8 +23,8 @@ use super::runner::View;
 use crate::app::any::AnyApp;
 use crate::app::contract::host::Host;
 use crate::app::entry::format::{Format, FormatNumber};
-use crate::app::group::comparison::Standing;
 use crate::app::group::{Group, Phase};
+use crate::app::supervisor::gate::{Claim, Closed};
 use crate::codec::CodecError;
 use crate::outcome::Rejected;
 use crate::tables::database::{Checkpoint, Database, Loaded, Saveable, Saving, Use};
@@ -213,7 +213,7 @@ impl<A: AnyApp + ?Sized> View<A> {
     /// The function has panicked, or the tables have failed.
     pub fn edit<T>(&self, edit: impl FnOnce(&mut A) -> T) -> Result<T, CodecError> {
         self.advance(|replica| {
-            replica.group = Group::new(Format::NEWEST, replica.version(), 0);
+            replica.found(Group::new(Format::NEWEST, replica.version(), 0));
             replica.group.begin_format(FormatNumber::NEWEST);
             replica.app.rows.iter().for_each(|rows| rows.set_savepoint());
             replica.app.savepoint.dismiss_standby(replica.app.state.erased())?;
@@ -288,12 +288,12 @@ impl<A: AnyApp + ?Sized> Replica<A> {
     /// [snapshot](Self::snapshot).
     fn image_to_save(&self, weight: usize, bytes_max: usize) -> Option<Box<dyn Read + Send>> {
         let bytes = self.image_bytes();
-        let is_due = if self.is_verified() {
-            bytes <= bytes_max as u64 || weight > DEFERRED_WEIGHT_MAX.get()
-        } else {
-            weight > REPLAY_WEIGHT_MAX.get()
+        let is_due = match self.admits(Claim::Snapshot) {
+            Ok(()) => bytes <= bytes_max as u64 || weight > DEFERRED_WEIGHT_MAX.get(),
+            Err(Closed::Unverified) => weight > REPLAY_WEIGHT_MAX.get(),
+            Err(_) => false,
         };
-        if !is_due || !self.is_complete() || *self.standing() != Standing::Sound {
+        if !is_due || self.founding.is_some() {
             return None;
         }
         let threads = self.app.pauses.host.as_ref().filter(|_| bytes > SMALL_STATE_BYTES.get());

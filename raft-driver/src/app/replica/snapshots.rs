@@ -6,6 +6,7 @@
 //! without the rows of the tables.
 
 use std::io::Read;
+use std::mem;
 use std::sync::Arc;
 
 use kontiki_core::Index;
@@ -16,8 +17,10 @@ use crate::app::any::{AnyApp, attach};
 use crate::app::contract::host::Host;
 use crate::app::copies::savepoint::Savepoint;
 use crate::app::entry::format::FormatNumber;
-use crate::app::group::comparison::Standing;
+use crate::app::group::Phase;
 use crate::app::snapshot::{Capture, Image, later};
+use crate::app::supervisor::Replacement;
+use crate::app::supervisor::gate::{Claim, Closed};
 use crate::codec::CodecError;
 use crate::tables::rows::Contents;
 use crate::tables::stream;
@@ -30,23 +33,13 @@ impl<A: AnyApp + ?Sized> Replica<A> {
     /// The state cannot be encoded, or is not known to be the group's. It must then not replace the
     /// log, from which another release can compute the right one.
     pub fn snapshot(&self) -> Result<Box<dyn Read + Send>, CodecError> {
-        if let Standing::Disputed(reason) | Standing::Diverged(reason) = self.standing() {
-            return Err(CodecError::new(reason.to_string()));
+        match self.admits(Claim::Snapshot) {
+            Ok(()) if self.founding.is_none() => self.capture(self.group.format),
+            Err(Closed::Disputed(reason) | Closed::Diverged(reason)) => {
+                Err(CodecError::new(reason.to_string()))
+            }
+            _ => Err(CodecError::new("the state is not complete and verified yet".into())),
         }
-        if !self.is_complete() || !self.is_verified() {
-            return Err(CodecError::new("the state is not complete and verified yet".into()));
-        }
-        self.capture(self.group.format)
-    }
-
-    /// Returns whether the state is that of the applied index, and nothing else is needed to continue.
-    pub(super) fn is_complete(&self) -> bool {
-        self.applied >= self.fetched && self.founding.is_none()
-    }
-
-    /// Returns whether the replay at the start was compared with the reports from before the start.
-    pub(super) fn is_verified(&self) -> bool {
-        self.replay.is_verified(self.applied, &self.comparison)
     }
 
     pub(super) fn capture(&self, format: FormatNumber) -> Result<Box<dyn Read + Send>, CodecError> {
@@ -64,6 +57,7 @@ impl<A: AnyApp + ?Sized> Replica<A> {
     ) -> Result<Box<dyn Read + Send>, CodecError> {
         let mut group = self.group.clone();
         group.format = format;
+        group.rejections = self.supervision().look(|supervisor| supervisor.rejections().clone());
         let capture = Capture {
             sessions: self.sessions.clone(),
             group,
@@ -91,18 +85,31 @@ impl<A: AnyApp + ?Sized> Replica<A> {
         applied: Index,
         image: Image,
     ) -> Result<(), CodecError> {
-        let Image { sessions, group, state, digester, rows, .. } = image;
-        self.replace_state(applied, state, rows, &digester)?;
-        self.sessions = sessions;
-        self.group = group;
+        self.install(applied, image, Replacement::Snapshot)?;
         self.applied = applied;
         self.fetched = Index::ZERO;
+        Ok(())
+    }
+
+    /// Replaces the state, the sessions and the metadata by those at this index.
+    pub(super) fn install(
+        &mut self,
+        index: Index,
+        image: Image,
+        replacement: Replacement,
+    ) -> Result<(), CodecError> {
+        let Image { sessions, mut group, state, digester, rows, .. } = image;
+        self.replace_state(index, state, rows, &digester)?;
+        let rejections = mem::take(&mut group.rejections);
+        let is_founded = group.phase == Phase::Founded;
+        self.tell(|supervisor| supervisor.on_replaced(index, replacement, rejections, is_founded));
+        self.sessions = sessions;
+        self.group = group;
         self.founding = None;
+        self.app.executed_at = index;
         self.app.responses = None; // It would lack the responses that the snapshot covers.
         self.copies.clear();
-        self.comparison.reset(applied);
         self.is_news = true;
-        self.note_skips();
         self.note_timers();
         Ok(())
     }

@@ -3,7 +3,10 @@
 use std::io::Cursor;
 
 use super::*;
-use crate::protocol::{Control, Format, Overview, Prepared, Replica, Response, Roster, Standing};
+use crate::protocol::{
+    Control, Format, Overview, Prepared, Replica, Response, Roster, Standing, Supervisor,
+    Surroundings,
+};
 
 /// A log in which the group is founded and a session is open.
 pub(super) struct Log {
@@ -56,7 +59,7 @@ impl Log {
     }
 
     pub(super) fn check(&mut self) {
-        let roster = Roster { voters: vec![1, 2, 3], learners: Vec::new() };
+        let roster = around().roster;
         self.control(&Control::Check { roster, unix_ms: self.unix_ms, is_start: false });
     }
 
@@ -128,6 +131,14 @@ impl<A: App> Node<A> {
         self.0.view().read(read)
     }
 
+    /// Calls the supervisor as the engine of a node does that has caught up.
+    pub(super) fn supervise<T>(&self, call: impl FnOnce(&mut Supervisor) -> T) -> T {
+        self.0.view().look(|replica| replica.supervision().clone()).change(|supervisor| {
+            supervisor.on_caught_up(Index::ZERO);
+            call(supervisor)
+        })
+    }
+
     pub(super) fn overview(&self) -> Overview {
         self.0.view().look(Replica::overview)
     }
@@ -140,6 +151,12 @@ impl<A: App> Node<A> {
             Standing::Diverged(reason) => format!("diverged: {reason}"),
         }
     }
+}
+
+/// Returns the surroundings of a member of three voters.
+pub(super) fn around() -> Surroundings {
+    let roster = Roster { voters: vec![1, 2, 3], learners: Vec::new() };
+    Surroundings { roster, version: 1, entry_bytes_max: usize::MAX }
 }
 
 #[track_caller]

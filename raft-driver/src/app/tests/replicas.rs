@@ -3,9 +3,10 @@
 use std::io::Cursor;
 use std::time::Duration;
 
-use super::group::{Log, Node, assert_says};
+use super::group::{Log, Node, around, assert_says};
 use super::*;
-use crate::protocol::{Control, Image, RejectReply, Response};
+use crate::protocol::Outcome::{Done, Polled};
+use crate::protocol::{Closed, Control, Duty, Effect, Image, RejectReply, Response};
 
 /// A sum. Its code differs from node to node.
 #[derive(Default, Serialize, Deserialize)]
@@ -227,28 +228,90 @@ fn a_replica_vetoes_the_rejection_of_what_it_has_executed_and_skips_what_it_has_
     let Response::Panicked(index) = nodes[1].execute(&mut log, Op::Add(13)) else { panic!() };
     nodes[0].follow(&log);
     let ask = |node: &Node<Sum>| {
-        let reply = node.0.view().look(|replica| replica.reject_reply(&[index]));
+        let reply = node.supervise(|supervisor| supervisor.on_poll(&[index]));
         reply.and_then(|reply| RejectReply::decode(&reply.encode()))
     };
     assert_eq!(ask(&nodes[0]), Some(RejectReply::Veto { executed: index, undecided: None }));
     assert_eq!(ask(&nodes[1]), Some(RejectReply::Consent));
-    assert_eq!(ask(&nodes[2]), None);
-    let reply = nodes[2].0.view().change(|replica| replica.promise_to_skip(&[index]));
-    assert_eq!(reply, Some(RejectReply::Consent));
+    assert_eq!(ask(&nodes[2]), None, "its previous run may have executed the command");
+    nodes[2].supervise(|supervisor| supervisor.on_outcome(Duty::Join, Done, &around()));
+    assert_eq!(ask(&nodes[2]), Some(RejectReply::Consent));
     nodes[2].follow(&log);
     assert_eq!(nodes[2].state(|state| state.sum), 0);
 }
 
+/// Answers each poll of a node that has a caller, and returns the number of polls until it proposes a rejection.
+fn polls_until_rejection(
+    node: &Node<Sum>,
+    command: Index,
+    replies: impl IntoIterator<Item = Vec<(u64, RejectReply)>>,
+) -> Option<usize> {
+    let mut replies = (1..).zip(replies);
+    let mut polls = 0;
+    node.supervise(|supervisor| {
+        supervisor.on_caller_waits(command);
+        loop {
+            let outcome = match supervisor.next_effect(Duty::Reject, &around())? {
+                Effect::Propose(_) => return Some(polls),
+                Effect::Poll(_) => {
+                    let polled;
+                    (polls, polled) = replies.next()?;
+                    Polled(polled)
+                }
+                _ => Done,
+            };
+            supervisor.on_outcome(Duty::Reject, outcome, &around());
+        }
+    })
+}
+
+/// Returns node 1 after a command has panicked there, and the index of that command.
+fn after_panic() -> (Node<Sum>, Index) {
+    let (mut log, [mut node, ..]) = group([Code::Usual; 3]);
+    node.execute(&mut log, Op::Add(1));
+    let Response::Panicked(index) = node.execute(&mut log, Op::Add(13)) else { panic!() };
+    (node, index)
+}
+
+#[test]
+fn a_rejection_needs_the_consent_of_a_majority_and_outlasts_no_recent_veto() {
+    let consent = || vec![(2, RejectReply::Consent)];
+    let (node, index) = after_panic();
+    assert_eq!(polls_until_rejection(&node, index, [vec![], vec![], consent()]), Some(3));
+
+    let (node, index) = after_panic();
+    let veto = vec![(3, RejectReply::Veto { executed: index, undecided: None })];
+    let replies = [veto].into_iter().chain(std::iter::repeat_with(consent));
+    assert_eq!(polls_until_rejection(&node, index, replies), Some(5));
+}
+
 #[test]
 fn a_veto_does_not_count_against_an_earlier_execution() {
-    let (mut log, mut nodes) = group([Code::Fixed, Code::Usual, Code::Usual]);
-    let Response::Panicked(earlier) = nodes[1].execute(&mut log, Op::Add(13)) else { panic!() };
-    nodes[0].follow(&log);
-    let veto = RejectReply::Veto { executed: earlier.next(), undecided: Some(earlier) };
-    assert_eq!(RejectReply::decode(&veto.encode()), Some(veto));
-    let vetoed = |node: &Node<Sum>| node.0.view().look(|replica| replica.vetoed_by(veto));
-    assert_eq!(vetoed(&nodes[0]), None);
-    assert_eq!(vetoed(&nodes[1]), Some(earlier.next()));
+    for (has_earlier_panic, polls) in [(true, Some(1)), (false, None)] {
+        let (node, index) = after_panic();
+        let undecided = has_earlier_panic.then_some(Index(index.0 - 1));
+        let veto = RejectReply::Veto { executed: index, undecided };
+        assert_eq!(RejectReply::decode(&veto.encode()), Some(veto));
+        assert_eq!(polls_until_rejection(&node, index, [vec![(2, veto), (3, veto)]]), polls);
+    }
+}
+
+#[test]
+fn a_read_waits_for_a_later_panic_only_if_it_would_see_past_it() {
+    let (mut log, [mut node, ..]) = group([Code::Usual; 3]);
+    node.execute(&mut log, Op::Add(1));
+    let before = node.0.applied();
+    node.supervise(|supervisor| supervisor.on_outcome(Duty::Join, Done, &around()));
+    let closed = |node: &Node<Sum>, at_least| node.0.view().look(|it| it.for_read(at_least).err());
+    let Response::Panicked(index) = node.execute(&mut log, Op::Add(13)) else { panic!() };
+    assert_eq!(closed(&node, Some(before)), None);
+    assert_eq!(closed(&node, Some(index)), Some(Closed::Undecided));
+    node.execute(&mut log, Op::Add(1));
+    assert_eq!(closed(&node, Some(before)), Some(Closed::Undecided));
+    assert_eq!(closed(&node, None), None, "a stale read does not wait");
+    log.control(&Control::Reject { index: index.0 });
+    node.follow(&log);
+    assert_eq!(closed(&node, Some(index)), None);
 }
 
 #[test]

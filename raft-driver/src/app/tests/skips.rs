@@ -1,8 +1,8 @@
 //! Commands that an operator has a replica skip.
 
-use super::group::{Log, Node, assert_says};
+use super::group::{Log, Node, around, assert_says};
 use super::*;
-use crate::protocol::{AbortNote, Control, SkipVote};
+use crate::protocol::{AbortNote, Control, Duty, Effect, Pause, SkipVote};
 
 struct NoNote;
 
@@ -38,8 +38,8 @@ fn a_replica_neither_serves_nor_saves_until_its_skip_is_decided() {
     let reason = format!("has skipped entry {index}");
     assert_says(&node.standing(), &["disputed", &reason]);
     assert_says(&node.snapshot().expect_err("it is undecided"), &[&reason]);
-    let skip = node.0.view().look(|replica| replica.open_skips().next().cloned());
-    assert_eq!(skip.expect("it is open").voters, [2, 1]);
+    let effect = node.supervise(|supervisor| supervisor.next_effect(Duty::Skip, &around()));
+    assert_eq!(effect, Some(Effect::Pause(Pause::Vote { index, member: 3 })));
 
     log.control(&Control::Reject { index: index.0 });
     node.follow(&log);

@@ -204,6 +204,10 @@ impl Cluster {
 }
 
 impl Member {
+    pub(super) fn votes(&self) -> bool {
+        self.node.status().members.membership.is_voter(self.id)
+    }
+
     pub(super) fn leads(&self) -> bool {
         self.node.fencing_token().is_some()
     }

@@ -35,12 +35,13 @@ pub(super) const TABLES: &str = "/raft/tables.db";
 pub(super) const KEY_RETENTION: Duration = Duration::from_secs(90);
 
 pub(super) type Outcome = Result<Response, ExecuteError>;
+type Abort = Box<dyn Fn(Index, u64)>;
 
 thread_local! {
     /// Makes the next replica that executes [`Command::Glitch`] diverge, like a flipped bit.
     pub(super) static GLITCH: Cell<bool> = const { Cell::new(false) };
-    /// Ends the process that executes [`Command::Abort`] in this entry, unless its machine survives it.
-    pub(super) static ON_ABORT: RefCell<Box<dyn Fn(Index)>> = RefCell::new(Box::new(drop));
+    /// Ends the process that executes [`Command::Abort`] in this entry and sequence, unless its machine survives it.
+    pub(super) static ON_ABORT: RefCell<Option<Abort>> = const { RefCell::new(None) };
 }
 
 #[derive(Clone, Default, Serialize, Deserialize)]
@@ -167,9 +168,7 @@ impl<const RELEASE: u32> App for Lists<RELEASE> {
             Command::Step { sequence, position, .. } => {
                 self.steps.entry(sequence).or_default().push(position)
             }
-            Command::Steps(sequence) => {
-                return respond(self.steps.get(&sequence).cloned().unwrap_or_default());
-            }
+            Command::Steps(sequence) => return respond(self.steps(sequence)),
             Command::Register(sequence) => {
                 let steps = self.steps.entry(sequence).or_default();
                 steps.extend(self.registered.insert(sequence).then_some(0));
@@ -178,7 +177,9 @@ impl<const RELEASE: u32> App for Lists<RELEASE> {
             Command::Abort(sequence) => {
                 self.steps.entry(sequence).or_default().push(0);
                 compute(Duration::from_millis(10));
-                ON_ABORT.with_borrow(|abort| abort(context.index));
+                ON_ABORT.with_borrow(|abort| {
+                    abort.iter().for_each(|abort| abort(context.index, sequence))
+                });
             }
             Command::ClearSteps => self.steps.clear(),
             Command::Schedule { count, after } => {
@@ -243,6 +244,10 @@ impl<const RELEASE: u32> Lists<RELEASE> {
             Some(tables) => rows::list(tables, key),
             None => self.contents.lists.get(&key).cloned().unwrap_or_default(),
         }
+    }
+
+    pub(super) fn steps(&self, sequence: u64) -> Vec<u64> {
+        self.steps.get(&sequence).cloned().unwrap_or_default()
     }
 
     pub(super) fn contents(&self) -> Contents {

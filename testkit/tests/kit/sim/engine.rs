@@ -23,7 +23,7 @@ const FAMILIES: &[(&str, &[&str])] = &[
     ("life", &["return_volume"]),
     ("networks", &["relocate"]),
     ("parts", &["own_log", "own_machine"]),
-    ("poison", &["undo_on_copy", "panic_on_some", "skip_abort"]),
+    ("poison", &["undo_on_copy", "panic_on_some", "panic_on_one", "late_report", "skip_abort"]),
     ("sizes", &["large_commands"]),
     ("slowness", &["slow_member"]),
 ];

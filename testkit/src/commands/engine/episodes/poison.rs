@@ -1,6 +1,8 @@
 //! Poison commands, which panic or end the process. Their remedies must keep every acknowledged result.
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeSet;
+use std::mem;
 use std::path::Path;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -9,13 +11,14 @@ use futures_util::future::join_all;
 use kontiki::internal::Aborts;
 use kontiki::{ExecuteError, GroupId, Index, NotExecuted};
 use kontiki_storage::Disk;
-use kontiki_testkit::world::{Machine, World};
+use kontiki_testkit::disk::{Fault, Operation};
+use kontiki_testkit::world::Machine;
 use tokio::time::sleep;
 
 use super::Episode;
-use crate::commands::engine::cluster::retry;
+use crate::commands::engine::cluster::{Member, retry, until, within};
 use crate::commands::engine::plan::SECOND;
-use crate::commands::engine::service::{Command, ON_ABORT};
+use crate::commands::engine::service::{Command, GLITCH, ON_ABORT, on};
 
 /// Lets a command panic in a state whose decoded copy behaves differently. The node may stop, but the
 /// undo must not change an earlier result.
@@ -57,11 +60,11 @@ pub(super) async fn panic_on_some(episode: &Episode) {
     let members = episode.members(group).await;
     let victims = members.iter().map(|member| member.machine.id()).filter(|_| episode.chance(500));
     let victims = Vec::from_iter(victims);
-    let trap = Trap::set(&episode.world, move |machine| {
+    let trap = Trap::set(episode, move |machine| {
         assert!(!victims.contains(&machine.id()), "as requested");
     });
     episode.facts().has_glitched = true; // Some members may have to fetch the state.
-    let sequence = episode.below(u64::MAX);
+    let sequence = trap.sequence;
     let look =
         async |machine: &Machine| episode.execute(machine, group, Command::Steps(sequence)).await;
     let machines = episode.world.machines();
@@ -69,8 +72,24 @@ pub(super) async fn panic_on_some(episode: &Episode) {
         episode.pause(40).await;
         look(episode.pick(&machines)).await
     });
+    // A read that sees one of these steps has passed its entry.
+    let marks = sequence.wrapping_add(1);
+    let marking = (0..10).map(async |position| {
+        episode.pause(20).await;
+        let mark = Command::Step { sequence: marks, position, padding: String::new() };
+        episode.execute(episode.pick(&machines), group, mark).await
+    });
+    let reading = (0..30).map(async |_| {
+        episode.pause(60).await;
+        let read = on!(episode.pick(&machines), |server| {
+            let node = server.open(group).await.ok()?;
+            node.read(|lists| [sequence, marks].map(|sequence| lists.steps(sequence))).await.ok()
+        });
+        read.flatten()
+    });
     let executing = episode.execute(episode.pick(&machines), group, Command::Abort(sequence));
-    let (outcome, seen) = tokio::join!(executing, join_all(looking));
+    let (outcome, seen, marked, read) =
+        tokio::join!(executing, join_all(looking), join_all(marking), join_all(reading));
     episode.recover().await;
 
     let kept = retry(async || look(&machines[0]).await.map_err(|error| error.to_string())).await;
@@ -84,6 +103,105 @@ pub(super) async fn panic_on_some(episode: &Episode) {
             response.index
         );
     }
+    let is_later =
+        |mark: &u64| marked[*mark as usize].as_ref().is_ok_and(|it| it.index > trap.index.get().0);
+    for [steps, _] in read.into_iter().flatten().filter(|[_, marks]| marks.iter().any(is_later)) {
+        assert_eq!(steps, kept.numbers, "a read has seen a state that the group has replaced");
+    }
+}
+
+/// Lets a command panic on the leader, while the other members are too busy with it to reply. Their silence must
+/// not count as consent.
+pub(super) async fn panic_on_one(episode: &Episode) {
+    let group = episode.pick(episode.groups());
+    let members = episode.members(group).await;
+    let canary = members[0].machine.clone();
+    let faulty = canary.id();
+    let executors = Rc::new(RefCell::new(BTreeSet::new()));
+    let noted = Rc::clone(&executors);
+    let trap = Trap::set(episode, move |machine| {
+        assert_ne!(machine.id(), faulty, "as requested");
+        if noted.borrow_mut().insert(machine.id()) {
+            machine.freeze();
+        }
+    });
+    episode.facts().has_glitched = true; // The leader has to fetch the state.
+    let sequence = trap.sequence;
+    let thawing = async {
+        sleep(SECOND * 6 / 10).await;
+        let voters = members.iter().filter(|member| member.votes());
+        let (busy, idle): (Vec<_>, Vec<_>) =
+            voters.partition(|voter| executors.borrow().contains(&voter.machine.id()));
+        executors.borrow_mut().extend(members.iter().map(|member| member.machine.id()));
+        members.iter().for_each(|member| member.machine.heal());
+        busy.len() > idle.len()
+    };
+    let executing = episode.execute(&canary, group, Command::Abort(sequence));
+    let (outcome, has_majority) = tokio::join!(executing, thawing);
+    episode.recover().await;
+    let look = async || episode.execute(&canary, group, Command::Steps(sequence)).await;
+    let kept = retry(async || look().await.map_err(|error| error.to_string())).await;
+    assert!(
+        !has_majority || kept.numbers == [0],
+        "one member overrules a majority, and gets {outcome:?}"
+    );
+}
+
+/// Lets one member execute a command, and report only after the others have rejected it. That report must not
+/// take the remaining members out of service while a minority is down.
+pub(super) async fn late_report(episode: &Episode) {
+    let group = GroupId::ROOT;
+    let mut voters = episode.members(group).await;
+    voters.retain(|member| member.votes());
+    let [leader, executor, ..] = &voters[..] else { return };
+    let spared = executor.machine.id();
+    let trap = Trap::set(episode, move |machine| assert_eq!(machine.id(), spared, "as requested"));
+    episode.facts().has_glitched = true; // The executor has to fetch the state.
+    sleep(3 * SECOND).await; // A check then follows the command at once.
+    let network = episode.world.network();
+    voters.iter().for_each(|voter| network.delay(spared, voter.machine.id(), SECOND * 7 / 10));
+    let failing = async {
+        sleep(SECOND * 3 / 10).await;
+        voters[voters.len() / 2 + 1..].iter().for_each(|voter| voter.machine.kill());
+        sleep(3 * SECOND).await;
+        network.heal();
+    };
+    let executing = episode.execute(&leader.machine, group, Command::Abort(trap.sequence));
+    drop(tokio::join!(executing, failing));
+    for Member { machine, .. } in [leader, executor] {
+        let serves = async || episode.execute(machine, group, Command::Echo(0)).await.is_ok();
+        within(30 * SECOND, "a call after a late report", until(serves)).await;
+    }
+}
+
+/// Kills a member after its repair and before its next snapshot. Its replay diverges again, and must be repaired
+/// again, although the log has its reports on the repaired state.
+pub(super) async fn kill_after_repair(episode: &Episode) {
+    let group = GroupId::ROOT;
+    let members = episode.members(group).await;
+    let [leader, victim, _, ..] = &members[..] else { return };
+    if mem::replace(&mut episode.facts().has_glitched, true) {
+        return; // A second repair would have to wait for ten minutes.
+    }
+    // The victim passes over the first check, at which the others outvote it.
+    victim.machine.freeze();
+    for command in [Command::Glitch, Command::Echo(0)] {
+        episode.execute(&leader.machine, group, command).await.expect("a majority runs");
+        sleep(3 * SECOND).await;
+    }
+    GLITCH.set(true);
+    victim.machine.heal();
+    for attempt in 1..10 {
+        victim.machine.disk().inject(Operation::Rename, attempt, Fault::Error(Fault::IO));
+    }
+    sleep(2 * SECOND).await;
+    victim.machine.kill();
+    victim.machine.heal();
+    GLITCH.set(true);
+    drop(victim.machine.start());
+    let serves = async || episode.execute(&victim.machine, group, Command::Echo(0)).await.is_ok();
+    within(30 * SECOND, "a call on a member that was repaired and killed", until(serves)).await;
+    GLITCH.set(false);
 }
 
 /// Lets a command end all members, or all but the one that acknowledges it, and skips it as an operator does.
@@ -96,13 +214,13 @@ pub(super) async fn skip_abort(episode: &Episode) {
     let spared = survivor.as_ref().map(Machine::id);
     let kills = Rc::new(Cell::new(0));
     let counted = Rc::clone(&kills);
-    let trap = Trap::set(&episode.world, move |machine| {
+    let trap = Trap::set(episode, move |machine| {
         if spared != Some(machine.id()) {
             counted.set(counted.get() + 1);
             machine.kill();
         }
     });
-    let sequence = episode.below(u64::MAX);
+    let sequence = trap.sequence;
     let outcome = episode.execute(&leader, group, Command::Abort(sequence)).await;
     assert_eq!(outcome.is_ok(), survivor.is_some(), "the command gets {outcome:?}");
     episode.facts().has_glitched = true; // The victims may have to fetch the state.
@@ -146,26 +264,31 @@ pub(super) async fn skip_abort(episode: &Episode) {
     }
 }
 
-/// Calls a function with each machine that executes [`Command::Abort`], until it is dropped.
+/// Calls a function with each machine that executes [`Command::Abort`] in its sequence, until it is dropped. An
+/// undo or a replay may repeat the commands of earlier traps, which must then behave as before.
 struct Trap {
+    sequence: u64,
     index: Rc<Cell<Index>>,
 }
 
 impl Trap {
-    fn set(world: &World, spring: impl Fn(&Machine) + 'static) -> Self {
-        let trap = Self { index: Rc::default() };
+    fn set(episode: &Episode, spring: impl Fn(&Machine) + 'static) -> Self {
+        let trap = Self { sequence: episode.below(u64::MAX), index: Rc::default() };
+        let own = trap.sequence;
         let index = Rc::clone(&trap.index);
-        let world = world.clone();
-        ON_ABORT.set(Box::new(move |entry| {
-            index.set(entry);
-            spring(&world.current_machine());
-        }));
+        let world = episode.world.clone();
+        ON_ABORT.set(Some(Box::new(move |entry, sequence| {
+            if sequence == own {
+                index.set(entry);
+                spring(&world.current_machine());
+            }
+        })));
         trap
     }
 }
 
 impl Drop for Trap {
     fn drop(&mut self) {
-        ON_ABORT.set(Box::new(drop));
+        ON_ABORT.set(None);
     }
 }

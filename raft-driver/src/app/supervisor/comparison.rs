@@ -16,110 +16,41 @@
 //! A later agreement does not end a divergence: after the same mistake in all nodes, they would
 //! agree with each other, but not with the state that was acknowledged.
 //!
-//! A replica reports only on its newest check. If a majority differs at a check that it has passed
-//! over, its later reports still decide whether it differs from its previous run, which no repair
-//! would help. It counts as disputed while it computes the digests for those reports.
+//! A voter that has not reported yet counts itself as agreeing. A replica reports only on its newest check. If a
+//! majority differs at a check that it has passed over, its later reports still decide whether it differs from
+//! its previous run, which no repair would help. It counts as disputed while it computes the digests for those
+//! reports.
 //!
-//! A voter that has not reported yet counts itself as agreeing. Two operator actions override the
-//! table. After a `Force` entry, every replica except the named one has diverged. While the group
-//! has not decided on a command that this replica has skipped, a sound replica counts as disputed.
+//! Three kinds of report say less than the table assumes:
+//!
+//! - **A late report.** A member may execute a command, and report before it learns of the rejection. So at the
+//!   checks between a command and its rejection, a report that differs does not count.
+//! - **An own report after a repair.** It describes the fetched state, which a replay from an earlier snapshot
+//!   cannot reproduce. So a report names the last repair, and such a replay is repaired again.
+//! - **An own report that was wrong.** If no voter has sided with it, and a majority of the others agrees with the
+//!   replay at a later check, the mistake was in the previous run.
+//!
+//! Two operator actions override the table. After a `Force` entry, every replica except the named one has
+//! diverged. While the group has not decided on a command that this replica has skipped, a sound replica counts
+//! as disputed.
 
 use std::collections::VecDeque;
-use std::fmt;
 
-use kontiki_core::{Index, NodeId};
+use kontiki_core::Index;
 
+use super::standing::{Cause, Divergence, Naming, Remedy, Standing};
 use crate::app::entry::format::Format;
 use crate::app::entry::{Digests, Roster};
 use crate::threshold::Threshold;
-use crate::values::digest::Digester;
+use crate::values::digest::{Digest, Digester};
 
 /// The number of checks whose reports are still compared.
 const CHECKS_MAX: Threshold = Threshold { usual: 16, shrunk: 3 };
 
-/// The result of the consistency checks so far.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[doc(alias("consistency check", "corruption check"))]
-pub enum Standing {
-    /// No difference is known.
-    #[default]
-    Sound,
-    /// The replica may differ from another one, and the group has not decided which is right.
-    Disputed(Divergence),
-    /// The replica does not have the state of the group.
-    Diverged(Divergence),
-}
-
-/// A difference between replicas.
-#[derive(Clone, Debug, PartialEq, Eq)]
-#[doc(alias("corruption", "hash mismatch"))]
-pub struct Divergence {
-    pub(crate) finding: String,
-    advice: &'static str,
-    /// The action that resolves the difference.
-    pub remedy: Remedy,
-    /// True if it was found at a check that has no report of this replica.
-    lacks_own_report: bool,
-}
-
-/// The action that resolves a divergence.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Remedy {
-    /// Run another release. This one executes old entries differently, and would diverge again with
-    /// any state.
-    Release,
-    /// Fetch the state of a sound replica.
-    Repair,
-    /// Fetch that state, although this replica is not at fault: the group has decided for another
-    /// outcome.
-    Adopt,
-    /// Fetch that state, because this replica has lost its own. It executes nothing meanwhile.
-    Rebuild,
-}
-
-impl Divergence {
-    fn of_skip(index: Index) -> Self {
-        Self {
-            finding: format!(
-                "this node has skipped entry {index}, which another member may have executed"
-            ),
-            advice: "start all members, and skip the entry on each that ends; removing a member gives up \
-                     what it has executed",
-            remedy: Remedy::Adopt,
-            lacks_own_report: false,
-        }
-    }
-
-    fn new(finding: String, remedy: Remedy) -> Self {
-        let advice = match remedy {
-            Remedy::Release => {
-                "`apply` is not deterministic, or snapshots miss a part of the state, such as a skipped field \
-                 or the free slots of an arena; or this release has changed `apply`: then start \
-                 the previous release, or keep the old behaviour for the old `Context::version`"
-            }
-            Remedy::Repair => {
-                "use another node; check that `apply` is deterministic and the same on all nodes, \
-                 and if no node serves, call `Node::force_state` on the one to keep"
-            }
-            Remedy::Adopt => "use another node until this one has fetched the state of the group",
-            Remedy::Rebuild => {
-                "use another node until this one has fetched the state; if no member has it, put the \
-                 file back, or restore a backup"
-            }
-        };
-        Self { finding, advice, remedy, lacks_own_report: false }
-    }
-}
-
-impl fmt::Display for Divergence {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}; {}", self.finding, self.advice)
-    }
-}
-
 /// The recent checks of one replica, and their result.
 #[derive(Debug, Default)]
-pub(crate) struct Comparison {
+#[cfg_attr(test, derive(Clone, Hash))]
+pub(super) struct Comparison {
     /// The id of this node, once it is known.
     node: Option<u64>,
     /// The index at which the state was last replaced.
@@ -133,27 +64,13 @@ pub(crate) struct Comparison {
     forced: Option<(u64, Index)>,
     /// The first [skip](super::skips) that waits for the other members.
     open_skip: Option<Index>,
-    pub(crate) naming: Naming,
+    /// The first command that a reporter has executed, and this replica has not.
+    overruled: Option<Box<(Index, Divergence)>>,
+    /// True if the previous run was repaired after `base`.
+    was_repaired: bool,
+    pub(super) naming: Naming,
     /// True for a replay outside of a node, which can fetch no state.
-    pub(crate) is_offline_replay: bool,
-}
-
-/// The word for other members in messages: nodes or hosts.
-#[derive(Clone, Copy, Debug, Default)]
-pub(crate) enum Naming {
-    #[default]
-    Nodes,
-    Hosts,
-}
-
-impl Naming {
-    pub(crate) fn of(self, member: u64) -> String {
-        let Some(member) = NodeId::new(member) else { return "an unknown node".to_owned() };
-        match self {
-            Self::Nodes => format!("node {member:#}"),
-            Self::Hosts => format!("host {:#}", member.host()),
-        }
-    }
+    pub(super) is_offline_replay: bool,
 }
 
 /// A standing, and the last check at which a majority agreed with this replica.
@@ -161,20 +78,24 @@ type Verdict = (Standing, Index);
 
 /// A check entry, with this replica's digests and the reports that have followed it.
 #[derive(Debug)]
+#[cfg_attr(test, derive(Clone, Hash))]
 struct Check {
     index: Index,
     /// The index of the snapshot from which this replica has started, or zero.
     base: Index,
+    /// True if replicas may differ here by a command on which the log has decided.
+    excuses_differences: bool,
     roster: Roster,
     responses: Digester,
     state: OwnDigest,
-    /// The first report of each node. A map would take several times the memory, in every replica
-    /// of a host.
+    /// The first report of each node, in the order of their ids. A map would take several times the
+    /// memory, in every replica of a host.
     reports: Vec<(u64, Digests)>,
 }
 
 /// The digest of this replica's state at a check.
 #[derive(Debug)]
+#[cfg_attr(test, derive(Clone, Hash))]
 pub(crate) enum OwnDigest {
     /// The check is old, so only its responses are compared.
     Skipped,
@@ -184,20 +105,16 @@ pub(crate) enum OwnDigest {
 }
 
 impl Comparison {
-    pub(crate) fn identify(&mut self, node: u64) {
+    pub(super) fn identify(&mut self, node: u64) {
         self.node = Some(node);
         self.update();
     }
 
-    pub(crate) fn node(&self) -> Option<u64> {
+    pub(super) fn node(&self) -> Option<u64> {
         self.node
     }
 
-    pub(crate) fn base(&self) -> Index {
-        self.base
-    }
-
-    pub(crate) fn on_check(
+    pub(super) fn on_check(
         &mut self,
         index: Index,
         roster: Roster,
@@ -213,11 +130,19 @@ impl Comparison {
         }
         let reports = Vec::with_capacity(roster.members().count());
         self.checks.reserve_exact(1);
-        self.checks.push_back(Check { index, base: self.base, roster, responses, state, reports });
+        self.checks.push_back(Check {
+            index,
+            base: self.base,
+            excuses_differences: self.overruled.is_some(),
+            roster,
+            responses,
+            state,
+            reports,
+        });
         self.update();
     }
 
-    pub(crate) fn on_digest(&mut self, index: Index, state: OwnDigest) {
+    pub(super) fn on_digest(&mut self, index: Index, state: OwnDigest) {
         if let Some(check) = self.checks.iter_mut().find(|check| check.index == index) {
             check.state = state;
             self.update();
@@ -225,22 +150,39 @@ impl Comparison {
     }
 
     /// Stops waiting for the digests that another thread should have computed.
-    pub(crate) fn skip_pending(&mut self) {
+    pub(super) fn skip_pending(&mut self) {
         for check in self.checks.iter_mut().filter(|check| check.is_pending()) {
             check.state = OwnDigest::Skipped;
         }
         self.update();
     }
 
-    pub(crate) fn on_report(&mut self, index: Index, node: u64, digests: Digests) {
+    pub(super) fn on_report(&mut self, index: Index, node: u64, digests: Digests) {
         let check = self.checks.iter_mut().find(|check| check.index == index);
         if let Some(check) = check.filter(|check| check.roster.members().any(|id| id == node)) {
-            if !check.has_report(node) {
-                check.reports.push((node, digests));
+            let repaired_at = Index(digests.responses.named_repair());
+            self.was_repaired |= self.node == Some(node) && repaired_at > self.base;
+            if let Err(at) = check.reports.binary_search_by_key(&node, |(id, _)| *id) {
+                check.reports.insert(at, (node, digests));
             }
             self.forget_complete();
             self.update();
         }
+    }
+
+    /// Notes that the log has just decided on this command, which only some members may have executed.
+    pub(super) fn excuse_differences_since(&mut self, command: Index) {
+        for check in self.checks.iter_mut().filter(|check| check.index > command) {
+            check.excuses_differences = true;
+        }
+    }
+
+    /// Notes that a reporter has executed this command, and this replica has not. The earlier checks still
+    /// show whether that is its only difference.
+    pub(super) fn overrule(&mut self, command: Index, divergence: Divergence) {
+        self.overruled.get_or_insert_with(|| Box::new((command, divergence)));
+        self.excuse_differences_since(command);
+        self.update();
     }
 
     /// Keeps only the result of the old checks for which no report is missing. A member reports on
@@ -259,22 +201,22 @@ impl Comparison {
     }
 
     /// Records a divergence that was found in another way.
-    pub(crate) fn diverge(&mut self, finding: String, remedy: Remedy) {
-        if !matches!(self.result.0, Standing::Diverged(_)) {
-            self.earlier.0 = Standing::Diverged(Divergence::new(finding, remedy));
+    pub(super) fn diverge(&mut self, divergence: Divergence) {
+        if !matches!(self.result_before(Index(u64::MAX)).0, Standing::Diverged(_)) {
+            self.earlier.0 = Standing::Diverged(divergence);
             self.update();
         }
     }
 
     /// Makes a sound replica count as disputed while a skip is open.
-    pub(crate) fn await_skip(&mut self, index: Option<Index>) {
+    pub(super) fn await_skip(&mut self, index: Option<Index>) {
         if std::mem::replace(&mut self.open_skip, index) != index {
             self.update();
         }
     }
 
     /// Forgets all checks, because the state of `node` is the group's from `index` on.
-    pub(crate) fn force(&mut self, index: Index, node: u64) {
+    pub(super) fn force(&mut self, index: Index, node: u64) {
         if self.is_offline_replay {
             // A state that differs stays wrong. For any other, the next check shows whether it is the forced one.
             if !matches!(self.result.0, Standing::Diverged(_)) {
@@ -288,34 +230,40 @@ impl Comparison {
     }
 
     /// Forgets all checks, because the state was replaced.
-    pub(crate) fn reset(&mut self, base: Index) {
+    pub(super) fn reset(&mut self, base: Index) {
         let Self { node, naming, is_offline_replay, .. } = *self;
         *self = Self { node, naming, is_offline_replay, base, ..Self::default() };
     }
 
     /// Returns the standing, and the last check at which a majority agreed with this replica.
-    pub(crate) fn result(&self) -> &Verdict {
+    pub(super) fn result(&self) -> &Verdict {
         &self.result
     }
 
-    /// Returns whether this replica was known to have diverged before a check. It then has nothing
-    /// to report.
-    pub(crate) fn has_diverged_before(&self, check: Index) -> bool {
-        matches!(self.result_before(check).0, Standing::Diverged(_))
-    }
-
     fn update(&mut self) {
-        self.result = self.result_before(Index(u64::MAX));
-        let doubt = match &self.result.0 {
-            Standing::Sound => self.open_skip.map(Divergence::of_skip),
-            Standing::Diverged(it) if it.lacks_own_report && self.awaits_own_report() => {
-                Some(it.clone())
+        let (standing, confirmed) = self.result_before(Index(u64::MAX));
+        let overruled = self.overruled.as_ref().map(|overruled| overruled.1.clone());
+        let standing = match (standing, overruled) {
+            (Standing::Diverged(found), _)
+                if found.lacks_own_report && self.awaits_own_report() =>
+            {
+                Standing::Disputed(found)
             }
-            Standing::Disputed(_) | Standing::Diverged(_) => None,
+            (Standing::Diverged(found), _)
+                if found.remedy == Remedy::Release && self.was_repaired =>
+            {
+                Standing::Diverged(Divergence::new(found.finding, Remedy::Repair))
+            }
+            (Standing::Sound, Some(overruled)) => Standing::Diverged(overruled),
+            (Standing::Disputed(_), Some(overruled)) => {
+                Standing::Diverged(overruled.by(Cause::Other))
+            }
+            (Standing::Sound, None) => {
+                self.open_skip.map(Divergence::of_skip).map_or(Standing::Sound, Standing::Disputed)
+            }
+            (standing, _) => standing,
         };
-        if let Some(doubt) = doubt {
-            self.result.0 = Standing::Disputed(doubt);
-        }
+        self.result = (standing, confirmed);
     }
 
     /// Returns whether a report of this replica waits for the digest with which it is compared.
@@ -336,37 +284,42 @@ impl Comparison {
     }
 
     /// Returns whether the digest of a check up to this index is still being computed.
-    pub(crate) fn is_pending(&self, last: Index) -> bool {
+    pub(super) fn is_pending(&self, last: Index) -> bool {
         self.checks.iter().any(|check| check.index <= last && check.is_pending())
     }
 
     /// Returns whether this replica had other digests at a check that it still keeps.
-    pub(crate) fn differs_from(&self, index: Index, report: &Digests) -> bool {
+    pub(super) fn differs_from(&self, index: Index, report: &Digests) -> bool {
         self.checks.iter().any(|check| check.index == index && check.difference(report).is_some())
     }
 
-    /// Returns the newest check with a digest if this node has not reported on it.
-    pub(crate) fn unreported(&self) -> Option<(Index, Digests)> {
+    /// Returns the newest check with a digest before the first command that this replica may have missed, and its
+    /// digests of the responses and the state. Returns `None` if the node has reported on that check, or was
+    /// known to have diverged before it.
+    pub(super) fn unreported(&self, undecided: Option<Index>) -> Option<(Index, &Digest, &Digest)> {
         let node = self.node?;
-        let (check, state) = self.checks.iter().rev().find_map(|check| match &check.state {
+        let missed = self.overruled.as_ref().map(|overruled| overruled.0).or(undecided);
+        let is_before = |check: &&Check| missed.is_none_or(|command| check.index < command);
+        let mut checks = self.checks.iter().rev().filter(is_before);
+        let (check, state) = checks.find_map(|check| match &check.state {
             OwnDigest::Taken(state) => Some((check, state)),
             OwnDigest::Skipped | OwnDigest::Pending => None,
         })?;
-        let is_due = check.roster.members().any(|id| id == node) && !check.has_report(node);
-        let (responses, state) = (&check.responses.digest, &state.digest);
-        is_due
-            .then(|| (check.index, Digests { responses: responses.clone(), state: state.clone() }))
+        let is_due = check.roster.members().any(|id| id == node)
+            && !check.has_report(node)
+            && !matches!(self.result_before(check.index).0, Standing::Diverged(_));
+        is_due.then_some((check.index, &check.responses.digest, &state.digest))
     }
 
     /// Returns the nodes that have reported on the newest check.
-    pub(crate) fn reporters(&self) -> Vec<u64> {
+    pub(super) fn reporters(&self) -> Vec<u64> {
         let Some(check) = self.checks.back() else { return Vec::new() };
         check.roster.members().filter(|id| check.has_report(*id)).collect()
     }
 
     /// Returns the number of the newest format that all members know, if all have reported on the newest
     /// check.
-    pub(crate) fn known_format(&self) -> Option<u8> {
+    pub(super) fn known_format(&self) -> Option<u8> {
         let check = self.checks.back()?;
         let known =
             |id| Some(check.report(id)?.responses.named_format().unwrap_or(Format::Two as u8));
@@ -396,13 +349,30 @@ impl Check {
         let Standing::Diverged(earlier) = &before.0 else {
             return self.compare(node, naming, before);
         };
-        if earlier.lacks_own_report {
-            let verdict = self.compare(node, naming, (Standing::Sound, before.1));
-            if matches!(&verdict.0, Standing::Diverged(it) if it.remedy == Remedy::Release) {
-                return verdict;
-            }
+        if earlier.cause == Cause::Unwitnessed {
+            return self.review(node, earlier.clone(), before.1);
+        }
+        if earlier.lacks_own_report
+            && let (Standing::Diverged(later), confirmed) =
+                self.compare(node, naming, (Standing::Sound, before.1))
+            && later.remedy == Remedy::Release
+        {
+            return (Standing::Diverged(later.by(Cause::Other)), confirmed);
         }
         before
+    }
+
+    /// Decides whether the other voters side with a replay that differs from its previous run.
+    fn review(&self, node: Option<u64>, divergence: Divergence, confirmed: Index) -> Verdict {
+        let (agreeing, differing) = self.votes();
+        if differing.iter().any(|id| Some(*id) != node) {
+            return (Standing::Diverged(divergence.by(Cause::Other)), confirmed);
+        }
+        let agrees = |id| Some(id) != node && agreeing.contains(&id);
+        if matches!(self.state, OwnDigest::Taken(_)) && self.roster.is_majority(agrees) {
+            return (Standing::Sound, self.index);
+        }
+        (Standing::Diverged(divergence), confirmed)
     }
 
     /// Applies the table of this module to a replica that has not diverged yet.
@@ -411,27 +381,26 @@ impl Check {
         if self.is_pending() {
             return (standing, confirmed);
         }
-        let voters = &self.roster.voters;
-        let majority = voters.len() / 2 + 1;
-        let difference = |id: u64| self.report(id).and_then(|it| self.difference(it));
-        let reporters = voters.iter().copied().filter(|id| self.has_report(*id));
-        let (agreeing, differing): (Vec<u64>, Vec<u64>) =
-            reporters.partition(|id| difference(*id).is_none());
-        let own_vote = node.is_some_and(|id| voters.contains(&id) && !self.has_report(id));
-        if agreeing.len() + usize::from(own_vote) >= majority {
+        let (agreeing, differing) = self.votes();
+        let agrees = |id| agreeing.contains(&id) || (Some(id) == node && !self.has_report(id));
+        if self.roster.is_majority(agrees) {
             return match self.state {
                 OwnDigest::Taken(_) => (Standing::Sound, confirmed.max(self.index)),
                 OwnDigest::Skipped | OwnDigest::Pending => (standing, confirmed),
             };
         }
+        let difference =
+            |id| self.difference(self.report(id)?).filter(|_| !self.excuses_differences);
         let found = |what: String, from: String, remedy| {
             let (first, last) = (confirmed.max(self.base).next(), self.index);
             let finding = format!("after entries {first} to {last}, {what} from {from}");
             Divergence::new(finding, remedy)
         };
         if let Some(what) = node.and_then(difference) {
+            let has_witness = differing.iter().any(|id| Some(*id) != node);
+            let cause = if has_witness { Cause::Other } else { Cause::Unwitnessed };
             let divergence = found(what, "its previous run".into(), Remedy::Release);
-            return (Standing::Diverged(divergence), confirmed);
+            return (Standing::Diverged(divergence.by(cause)), confirmed);
         }
         let Some(what) = differing.first().copied().and_then(difference) else {
             return (standing, confirmed);
@@ -439,10 +408,18 @@ impl Check {
         let others: Vec<String> = differing.iter().map(|id| naming.of(*id)).collect();
         let mut divergence = found(what, others.join(" and "), Remedy::Repair);
         divergence.lacks_own_report = !self.has_own_report(node);
-        match differing.len() >= majority {
-            true => (Standing::Diverged(divergence), confirmed),
-            false => (Standing::Disputed(divergence), confirmed),
+        if self.roster.is_majority(|id| differing.contains(&id)) {
+            return (Standing::Diverged(divergence.by(Cause::Outvoted)), confirmed);
         }
+        (Standing::Disputed(divergence), confirmed)
+    }
+
+    /// Returns the voters whose reports agree with this replica, and those whose reports count against it.
+    fn votes(&self) -> (Vec<u64>, Vec<u64>) {
+        let reporters = self.roster.voters.iter().copied().filter(|id| self.has_report(*id));
+        let (agreeing, differing) =
+            reporters.partition(|id| self.report(*id).and_then(|it| self.difference(it)).is_none());
+        (agreeing, if self.excuses_differences { Vec::new() } else { differing })
     }
 
     /// Describes how a report differs from this replica.

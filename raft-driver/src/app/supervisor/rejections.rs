@@ -21,7 +21,7 @@ use serde::{Deserialize, Serialize};
 const RECENT_MAX: usize = 16_384;
 
 /// The commands since the last report that this replica has not executed.
-#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, Hash, Serialize, Deserialize)]
 pub(crate) struct Rejections {
     /// The latest check that any node has reported. All commands before it are decided.
     reported: u64,
@@ -34,8 +34,10 @@ pub(crate) struct Rejections {
 }
 
 /// The effect of a `Reject`.
-pub(crate) enum Rejection {
+pub(super) enum Rejection {
     Final,
+    /// An earlier entry has rejected the command.
+    Repeated,
     /// The rejection is final, but this replica has executed the command.
     Contradicted,
     /// A report has decided before.
@@ -43,14 +45,14 @@ pub(crate) enum Rejection {
 }
 
 impl Rejections {
-    pub(crate) fn on_skipped(&mut self, index: Index) {
+    pub(super) fn on_skipped(&mut self, index: Index) {
         self.skipped.insert(index.0, false);
     }
 
-    pub(crate) fn on_reject(&mut self, index: u64) -> Rejection {
+    pub(super) fn on_reject(&mut self, index: u64) -> Rejection {
         if index <= self.reported {
             return if self.recent.contains(&index) {
-                Rejection::Final
+                Rejection::Repeated
             } else {
                 Rejection::TooLate
             };
@@ -60,13 +62,14 @@ impl Rejections {
             self.recent.pop_first();
         }
         match self.skipped.insert(index, true) {
-            Some(_) => Rejection::Final,
+            Some(true) => Rejection::Repeated,
+            Some(false) => Rejection::Final,
             None => Rejection::Contradicted,
         }
     }
 
     /// Returns a command that the reporter has executed, and this replica has not.
-    pub(crate) fn on_report(&mut self, check: u64) -> Option<Index> {
+    pub(super) fn on_report(&mut self, check: u64) -> Option<Index> {
         self.reported = self.reported.max(check);
         let missed = self.undecided().next().filter(|index| index.0 <= check);
         self.skipped.retain(|index, _| *index > check);
@@ -74,16 +77,16 @@ impl Rejections {
     }
 
     /// Returns the commands that have panicked here and wait for a decision, in ascending order.
-    pub(crate) fn undecided(&self) -> impl Iterator<Item = Index> {
+    pub(super) fn undecided(&self) -> impl Iterator<Item = Index> {
         self.skipped.iter().filter(|(_, is_final)| !**is_final).map(|(index, _)| Index(*index))
     }
 
     /// Returns whether a `Reject` of this applied command would be [contradicted](Rejection::Contradicted).
-    pub(crate) fn would_contradict(&self, index: Index) -> bool {
+    pub(super) fn would_contradict(&self, index: Index) -> bool {
         index.0 > self.reported && !self.skipped.contains_key(&index.0)
     }
 
-    pub(crate) fn reported(&self) -> u64 {
+    pub(super) fn reported(&self) -> u64 {
         self.reported
     }
 }

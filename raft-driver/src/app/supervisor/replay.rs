@@ -5,21 +5,27 @@
 //! The check of a report is committed, but the report itself need not be. Its commit may wait for a peer
 //! that needs a snapshot of this replica, so the reports count before they are applied.
 
+use std::collections::BTreeMap;
+
 use kontiki_core::Index;
 
+use super::comparison::Comparison;
 use crate::app::entry::{Control, Digests};
-use crate::app::group::comparison::Comparison;
 
-/// The reports in the log at the start.
+/// The reports in the log that are not applied yet.
 #[derive(Debug, Default)]
+#[cfg_attr(test, derive(Clone, Hash))]
 pub(super) struct Replay {
-    /// The last check that has a report.
+    /// For each node, the last check for which the unapplied log has its report.
+    ahead: BTreeMap<u64, Index>,
+    /// The last check that had a report at the start.
     end: Index,
     /// The reports after that check, until they are applied.
     reports: Vec<Report>,
 }
 
 #[derive(Debug)]
+#[cfg_attr(test, derive(Clone, Hash))]
 struct Report {
     index: Index,
     check: Index,
@@ -36,7 +42,38 @@ impl Replay {
         }
     }
 
+    /// Takes the reports that another replay has [previewed](Self::preview).
+    pub(super) fn expect(&mut self, previewed: Self) {
+        self.end = previewed.end;
+        self.reports = previewed.reports;
+    }
+
+    pub(super) fn on_report_ahead(&mut self, node: u64, check: Index, applied: Index) {
+        if check > applied {
+            let last = self.ahead.entry(node).or_default();
+            *last = check.max(*last);
+        }
+    }
+
+    pub(super) fn forget_reports_ahead(&mut self) {
+        self.ahead = BTreeMap::new(); // An emptied map would keep its memory.
+    }
+
+    pub(super) fn last_report_ahead(&self, node: u64) -> Index {
+        self.ahead.get(&node).copied().unwrap_or_default()
+    }
+
+    /// Returns false for an old check, so that a replay computes few digests: the log ahead has reports on a later
+    /// one, and no member's newest report is on this one.
+    pub(super) fn needs_digest(&self, check: Index) -> bool {
+        let reported = || self.ahead.values();
+        reported().all(|last| *last <= check) || reported().any(|last| *last == check)
+    }
+
     pub(super) fn on_applied(&mut self, applied: Index) {
+        if self.ahead.values().all(|check| *check <= applied) {
+            self.forget_reports_ahead();
+        }
         if self.reports.last().is_some_and(|last| last.index <= applied) {
             self.reports = Vec::new();
         }

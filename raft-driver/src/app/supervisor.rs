@@ -1,0 +1,347 @@
+//! Decides whether a replica may answer, and what it does about panics, skips and differences.
+//!
+//! The [`Supervisor`] is a pure state machine: it has no I/O, clock or lock. The replica tells it what the log
+//! and `apply` have done. The engine performs its [effects](duties), and asks its [gate] before a response, a
+//! read or a snapshot leaves.
+//!
+//! ```text
+//!                          a command panics                  the log rejects that command
+//!   catching up ──▶ SOUND ─────────────────▶ sound, with an ─────────────────────────────▶ SOUND
+//!                   │   ▲                    undecided panic ────────┐ another member has executed it
+//!   a voter differs,│   │ a majority agrees,                         ▼
+//!   or a skip begins▼   │ or all vote for the skip               DIVERGED ──▶ fetches a state ──▶ SOUND
+//!                  DISPUTED ─────────────────────────────────────────▲
+//!                             a majority differs; or, from any state, the log rejects what was executed here
+//! ```
+//! | state | calls begin | responses and linearizable reads | stale reads | snapshots |
+//! |---|---|---|---|---|
+//! | catching up | later | later | leave | after the replay is verified |
+//! | sound | now | leave | leave | leave |
+//! | an undecided panic | now | wait if they depend on it | leave | leave, and name the panic |
+//! | disputed | later | wait | wait | are refused |
+//! | diverged | never | are refused | are refused | are refused |
+//!
+//! Invariants, which `search` checks for three replicas:
+//! 1. **A released result stays**, apart from the exceptions in `docs/learn/guarantees.md`.
+//! 2. **A minority never overrules a majority.** A command is rejected only with the consent of a majority of
+//!    the voters, and silence is no consent.
+//! 3. **While a majority has the same state, all replicas serve again without an operator.**
+//!
+//! | module | job |
+//! |---|---|
+//! | `duties` | turns the state into effects, and lets a replica join and report |
+//! | `repair` | decides when a diverged replica fetches a state |
+//! | `veto` | polls the members before a command is rejected, and answers their polls |
+//! | `gate` | releases responses, reads and snapshots |
+//! | `replay` | knows the reports ahead in the log, and verifies a replay by them |
+//! | `comparison` | compares the digests of the replicas through the log |
+//! | `skips` | counts the votes for a command that an operator skips |
+//! | `rejections` | records which entry has decided each panic |
+//! | `standing` | describes a difference, and its remedy |
+
+mod comparison;
+pub(super) mod duties;
+pub(super) mod gate;
+mod rejections;
+mod repair;
+mod replay;
+mod skips;
+pub(super) mod standing;
+pub(super) mod veto;
+
+use std::collections::BTreeSet;
+
+use kontiki_core::Index;
+
+use super::entry::skip_vote::SkipVote;
+use super::entry::{Control, Digests, Roster};
+use crate::values::digest::Digester;
+use comparison::Comparison;
+pub(super) use comparison::OwnDigest;
+use duties::{Joining, Lanes};
+use rejections::Rejection;
+pub(super) use rejections::Rejections;
+use repair::Repairing;
+use replay::Replay;
+use skips::Skips;
+use standing::{Cause, Divergence, Naming, Remedy, Standing};
+use veto::Polling;
+
+/// All that one replica knows about its agreement with the group.
+#[derive(Debug, Default)]
+#[cfg_attr(test, derive(Clone, Hash))]
+#[doc(hidden)]
+pub struct Supervisor {
+    applied: Index,
+    /// The last entry of the batch that the replica is applying.
+    applying: Index,
+    /// The index of the state that the last repair has brought. It may be ahead of `applied`.
+    fetched: Index,
+    /// False while the group may have members that neither report nor reject.
+    is_founded: bool,
+    /// The number of states that were replaced while their responses could still be held.
+    epoch: u64,
+    /// The commands that have a `Reject` ahead in the log, or that this replica has promised to skip.
+    to_skip: BTreeSet<Index>,
+    comparison: Comparison,
+    rejections: Rejections,
+    skips: Skips,
+    replay: Replay,
+    joining: Joining,
+    polling: Polling,
+    repairing: Repairing,
+    lanes: Lanes,
+}
+
+/// The origin of a state that replaces that of the replica.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Replacement {
+    /// A restart would begin with this state too.
+    Snapshot,
+    /// The state of another member, which is only in memory so far.
+    Repair,
+}
+
+/// The events of the replica.
+impl Supervisor {
+    pub(super) fn identify(&mut self, node: u64) {
+        self.comparison.identify(node);
+    }
+
+    pub(super) fn name_hosts(&mut self) {
+        self.comparison.naming = Naming::Hosts;
+    }
+
+    /// Marks a replay outside of a node, which can fetch no state.
+    pub(super) fn become_onlooker(&mut self) {
+        self.comparison.is_offline_replay = true;
+    }
+
+    /// Notes the commands that an operator has told this replica to skip.
+    pub(super) fn request_skips(&mut self, commands: Vec<Index>) {
+        self.skips = Skips::new(commands);
+    }
+
+    /// Notes the control entries that the log has at the start.
+    pub(super) fn preview(&mut self, controls: impl Iterator<Item = (Index, Control)>) {
+        let mut replay = Replay::default();
+        self.look_ahead(controls.inspect(|(index, control)| replay.preview(*index, control)));
+        self.replay.expect(replay);
+    }
+
+    /// Notes the rejections ahead in the log of an offline replay, which skips no digest.
+    pub(super) fn look_for_rejections(&mut self, controls: impl Iterator<Item = (Index, Control)>) {
+        self.look_ahead(controls);
+        self.replay.forget_reports_ahead();
+    }
+
+    /// Notes the batch that the replica applies next. Returns its commands that must not run, in ascending order.
+    pub(super) fn begin_batch(
+        &mut self,
+        last: Index,
+        controls: impl Iterator<Item = (Index, Control)>,
+    ) -> Vec<Index> {
+        self.look_ahead(controls);
+        self.applying = last;
+        let skipped = self.to_skip.iter().copied().chain(self.skips.requested());
+        let mut skipped = Vec::from_iter(skipped.filter(|index| *index <= last));
+        skipped.sort_unstable();
+        skipped
+    }
+
+    pub(super) fn end_batch(&mut self, applied: Index) {
+        self.applied = applied;
+        self.applying = applied;
+        if self.to_skip.first().is_some_and(|first| *first <= applied) {
+            self.to_skip = self.to_skip.split_off(&applied.next());
+        }
+        self.replay.on_applied(applied);
+    }
+
+    /// Notes that the group has a new record of its rejections, by its bootstrap or its conversion.
+    pub(super) fn on_founded(&mut self) {
+        self.is_founded = true;
+        self.rejections = Rejections::default();
+    }
+
+    /// Notes that a command has had no effect, because it has panicked or was not run.
+    pub(super) fn on_not_executed(&mut self, index: Index) {
+        self.skips.on_not_executed(index);
+        if self.is_founded {
+            self.rejections.on_skipped(index);
+            self.note_open_skip();
+        }
+    }
+
+    pub(super) fn on_check(
+        &mut self,
+        index: Index,
+        roster: Roster,
+        responses: Digester,
+        state: OwnDigest,
+    ) {
+        self.comparison.on_check(index, roster, responses, state);
+    }
+
+    pub(super) fn on_digest(&mut self, check: Index, state: OwnDigest) {
+        self.comparison.on_digest(check, state);
+    }
+
+    /// Notes that the digests which another thread should have computed will never come.
+    pub(super) fn on_digests_lost(&mut self) {
+        self.comparison.skip_pending();
+    }
+
+    pub(super) fn on_report(&mut self, node: u64, check: Index, digests: Digests) {
+        if let Some(index) = self.rejections.on_report(check.0) {
+            let reporter = self.comparison.naming.of(node);
+            let divergence = match self.skips.get(index) {
+                Some(_) => Divergence::of_executed_skip(index, &reporter),
+                None => Divergence::of_executed_panic(index, &reporter),
+            };
+            self.comparison.overrule(index, divergence);
+            self.note_open_skip();
+        }
+        self.comparison.on_report(check, node, digests);
+    }
+
+    /// Returns whether the command is rejected. Otherwise a report has decided before.
+    pub(super) fn on_reject(&mut self, index: Index) -> bool {
+        match self.rejections.on_reject(index.0) {
+            Rejection::TooLate => return false,
+            Rejection::Repeated => {}
+            Rejection::Final => self.comparison.excuse_differences_since(index),
+            Rejection::Contradicted => {
+                let finding = format!("this node executed entry {index}, which the group rejected");
+                self.on_difference(Divergence::new(finding, Remedy::Adopt).by(Cause::Outvoted));
+            }
+        }
+        self.note_open_skip();
+        true
+    }
+
+    pub(super) fn on_vote(&mut self, vote: SkipVote) {
+        self.skips.on_vote(vote);
+    }
+
+    /// Notes that the state of `node` is the group's from this entry on.
+    pub(super) fn on_force(&mut self, index: Index, node: u64) {
+        self.comparison.force(index, node);
+        self.note_open_skip();
+    }
+
+    /// Notes a divergence that no report has shown.
+    pub(super) fn on_difference(&mut self, divergence: Divergence) {
+        self.comparison.diverge(divergence);
+    }
+
+    /// Notes that the replica has the state at this index now, with the rejections in it.
+    pub(super) fn on_replaced(
+        &mut self,
+        index: Index,
+        replacement: Replacement,
+        rejections: Rejections,
+        is_founded: bool,
+    ) {
+        self.epoch += u64::from(self.admits(self.responses_since(self.epoch)).is_err());
+        self.rejections = rejections;
+        self.is_founded = is_founded;
+        self.comparison.reset(index);
+        self.note_open_skip();
+        if replacement == Replacement::Repair {
+            self.fetched = index;
+        } else {
+            self.fetched = Index::ZERO;
+            self.end_batch(index);
+        }
+    }
+
+    fn look_ahead(&mut self, controls: impl Iterator<Item = (Index, Control)>) {
+        let mut reported = self.rejections.reported();
+        for (_, control) in controls {
+            match control {
+                Control::Reject { index } if index > reported.max(self.applied.0) => {
+                    self.to_skip.insert(Index(index));
+                }
+                Control::Report { node, check, .. } => {
+                    self.replay.on_report_ahead(node, Index(check), self.applied);
+                    reported = reported.max(check);
+                }
+                _ => {}
+            }
+        }
+    }
+
+    fn note_open_skip(&mut self) {
+        let first = self.skips.first_among(self.rejections.undecided());
+        self.comparison.await_skip(first);
+    }
+}
+
+/// The views of its state. None of them decides whether anything may leave.
+impl Supervisor {
+    pub fn standing(&self) -> &Standing {
+        &self.comparison.result().0
+    }
+
+    pub fn has_joined(&self) -> bool {
+        self.joining == Joining::Joined
+    }
+
+    /// Returns whether an operator's skip waits for other members.
+    pub fn has_open_skip(&self) -> bool {
+        self.skips.first_among(self.undecided()).is_some()
+    }
+
+    /// Returns the last check at which a majority agreed with this replica.
+    pub(super) fn confirmed(&self) -> Index {
+        self.comparison.result().1
+    }
+
+    /// Returns the commands that have had no effect here and wait for a decision, in ascending order.
+    pub(super) fn undecided(&self) -> impl Iterator<Item = Index> {
+        self.rejections.undecided()
+    }
+
+    /// Returns the record that a snapshot must contain.
+    pub(super) fn rejections(&self) -> &Rejections {
+        &self.rejections
+    }
+
+    pub(super) fn last_skipped(&self) -> Index {
+        self.skips.last
+    }
+
+    /// Returns the nodes that have reported on the newest check.
+    pub(super) fn reporters(&self) -> Vec<u64> {
+        self.comparison.reporters()
+    }
+
+    /// Returns the number of the newest format that all members have named at the newest check.
+    pub(super) fn known_format(&self) -> Option<u8> {
+        self.comparison.known_format()
+    }
+
+    /// Returns the last check for which the unapplied log has a report of this node.
+    pub(super) fn last_report_ahead(&self, node: u64) -> Index {
+        self.replay.last_report_ahead(node)
+    }
+
+    /// Returns whether the state should be compared at this check.
+    pub(super) fn needs_digest(&self, check: Index) -> bool {
+        self.replay.needs_digest(check)
+    }
+
+    /// Returns whether a digest of the replay at the start is still being computed.
+    pub(super) fn awaits_replay_digest(&self) -> bool {
+        self.replay.awaits_digest(&self.comparison)
+    }
+
+    /// Returns the last entry whose effect the state has.
+    fn reached(&self) -> Index {
+        self.applied.max(self.fetched)
+    }
+}
+
+#[cfg(test)]
+mod search;

@@ -1,0 +1,154 @@
+//! Decides when a diverged replica fetches the state of a sound member.
+//!
+//! A diverged leader first tries to transfer its leadership. The [`Remedy`] then decides:
+//! - `Repair` (its digest differs): at once, but no sooner than ten minutes after the last `Repair` or `Adopt`.
+//! - `Adopt` (the group has decided for another outcome) and `Rebuild` (its state is lost): at once.
+//! - `Release` (this release executes old entries differently): never, because no state would help.
+//!
+//! A check follows each repair. Another member may wait for the vote that the old state could not give.
+//!
+//! One race leaves no sound member. A replica with a wrong state executes a command on which the others panic.
+//! Its report *overrules* them, while their earlier reports *outvote* it. **The overruled replicas keep their
+//! state if they are a majority, and every other member says that it is outvoted.** No member that serves has
+//! executed the command then.
+
+use kontiki_core::Index;
+
+use super::duties::{Effect, Lane, Pause};
+use super::standing::{Cause, Remedy, Standing};
+use super::{Replacement, Supervisor};
+use crate::app::entry::Roster;
+
+#[derive(Clone, Debug, Default, Hash)]
+pub(super) struct Repairing {
+    stage: Stage,
+    rest: Rest,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
+enum Stage {
+    /// The replica has not stepped down for a divergence.
+    #[default]
+    Sound,
+    Diverged,
+    Replacing {
+        needs_rest: bool,
+    },
+    /// The new state was not compared yet.
+    Replaced,
+    Checking,
+    Refused,
+    /// No member has a better state.
+    Keeping,
+}
+
+/// The time after a repair.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
+enum Rest {
+    #[default]
+    Over,
+    Due,
+    Begun,
+}
+
+impl Supervisor {
+    /// Returns the cause for which this replica has diverged.
+    pub fn cause(&self) -> Option<Cause> {
+        let Standing::Diverged(divergence) = self.standing() else { return None };
+        Some(divergence.cause)
+    }
+
+    /// Ends the divergence of an overruled replica, as if it had fetched its own state. Returns the index of
+    /// that state.
+    pub(in crate::app) fn keep_state(&mut self) -> Option<Index> {
+        if self.cause() != Some(Cause::Overruled) {
+            return None;
+        }
+        let index = self.reached();
+        let rejections = self.rejections.clone();
+        self.on_replaced(index, Replacement::Repair, rejections, self.is_founded);
+        Some(index)
+    }
+
+    pub(super) fn next_to_repair(&mut self, lane: Lane) -> Option<Effect> {
+        let Repairing { stage, rest } = &mut self.repairing;
+        let Standing::Diverged(divergence) = &self.comparison.result().0 else {
+            let needs_check = matches!(stage, Stage::Replaced | Stage::Checking);
+            *stage = if needs_check { Stage::Checking } else { Stage::Sound };
+            return needs_check.then_some(Effect::Check);
+        };
+        let is_due = match divergence.remedy {
+            Remedy::Release => false,
+            Remedy::Repair => *rest == Rest::Over,
+            Remedy::Adopt | Remedy::Rebuild => true,
+        };
+        match std::mem::replace(stage, Stage::Diverged) {
+            Stage::Sound | Stage::Replaced | Stage::Checking => {
+                Some(Effect::StepDown(divergence.clone()))
+            }
+            Stage::Refused => Some(Effect::Pause(Pause::Source)),
+            Stage::Keeping => {
+                *stage = Stage::Replacing { needs_rest: false };
+                Some(Effect::KeepState)
+            }
+            Stage::Diverged | Stage::Replacing { .. } if is_due && lane == Lane::Free => {
+                *stage = Stage::Replacing { needs_rest: divergence.remedy != Remedy::Rebuild };
+                Some(Effect::Fetch)
+            }
+            Stage::Diverged | Stage::Replacing { .. } => None,
+        }
+    }
+
+    pub(super) fn on_not_fetched(&mut self, refusals: &[(u64, Cause)], roster: &Roster) {
+        let cause_of = |member| match refusals.iter().find(|(other, _)| *other == member) {
+            Some((_, cause)) => Some(*cause),
+            None => self.cause().filter(|_| self.comparison.node() == Some(member)),
+        };
+        let is_overruled = |member| cause_of(member) == Some(Cause::Overruled);
+        let is_outvoted = |member| cause_of(member) == Some(Cause::Outvoted);
+        let may_keep = self.cause() == Some(Cause::Overruled)
+            && roster.is_majority(is_overruled)
+            && roster.members().all(|member| is_overruled(member) || is_outvoted(member));
+        self.repairing.stage = if may_keep { Stage::Keeping } else { Stage::Refused };
+    }
+}
+
+impl Repairing {
+    pub(super) fn is_idle(&self) -> bool {
+        self.stage == Stage::Sound && self.rest == Rest::Over
+    }
+
+    pub(super) fn on_done(&mut self) {
+        match self.stage {
+            Stage::Replacing { needs_rest } => {
+                self.stage = Stage::Replaced;
+                if needs_rest {
+                    self.rest = Rest::Due;
+                }
+            }
+            Stage::Checking => self.stage = Stage::Sound,
+            _ => {}
+        }
+    }
+
+    pub(super) fn on_failed(&mut self) {
+        self.stage = Stage::Replaced;
+    }
+
+    pub(super) fn next_to_rest(&mut self, lane: Lane) -> Option<Effect> {
+        match self.rest {
+            Rest::Over => None,
+            Rest::Begun => lane.pause(Pause::Rest),
+            Rest::Due => {
+                self.rest = Rest::Begun;
+                Some(Effect::Pause(Pause::Rest))
+            }
+        }
+    }
+
+    pub(super) fn on_rested(&mut self) {
+        if self.rest == Rest::Begun {
+            self.rest = Rest::Over;
+        }
+    }
+}
