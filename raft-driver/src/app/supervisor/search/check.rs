@@ -1,0 +1,250 @@
+//! Visits every world of a scenario. From each, it lets the faults end, and checks the invariants of the
+//! supervisor on the group that has come to rest.
+
+use std::collections::VecDeque;
+use std::fmt::Write;
+
+use rustc_hash::FxHashSet;
+
+use super::node::{Code, Conduct, Entry, Fate, MEMBERS, Node, State};
+use super::nodes::{Input, NodeRef, Nodes, Output};
+use super::world::{Budget, Faults, World, peers_of};
+use crate::app::entry::{Contents, Control};
+use crate::app::supervisor::duties::{Duty, Outcome};
+
+/// The number of turns in which each member must come to serve, once the faults have ended.
+const ROUNDS: usize = 12;
+
+#[derive(Clone, Debug)]
+pub(super) struct Scenario {
+    pub(super) codes: [Code; 3],
+    pub(super) commands: usize,
+    pub(super) budget: Budget,
+    /// The most steps before the faults end.
+    pub(super) steps: usize,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Violation {
+    ResultDiscarded,
+    MajorityOverruled,
+    /// A member does not serve, although a majority has the same state.
+    OutOfService,
+    /// Members serve different states, and no check is due.
+    Undetected,
+}
+
+struct Search<'a> {
+    scenario: &'a Scenario,
+    /// The violations that this search does not look for.
+    ignored: &'a [Violation],
+    nodes: Nodes,
+    /// The groups whose way to rest was checked already.
+    settled: FxHashSet<([NodeRef; 3], bool, Faults)>,
+}
+
+/// The step that has led to a world: the number of the world before it, the member, and its name.
+type Origin = (usize, Option<usize>, &'static str);
+
+impl Scenario {
+    /// Returns the number of worlds, or a violation with the shortest story that leads to it.
+    pub(super) fn search(&self, ignored: &[Violation]) -> Result<usize, (Violation, String)> {
+        let mut search = Search {
+            scenario: self,
+            ignored,
+            nodes: Nodes::default(),
+            settled: FxHashSet::default(),
+        };
+        let first = World {
+            log: Vec::new(),
+            nodes: [0, 1, 2].map(|at| search.nodes.add(Node::new(MEMBERS[at], self.codes[at]))),
+            commands: 0..self.commands,
+            delayed: None,
+            needs_check: false,
+            budget: self.budget,
+            faults: Faults::default(),
+        };
+        let mut origins: Vec<Origin> = vec![(0, None, "the start")];
+        let mut seen = FxHashSet::default();
+        let mut queue = VecDeque::from([(0, 0, first)]);
+        while let Some((number, steps, world)) = queue.pop_front() {
+            let mut at_rest = world.clone();
+            if let Err(violation) = search.settle(&mut at_rest) {
+                return Err((violation, search.tell(&origins, number, &at_rest)));
+            }
+            if steps == self.steps {
+                continue;
+            }
+            for (next, member, step) in world.successors(&mut search.nodes) {
+                if seen.insert(search.without_past(&next)) {
+                    queue.push_back((origins.len(), steps + 1, next));
+                    origins.push((number, member, step));
+                }
+            }
+        }
+        Ok(origins.len())
+    }
+}
+
+impl Search<'_> {
+    /// Removes the entries that no member will apply again, so that more worlds are equal.
+    fn without_past(&self, world: &World) -> World {
+        let mut world = world.clone();
+        if world.budget.restarts == 0 {
+            let applied = world.nodes.map(|node| self.nodes.get(node).applied);
+            world.log.drain(..applied.into_iter().min().unwrap_or_default());
+        }
+        world
+    }
+
+    /// Lets the members take turns without any fault, and judges the result.
+    fn settle(&mut self, world: &mut World) -> Result<(), Violation> {
+        let mut visited = Vec::new();
+        for _ in 0..ROUNDS {
+            self.catch_up(world);
+            let key = (world.nodes, world.needs_check, world.faults);
+            if visited.contains(&key) {
+                break;
+            }
+            if !self.settled.insert(key) {
+                return Ok(());
+            }
+            visited.push(key);
+            if world.needs_check {
+                let check = self.nodes.add_entry(Entry::Check);
+                world.append(&self.nodes, &[check]);
+            }
+            for at in 0..MEMBERS.len() {
+                for duty in [Duty::Report, Duty::Reject, Duty::Skip, Duty::Rest, Duty::Repair] {
+                    self.catch_up(world);
+                    self.perform(world, at, duty);
+                }
+            }
+        }
+        self.catch_up(world);
+        self.judge(world).find(|violation| !self.ignored.contains(violation)).map_or(Ok(()), Err)
+    }
+
+    fn catch_up(&mut self, world: &mut World) {
+        for node in &mut world.nodes {
+            for entry in &world.log[self.nodes.get(*node).applied..] {
+                *node = self.nodes.after(*node, Input::Apply(*entry));
+            }
+        }
+    }
+
+    fn perform(&mut self, world: &mut World, at: usize, duty: Duty) {
+        let nodes = &mut self.nodes;
+        let output;
+        (world.nodes[at], output) = nodes.step(world.nodes[at], Input::Begin(duty));
+        let input = match output {
+            Output::Nothing | Output::Reply(_) => return,
+            Output::Propose(entries) => return world.propose(nodes, at, duty, &entries),
+            Output::Check => {
+                let check = nodes.add_entry(Entry::Check);
+                return world.propose(nodes, at, duty, &[check]);
+            }
+            Output::Poll(commands) => {
+                let replies = peers_of(at).into_iter().filter_map(|peer| {
+                    let output;
+                    (world.nodes[peer], output) =
+                        nodes.step(world.nodes[peer], Input::Poll(commands.clone()));
+                    let Output::Reply(reply) = output else { return None };
+                    Some((MEMBERS[peer], reply))
+                });
+                Input::End(duty, Outcome::Polled(replies.collect()))
+            }
+            Output::Fetch => {
+                let peers = peers_of(at).map(|peer| (MEMBERS[peer], world.nodes[peer]));
+                let refusal = |(member, node)| Some((member, nodes.get(node).refusal()?));
+                let refused = Outcome::NotFetched(peers.into_iter().filter_map(refusal).collect());
+                let source = peers.into_iter().find(|(_, node)| nodes.get(*node).can_snapshot());
+                source.map_or(Input::End(duty, refused), |(_, node)| Input::Install(node))
+            }
+        };
+        world.nodes[at] = nodes.after(world.nodes[at], input);
+    }
+
+    fn judge(&self, world: &World) -> impl Iterator<Item = Violation> {
+        let nodes = world.nodes.map(|node| self.nodes.get(node));
+        let served =
+            Vec::from_iter(nodes.iter().filter(|node| node.serves()).map(|node| node.state));
+        // A release that changes the past stays out of service, unless it computes the state of the group.
+        let counts = |node: &&&Node| !node.has_changed_the_past() || served.contains(&node.state);
+        let counted = Vec::from_iter(nodes.iter().filter(counts));
+        let is_shared =
+            |node: &&&Node| counted.iter().filter(|other| other.state == node.state).count() > 1;
+        let is_out = counted.iter().any(is_shared) && counted.iter().any(|node| !node.serves());
+        let mut released = nodes.iter().flat_map(|node| &node.released);
+        let is_discarded = released
+            .any(|shown| served.iter().any(|kept| !may_end_as(*shown, *kept, world.faults)));
+        let checks = [
+            (Violation::Undetected, served.iter().any(|state| *state != served[0])),
+            (Violation::ResultDiscarded, is_discarded),
+            (Violation::OutOfService, is_out),
+            (Violation::MajorityOverruled, self.is_majority_overruled(nodes, world.faults)),
+        ];
+        checks.into_iter().filter(|(_, is_violated)| *is_violated).map(|(violation, _)| violation)
+    }
+
+    /// Returns whether a majority has executed the first command with the right state, and has lost it. A member
+    /// that restarts forgets its promise to skip a command, and then executes it.
+    fn is_majority_overruled(&self, nodes: [&Node; 3], faults: Faults) -> bool {
+        let errs = |code: &Code| {
+            code.conduct.iter().any(|it| matches!(it, Conduct::Errs | Conduct::ErrsOnce))
+        };
+        let executors = nodes.iter().filter(|node| node.first_fates[0] == Fate::Executed);
+        executors.count() > 1
+            && nodes.iter().any(|node| node.serves() && node.state[0] == Fate::NotExecuted)
+            && !faults.has_restart
+            && !self.scenario.codes.iter().any(errs)
+    }
+
+    /// Describes the steps up to a world, and the group at rest after it.
+    fn tell(&self, origins: &[Origin], mut number: usize, at_rest: &World) -> String {
+        let mut steps = Vec::new();
+        while number > 0 {
+            let (before, member, step) = origins[number];
+            steps.push(member.map_or(step.to_owned(), |at| format!("{} {step}", MEMBERS[at])));
+            number = before;
+        }
+        steps.reverse();
+        let mut story =
+            format!("{:?}\nsteps: {}\nthe log at rest:", self.scenario, steps.join("; "));
+        for (index, entry) in (1..).zip(&at_rest.log) {
+            _ = write!(story, "\n  {index}: {}", describe(self.nodes.entry(*entry)));
+        }
+        for (member, node) in MEMBERS.iter().zip(at_rest.nodes.map(|node| self.nodes.get(node))) {
+            let Node { state, released, supervisor, .. } = node;
+            _ = write!(
+                story,
+                "\n{member} has {state:?}, has shown {released:?}, and is {:?}",
+                supervisor.standing()
+            );
+        }
+        story
+    }
+}
+
+/// Returns whether the guarantees allow a group to keep this state, after a result has shown that one.
+fn may_end_as(shown: State, kept: State, faults: Faults) -> bool {
+    let mut fates = shown.into_iter().zip(kept);
+    match fates.find(|(shown, kept)| ![Fate::Unreached, *kept].contains(shown)) {
+        None => true,
+        // The comparison had not finished, or a majority has copied the mistake.
+        Some((Fate::Wrong, _) | (Fate::Executed, Fate::Wrong)) => true,
+        // No member that had executed the command has replied in time.
+        Some((Fate::Executed, _)) => faults.has_silence || faults.has_restart,
+        // A rejection is final.
+        Some(_) => false,
+    }
+}
+
+fn describe(entry: &Entry) -> String {
+    let Entry::Proposed(bytes) = entry else { return format!("{entry:?}") };
+    match Contents::control(bytes) {
+        Some(Control::Report { node, check, .. }) => format!("the report of {node} on {check}"),
+        Some(control) => format!("{control:?}"),
+        None => "a vote".to_owned(),
+    }
+}

@@ -1,0 +1,325 @@
+//! One replica of the search: a real supervisor, around a state that only records the fate of each command.
+//!
+//! A member of release 0.1.5 runs the same supervisor, with the differences that [`Code::is_old`] lists.
+
+use std::collections::BTreeSet;
+use std::hash::{Hash, Hasher};
+
+use bytes::Bytes;
+use kontiki_core::Index;
+
+use crate::app::entry::{Contents, Control, Roster};
+use crate::app::supervisor::duties::{Duty, Effect, Outcome, Pause, Surroundings};
+use crate::app::supervisor::gate::{Claim, Closed};
+use crate::app::supervisor::rejections::Rejection;
+use crate::app::supervisor::standing::{Cause, Divergence, Remedy};
+use crate::app::supervisor::veto::RejectReply;
+use crate::app::supervisor::{OwnDigest, Replacement, Supervisor};
+use crate::values::digest::{Digester, Rules};
+
+pub(super) const MEMBERS: [u64; 3] = [1, 2, 3];
+pub(super) const COMMANDS_MAX: usize = 2;
+
+/// The way in which a member treats a command.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
+pub(super) enum Conduct {
+    #[default]
+    Executes,
+    Panics,
+    /// A restart brings the corrected release.
+    PanicsOnce,
+    /// An operator has told the member to skip it.
+    Skips,
+    /// It gets a wrong state, and so a wrong digest.
+    Errs,
+    ErrsOnce,
+}
+
+/// The program of one member.
+#[derive(Clone, Copy, Debug, Default, Hash)]
+pub(super) struct Code {
+    pub(super) conduct: [Conduct; COMMANDS_MAX],
+    /// The member takes silence for consent, counts late reports, and reports only on its newest check. It
+    /// neither names nor notices a repair in a report, or a cause in a refusal.
+    pub(super) is_old: bool,
+    /// Its reads ignore undecided panics.
+    pub(super) has_leaky_gate: bool,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub(super) enum Fate {
+    #[default]
+    Unreached,
+    Executed,
+    Wrong,
+    NotExecuted,
+}
+
+pub(super) type State = [Fate; COMMANDS_MAX];
+
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub(super) enum Entry {
+    Command(usize),
+    Check,
+    /// A report, a rejection or a vote, as a supervisor has encoded it.
+    Proposed(Bytes),
+}
+
+#[derive(Clone, Hash)]
+pub(super) struct Node {
+    id: u64,
+    code: Code,
+    pub(super) supervisor: Supervisor,
+    pub(super) state: State,
+    pub(super) applied: usize,
+    fetched: usize,
+    last_check: Index,
+    has_restarted: bool,
+    /// The duties that wait until their last entry is applied.
+    proposing: Vec<(Duty, usize)>,
+    /// The responses at the gate, with the state that has given each.
+    held: Vec<(Claim, State)>,
+    /// The states that responses and reads have shown, in any run.
+    pub(super) released: BTreeSet<State>,
+    /// The fate that this member has given each command by itself, in its first run.
+    pub(super) first_fates: State,
+}
+
+/// The sums decide every comparison. The other fields only serve messages.
+impl Hash for Digester {
+    fn hash<H: Hasher>(&self, hasher: &mut H) {
+        self.digest.hash(hasher);
+    }
+}
+
+fn surroundings() -> Surroundings {
+    let roster = Roster { voters: MEMBERS.into(), learners: Vec::new() };
+    Surroundings { roster, version: 1, entry_bytes_max: usize::MAX }
+}
+
+impl Node {
+    /// Returns a member that serves a new group.
+    pub(super) fn new(id: u64, code: Code) -> Self {
+        let mut node = Self::started(id, code);
+        node.catch_up();
+        node
+    }
+
+    fn started(id: u64, code: Code) -> Self {
+        let mut supervisor = Supervisor::default();
+        supervisor.identify(id);
+        supervisor.on_founded();
+        Self {
+            id,
+            code,
+            supervisor,
+            state: State::default(),
+            applied: 0,
+            fetched: 0,
+            last_check: Index::ZERO,
+            has_restarted: false,
+            proposing: Vec::new(),
+            held: Vec::new(),
+            released: BTreeSet::new(),
+            first_fates: State::default(),
+        }
+    }
+
+    pub(super) fn serves(&self) -> bool {
+        self.supervisor.admits(Claim::Read { through: self.reached() }).is_ok()
+    }
+
+    pub(super) fn can_snapshot(&self) -> bool {
+        self.supervisor.admits(Claim::Snapshot).is_ok()
+    }
+
+    /// Returns the cause that its refusal of a state names.
+    pub(super) fn refusal(&self) -> Option<Cause> {
+        self.supervisor.cause().filter(|_| !self.code.is_old)
+    }
+
+    /// Returns whether its release gives a command another fate than it has given it before the restart.
+    pub(super) fn has_changed_the_past(&self) -> bool {
+        let mut fates = self.first_fates.iter().zip(self.state);
+        self.has_restarted && fates.any(|(first, now)| ![Fate::Unreached, now].contains(first))
+    }
+
+    pub(super) fn apply(&mut self, entry: &Entry) {
+        self.applied += 1;
+        let index = Index(self.applied as u64);
+        if self.applied > self.fetched {
+            match entry {
+                Entry::Command(number) => self.execute(index, *number),
+                Entry::Check => self.check(index),
+                Entry::Proposed(bytes) => self.control(index, bytes),
+            }
+        }
+        self.supervisor.end_batch(index);
+        if let Some(at) = self.proposing.iter().position(|(_, last)| *last == self.applied) {
+            let (duty, _) = self.proposing.remove(at);
+            self.end(duty, Outcome::Done);
+        }
+        self.release();
+    }
+
+    /// Returns the next effect of a duty that concerns other members. Pauses end at once, except for the one
+    /// between two repairs.
+    pub(super) fn begin(&mut self, duty: Duty) -> Option<Effect> {
+        let is_held_back = self.supervisor.undecided().any(|command| command < self.last_check);
+        if self.code.is_old && duty == Duty::Report && is_held_back {
+            return None;
+        }
+        loop {
+            match self.supervisor.next_effect(duty, &surroundings())? {
+                Effect::Pause(Pause::Vote { .. }) => return None,
+                Effect::Serve | Effect::StepDown(_) | Effect::Pause(_) => {}
+                Effect::KeepState => {
+                    self.fetched = self.supervisor.keep_state().map_or(0, |index| index.0 as usize);
+                    self.end(duty, Outcome::Done);
+                    return None;
+                }
+                effect => return Some(effect),
+            }
+            self.end(duty, Outcome::Done);
+        }
+    }
+
+    /// Notes that the entries of a duty are in the log, and end at this position.
+    pub(super) fn on_appended(&mut self, duty: Duty, last: usize) {
+        self.proposing.push((duty, last));
+    }
+
+    pub(super) fn end(&mut self, duty: Duty, mut outcome: Outcome) {
+        match &mut outcome {
+            Outcome::Polled(replies) if self.code.is_old => {
+                replies.extend(MEMBERS.map(|member| (member, RejectReply::Consent)));
+            }
+            Outcome::NotFetched(refusals) if self.code.is_old => refusals.clear(),
+            _ => {}
+        }
+        self.supervisor.on_outcome(duty, outcome, &surroundings());
+        self.release();
+    }
+
+    /// Completes a repair with the state of another member.
+    pub(super) fn install(&mut self, source: &Self) {
+        self.replace(source, Replacement::Repair);
+        self.fetched = source.applied;
+        self.end(Duty::Repair, Outcome::Done);
+    }
+
+    /// Kills the member, and lets it replay the log from the beginning or from a snapshot of its present state.
+    pub(super) fn restart(&mut self, log: &[&Entry], has_snapshot: bool) {
+        let before = std::mem::replace(self, Self::started(self.id, self.code));
+        if has_snapshot {
+            self.replace(&before, Replacement::Snapshot);
+            self.applied = before.applied;
+        }
+        self.has_restarted = true;
+        self.released = before.released;
+        self.first_fates = before.first_fates;
+        let entries = (1..).map(Index).zip(log).skip(self.applied);
+        self.supervisor.preview(entries.filter_map(|(index, entry)| match entry {
+            Entry::Proposed(bytes) => Some((index, Contents::control(bytes)?)),
+            Entry::Command(_) | Entry::Check => None,
+        }));
+        for entry in &log[self.applied..] {
+            self.apply(entry);
+        }
+        self.catch_up();
+    }
+
+    /// Joins without a confirmation, as when the other members are slow.
+    fn catch_up(&mut self) {
+        self.supervisor.on_caught_up(Index(self.applied as u64));
+        assert_eq!(self.begin(Duty::Join), None);
+    }
+
+    fn replace(&mut self, source: &Self, replacement: Replacement) {
+        let index = Index(source.applied as u64);
+        let bytes = crate::codec::encode(source.supervisor.rejections()).expect("it is plain data");
+        let rejections = crate::codec::decode(&bytes).expect("it was just encoded");
+        self.supervisor.on_replaced(index, replacement, rejections, true);
+        self.state = source.state;
+        self.last_check = Index::ZERO;
+    }
+
+    fn execute(&mut self, index: Index, number: usize) {
+        let conduct = self.code.conduct[number];
+        if conduct == Conduct::Skips {
+            self.supervisor.request_skips(vec![index]);
+        }
+        let is_skipped = self.supervisor.begin_batch(index, std::iter::empty()).contains(&index);
+        let fate = match conduct {
+            _ if is_skipped => Fate::NotExecuted,
+            Conduct::PanicsOnce | Conduct::ErrsOnce if self.has_restarted => Fate::Executed,
+            Conduct::Executes => Fate::Executed,
+            Conduct::Panics | Conduct::PanicsOnce | Conduct::Skips => Fate::NotExecuted,
+            Conduct::Errs | Conduct::ErrsOnce => Fate::Wrong,
+        };
+        self.state[number] = fate;
+        if !self.has_restarted {
+            self.first_fates[number] = fate;
+        }
+        if fate == Fate::NotExecuted {
+            self.supervisor.on_not_executed(index);
+            self.supervisor.on_caller_waits(index); // Without a caller, a rejection only takes more polls.
+        }
+        self.supervisor.end_batch(index);
+        if self.supervisor.has_joined() {
+            self.held.push((self.supervisor.responses_since(self.supervisor.epoch()), self.state));
+        }
+    }
+
+    fn check(&mut self, index: Index) {
+        let effects = self.state.map(|fate| if fate == Fate::NotExecuted { 0 } else { fate as u8 });
+        let number = effects.iter().fold(1, |number, effect| 4 * number + u64::from(*effect));
+        let mut state = OwnDigest::Skipped;
+        if self.supervisor.needs_digest(index) {
+            state = OwnDigest::Taken(Digester::of(&number, Rules::Fields).expect("it is a number"));
+        }
+        self.supervisor.on_check(index, surroundings().roster, Digester::default(), state);
+        self.last_check = index;
+    }
+
+    fn control(&mut self, index: Index, bytes: &Bytes) {
+        let supervisor = &mut self.supervisor;
+        match Contents::decode(index, bytes).expect("a supervisor has proposed it") {
+            Contents::SkipVote(vote) => supervisor.on_vote(vote),
+            Contents::Control(Control::Report { node, check, mut digests, .. }) => {
+                if self.code.is_old {
+                    digests.responses.truncate(0);
+                }
+                supervisor.on_report(node, Index(check), digests);
+            }
+            Contents::Control(Control::Reject { index }) if self.code.is_old => {
+                if let Rejection::Contradicted = supervisor.rejections.on_reject(index) {
+                    supervisor.on_difference(Divergence::new("rejected".into(), Remedy::Adopt));
+                }
+                supervisor.note_open_skip();
+            }
+            Contents::Control(Control::Reject { index }) => _ = supervisor.on_reject(Index(index)),
+            _ => unreachable!("a supervisor proposes nothing else"),
+        }
+    }
+
+    /// Lets a read and the held responses pass the gate, if it is open.
+    fn release(&mut self) {
+        let through = if self.code.has_leaky_gate { Index::ZERO } else { self.reached() };
+        if self.supervisor.admits(Claim::Read { through }).is_ok() {
+            self.released.insert(self.state);
+        }
+        self.held.retain(|(claim, state)| match self.supervisor.admits(*claim) {
+            Ok(()) => {
+                self.released.insert(*state);
+                false
+            }
+            // The caller may sleep through a divergence.
+            Err(closed) => closed != Closed::Discarded,
+        });
+    }
+
+    fn reached(&self) -> Index {
+        Index(self.applied.max(self.fetched) as u64)
+    }
+}
