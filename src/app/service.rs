@@ -70,6 +70,8 @@ pub(super) struct Facts {
     pub(super) has_supervisor_duties: bool,
     pub(super) last_skipped: Index,
     pub(super) converted_at: Index,
+    /// The time of the last periodic check that this node has proposed, and the index that it had applied then.
+    pub(super) checked: Option<(Instant, Index)>,
     pub(super) has_warned_of_keys: bool,
     /// True once the node has caught up after its start, and was compared with the group.
     pub(super) has_joined: bool,
