@@ -5,6 +5,7 @@
 //! [`decode`] use the standard format of bincode. [`decode`] refuses trailing bytes, and limits its
 //! memory by the size of its input, so that a false length cannot exhaust the memory of every node.
 
+mod bounded;
 mod markers;
 mod pack;
 pub(crate) mod packer;
@@ -19,6 +20,7 @@ use bytes::Bytes;
 use serde::de::{DeserializeOwned, DeserializeSeed};
 use serde::{Deserialize, Serialize};
 
+use bounded::Shallow;
 use pack::Encoder;
 pub(crate) use pack::extension_pair;
 use unpack::{Source, Unpacker};
@@ -115,7 +117,7 @@ impl Encoding {
     pub(crate) fn decode<T: DeserializeOwned>(self, bytes: &[u8]) -> Result<T, CodecError> {
         match self {
             Self::MessagePack => T::deserialize(&mut Unpacker::new(Source::Slice(bytes))),
-            Self::Bincode => decode(bytes),
+            Self::Bincode => decode(bytes).map(|Shallow(value)| value),
         }
     }
 
@@ -130,7 +132,7 @@ impl Encoding {
             Self::Bincode => {
                 let config = bincode::config::standard().with_limit::<{ u32::MAX as usize }>();
                 let value = bincode::serde::decode_from_std_read(&mut from, config);
-                let value = value.map_err(CodecError::decoding)?;
+                let Shallow(value) = value.map_err(CodecError::decoding)?;
                 (value, from.read(&mut [0]).map_err(CodecError::decoding)? == 0)
             }
         };

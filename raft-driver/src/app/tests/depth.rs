@@ -44,3 +44,31 @@ fn a_deep_state_is_named_and_keeps_serving() {
     survives_all_depths::<false>();
     survives_all_depths::<true>();
 }
+
+/// A chain whose links take far more stack in decoding than in encoding.
+#[derive(Default, Serialize, Deserialize)]
+struct Chain {
+    numbers: [[u64; 8]; 32],
+    next: Vec<Chain>,
+}
+
+impl App for Chain {
+    const ENCODING: Encoding = Encoding::Bincode;
+    type Command = usize;
+    type Response = ();
+
+    fn apply(&mut self, _: &Context, len: usize) {
+        for _ in 0..len {
+            self.next = vec![Self { next: std::mem::take(&mut self.next), ..Self::default() }];
+        }
+    }
+}
+
+#[test]
+fn a_state_in_bincode_that_only_its_decoder_finds_too_deep_keeps_serving() {
+    let mut log = Log::founded(Chain::default());
+    let mut node = Node::new(1, Chain::default());
+    node.execute(&mut log, 500);
+    let error = node.snapshot().expect_err("it is too deep");
+    assert_says(&error, &["cannot be decoded", "nested too deeply"]);
+}

@@ -1,0 +1,169 @@
+//! Limits the stack that the decoder of bincode takes. It has no limit of its own, and a level takes more
+//! stack in decoding than in encoding, so a value that was encoded may still overflow it.
+//!
+//! The adapter passes every call on, and checks the [`Stack`] before each nested value.
+
+use std::fmt;
+
+use serde::de::{self, Deserialize, DeserializeSeed, Deserializer, Visitor};
+
+use super::stack::Stack;
+
+type Names = &'static [&'static str];
+
+/// A value whose decoding fails before it overflows the stack.
+pub(super) struct Shallow<T>(pub(super) T);
+
+impl<'de, T: Deserialize<'de>> Deserialize<'de> for Shallow<T> {
+    #[inline]
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        T::deserialize(Bounded(deserializer, Stack::default())).map(Self)
+    }
+}
+
+/// A deserializer, a visitor, a seed or an access, with the start of the pass.
+struct Bounded<T>(T, Stack);
+
+macro_rules! scalars {
+    ($($method:ident),*) => {$(
+        #[inline]
+        fn $method<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, D::Error> {
+            self.0.$method(visitor)
+        }
+    )*};
+}
+
+macro_rules! nested {
+    ($error:ty; $($method:ident($($name:ident: $type:ty),*)),*) => {$(
+        #[inline]
+        fn $method<V: Visitor<'de>>(self, $($name: $type,)* visitor: V) -> Result<V::Value, $error> {
+            if self.1.is_spent() {
+                return Err(too_deep());
+            }
+            self.0.$method($($name,)* Bounded(visitor, self.1))
+        }
+    )*};
+}
+
+impl<'de, D: Deserializer<'de>> Deserializer<'de> for Bounded<D> {
+    type Error = D::Error;
+
+    scalars!(deserialize_u8, deserialize_u16, deserialize_u32, deserialize_u64, deserialize_u128);
+    scalars!(deserialize_i8, deserialize_i16, deserialize_i32, deserialize_i64, deserialize_i128);
+    scalars!(deserialize_f32, deserialize_f64, deserialize_bool, deserialize_char);
+    scalars!(deserialize_str, deserialize_string, deserialize_bytes, deserialize_byte_buf);
+    // Bincode refuses the last three.
+    scalars!(deserialize_unit, deserialize_any, deserialize_identifier, deserialize_ignored_any);
+    nested!(D::Error;
+        deserialize_option(),
+        deserialize_seq(),
+        deserialize_map(),
+        deserialize_tuple(len: usize),
+        deserialize_newtype_struct(name: &'static str),
+        deserialize_tuple_struct(name: &'static str, len: usize),
+        deserialize_struct(name: &'static str, fields: Names),
+        deserialize_enum(name: &'static str, variants: Names)
+    );
+
+    fn deserialize_unit_struct<V: Visitor<'de>>(
+        self,
+        name: &'static str,
+        visitor: V,
+    ) -> Result<V::Value, D::Error> {
+        self.0.deserialize_unit_struct(name, visitor)
+    }
+
+    fn is_human_readable(&self) -> bool {
+        self.0.is_human_readable()
+    }
+}
+
+macro_rules! visits {
+    ($($method:ident: $access:ident),*) => {$(
+        #[inline]
+        fn $method<A: de::$access<'de>>(self, access: A) -> Result<V::Value, A::Error> {
+            self.0.$method(Bounded(access, self.1))
+        }
+    )*};
+}
+
+impl<'de, V: Visitor<'de>> Visitor<'de> for Bounded<V> {
+    type Value = V::Value;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0.expecting(f)
+    }
+
+    fn visit_none<E: de::Error>(self) -> Result<V::Value, E> {
+        self.0.visit_none()
+    }
+
+    visits!(visit_some: Deserializer, visit_newtype_struct: Deserializer);
+    visits!(visit_seq: SeqAccess, visit_map: MapAccess, visit_enum: EnumAccess);
+}
+
+impl<'de, S: DeserializeSeed<'de>> DeserializeSeed<'de> for Bounded<S> {
+    type Value = S::Value;
+
+    #[inline]
+    fn deserialize<D: Deserializer<'de>>(self, deserializer: D) -> Result<S::Value, D::Error> {
+        self.0.deserialize(Bounded(deserializer, self.1))
+    }
+}
+
+macro_rules! parts {
+    ($($method:ident -> $value:ty),*) => {
+        type Error = A::Error;
+
+        $(#[inline]
+        fn $method<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<$value, A::Error> {
+            self.0.$method(Bounded(seed, self.1))
+        })*
+
+        fn size_hint(&self) -> Option<usize> {
+            self.0.size_hint()
+        }
+    };
+}
+
+impl<'de, A: de::SeqAccess<'de>> de::SeqAccess<'de> for Bounded<A> {
+    parts!(next_element_seed -> Option<S::Value>);
+}
+
+impl<'de, A: de::MapAccess<'de>> de::MapAccess<'de> for Bounded<A> {
+    parts!(next_key_seed -> Option<S::Value>, next_value_seed -> S::Value);
+}
+
+impl<'de, A: de::EnumAccess<'de>> de::EnumAccess<'de> for Bounded<A> {
+    type Error = A::Error;
+    type Variant = Bounded<A::Variant>;
+
+    #[inline]
+    fn variant_seed<S: DeserializeSeed<'de>>(
+        self,
+        seed: S,
+    ) -> Result<(S::Value, Self::Variant), A::Error> {
+        let (name, contents) = self.0.variant_seed(seed)?;
+        Ok((name, Bounded(contents, self.1)))
+    }
+}
+
+impl<'de, A: de::VariantAccess<'de>> de::VariantAccess<'de> for Bounded<A> {
+    type Error = A::Error;
+
+    fn unit_variant(self) -> Result<(), A::Error> {
+        self.0.unit_variant()
+    }
+
+    #[inline]
+    fn newtype_variant_seed<S: DeserializeSeed<'de>>(self, seed: S) -> Result<S::Value, A::Error> {
+        self.0.newtype_variant_seed(Bounded(seed, self.1))
+    }
+
+    nested!(A::Error; tuple_variant(len: usize), struct_variant(fields: Names));
+}
+
+#[cold]
+fn too_deep<E: de::Error>() -> E {
+    E::custom("it is nested too deeply; remove that part, and limit the depth in `apply`")
+}
