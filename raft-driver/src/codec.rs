@@ -5,7 +5,9 @@
 //! [`decode`] use the standard format of bincode. [`decode`] refuses trailing bytes, and limits its
 //! memory by the size of its input, so that a false length cannot exhaust the memory of every node.
 
+mod audit;
 mod bounded;
+pub(crate) mod json;
 mod markers;
 mod pack;
 pub(crate) mod packer;
@@ -20,9 +22,10 @@ use bytes::Bytes;
 use serde::de::{DeserializeOwned, DeserializeSeed};
 use serde::{Deserialize, Serialize};
 
+pub(crate) use audit::Audit;
 use bounded::Shallow;
 use pack::Encoder;
-pub(crate) use pack::extension_pair;
+pub(crate) use pack::pack_part;
 use unpack::{Source, Unpacker};
 
 /// The reason why a value cannot be encoded or decoded.
@@ -45,6 +48,10 @@ impl CodecError {
         Self::new(format!("the value cannot be decoded: {reason}"))
     }
 }
+
+/// The advice if a release cannot decode a value that its own version has written.
+pub(crate) const OWN_VALUE_ADVICE: &str = "if this release has written the value, its parser depends on \
+    something outside the program, as jiff does on the time zones, so put that back as it was";
 
 impl serde::ser::Error for CodecError {
     fn custom<T: Display>(reason: T) -> Self {
@@ -121,22 +128,28 @@ impl Encoding {
         }
     }
 
-    /// Decodes a value that fills the rest of a stream. Bincode is limited to 4 GiB.
-    pub(crate) fn read<T: DeserializeOwned>(self, from: &mut dyn Read) -> Result<T, CodecError> {
-        let mut from = BufReader::new(from);
-        let (value, is_at_end) = match self {
-            Self::MessagePack => {
-                let mut unpacker = Unpacker::new(Source::Stream(from, Vec::new()));
-                (T::deserialize(&mut unpacker)?, unpacker.is_at_end()?)
-            }
-            Self::Bincode => {
-                let config = bincode::config::standard().with_limit::<{ u32::MAX as usize }>();
-                let value = bincode::serde::decode_from_std_read(&mut from, config);
-                let Shallow(value) = value.map_err(CodecError::decoding)?;
-                (value, from.read(&mut [0]).map_err(CodecError::decoding)? == 0)
-            }
-        };
-        if is_at_end { Ok(value) } else { Err(CodecError::decoding("more bytes follow it")) }
+    /// Works like [`decode`](Self::decode), and fails if more bytes follow the value.
+    pub(crate) fn decode_all<T: DeserializeOwned>(self, bytes: &[u8]) -> Result<T, CodecError> {
+        if self == Self::Bincode {
+            return self.decode(bytes);
+        }
+        let mut unpacker = Unpacker::new(Source::Slice(bytes));
+        let value = T::deserialize(&mut unpacker)?;
+        if unpacker.is_at_end() {
+            Ok(value)
+        } else {
+            Err(CodecError::decoding("more bytes follow it"))
+        }
+    }
+}
+
+impl Audit {
+    /// Decodes a value from MessagePack, and returns the audit of that decoding.
+    pub(crate) fn of<T: DeserializeOwned>(bytes: &[u8]) -> Result<Self, CodecError> {
+        let mut unpacker = Unpacker::new(Source::Slice(bytes));
+        unpacker.audit = Some(Box::default());
+        T::deserialize(&mut unpacker)?;
+        Ok(*unpacker.audit.unwrap_or_default())
     }
 }
 
@@ -150,17 +163,6 @@ pub fn unpack<'de, S: DeserializeSeed<'de>>(
     seed: S,
 ) -> Result<S::Value, CodecError> {
     seed.deserialize(&mut Unpacker::new(Source::Stream(BufReader::new(from), Vec::new())))
-}
-
-/// Encodes and decodes a value, but repeats the first element of each sequence of the named type at
-/// its end. Sequences with one element stay as they are. Fails if the value would grow too much.
-pub(crate) fn with_repetitions<T: Serialize + DeserializeOwned>(
-    value: &T,
-    type_name: &'static str,
-) -> Result<T, CodecError> {
-    let mut bytes = Vec::new();
-    Encoder::new(&mut bytes).repeating(type_name).pack(value)?;
-    Encoding::MessagePack.decode(&bytes)
 }
 
 /// Encodes a value in bincode.

@@ -33,9 +33,8 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use crate::codec::Encoding;
+use crate::codec::{Encoding, OWN_VALUE_ADVICE};
 use crate::outcome::Rejected;
-use crate::values::fidelity::encode_row;
 pub use key::{AsKey, Key, KeyRange};
 pub use prefetch::Prefetch;
 use rows::{HASH_BYTES, Rows};
@@ -134,7 +133,7 @@ impl Tables {
     /// Sets the value of a key, and returns the previous one.
     ///
     /// # Panics
-    /// The value would change in a round trip through its encoding, or the [key](KEY_BYTES_MAX),
+    /// The value would lose data in a round trip through its encoding, or the [key](KEY_BYTES_MAX),
     /// the [value](VALUE_BYTES_MAX) or the [command](COMMAND_BYTES_MAX) is too large. As with any
     /// panic, the command is rejected and has no effect. The caller's [`Rejected`] names the limit.
     #[doc(alias("put", "upsert"))]
@@ -146,8 +145,10 @@ impl Tables {
     ) -> Option<V> {
         let name = table.name;
         let key = key.after(self.prefix(table));
-        let (mut row, hash) = encode_row(value, HASH_BYTES)
-            .unwrap_or_else(|error| panic!("cannot store a value in the table `{name}`: {error}"));
+        let (mut row, hash) =
+            self.rows().stability.encode(name, value, HASH_BYTES).unwrap_or_else(|error| {
+                panic!("cannot store a value in the table `{name}`: {error}")
+            });
         for (part, bytes, max, limit) in [
             ("key", key.len() - 1 - name.len(), KEY_BYTES_MAX, Rejected::KeyTooLarge),
             ("value", row.len() - HASH_BYTES, VALUE_BYTES_MAX, Rejected::ValueTooLarge),
@@ -267,8 +268,8 @@ impl Tables {
     fn decode<K, V: DeserializeOwned>(&self, Table { name, .. }: Table<K, V>, row: &[u8]) -> V {
         Encoding::MessagePack.decode(&row[HASH_BYTES..]).unwrap_or_else(|error| {
             self.rows().unwind(format!(
-                "cannot read a row of the table `{name}` ({error}); start the release that wrote it, \
-                 or give new fields a default"
+                "cannot read a row of the table `{name}` ({error}); {OWN_VALUE_ADVICE}; otherwise start the \
+                 release that wrote it, or give new fields a default"
             ))
         })
     }

@@ -155,7 +155,7 @@ const DRIVER_LAYERS: [Layers; 4] = [
     ),
     in_driver("app/group", &["registry", "keys"], &[]),
     in_driver("app/entry", &["skip_vote", "registration", "key", "format"], &[]),
-    in_driver("values", &["fidelity", "completeness", "digest"], &[]),
+    in_driver("values", &["stability", "fidelity", "completeness", "digest"], &[]),
 ];
 
 const fn in_driver(

@@ -9,7 +9,7 @@
 //! must get the same hash.
 
 use std::any::{Any, type_name};
-use std::io::{Read, Write};
+use std::io::Write;
 use std::mem;
 use std::sync::Arc;
 
@@ -23,11 +23,13 @@ use super::command::{check_complete, encode_response};
 use super::entry::Label;
 use super::entry::format::Format;
 use crate::codec::{CodecError, Encoding};
+use crate::panics::without_panic;
 use crate::sessions::Context;
 use crate::tables::rows::Rows;
 use crate::tables::{Prefetch, Tables};
 use crate::values::digest::{Digester, Rules, Summary};
-use crate::values::fidelity::Original;
+use crate::values::fidelity::{Fidelity, Original, changed_places, is_read};
+use crate::values::stability::{Places, ResponseStability, StateStability};
 
 /// The state of any [`App`].
 #[expect(private_interfaces, reason = "only this crate calls the methods")]
@@ -64,7 +66,7 @@ pub trait AnyApp: Any + Send + Sync {
         times_ms: &mut Vec<u64>,
     ) -> bool;
 
-    /// Computes the digest by which this state is compared with other replicas.
+    /// Computes the digest of this state, as a replica would that knows nothing of it yet.
     fn survey(&self, rules: Rules) -> Result<Digester, CodecError>;
 
     /// Adds this state to a digester.
@@ -87,7 +89,7 @@ pub trait AnyApp: Any + Send + Sync {
     /// Writes the encoded state.
     fn write_to(&self, encoding: Encoding, into: &mut dyn Write) -> Result<(), CodecError>;
 
-    /// Fails unless `bytes`, in the encoding of the app, decode to this state.
+    /// Fails unless `bytes`, in the encoding of the app, decode to all data of this state.
     fn check_encoded(&self, bytes: &[u8]) -> Result<(), CodecError>;
 
     /// Executes a command, and records its response. Panics if the response cannot be encoded.
@@ -111,7 +113,12 @@ pub struct AppType {
     pub key_memory_bytes: u64,
     pub(super) encoding: Encoding,
     pub(super) decode: fn(Encoding, &[u8]) -> Decoded,
-    pub(super) read: fn(Encoding, &mut dyn Read) -> Decoded,
+    /// Computes the digest by which a state is compared with other replicas.
+    pub(super) digest: fn(&dyn AnyApp, Rules, &StateStability) -> Result<Digester, CodecError>,
+    /// Works like [`AnyApp::check_encoded`], and returns the fields that have changed.
+    pub(super) check: fn(&dyn AnyApp, &[u8]) -> Result<Places, CodecError>,
+    /// Calls [`is_read`] for a state.
+    pub(super) is_read: fn(Encoding, &[u8], &dyn AnyApp) -> bool,
     pub(super) has_standby: bool,
     /// Exchanges two states of this type.
     pub(super) exchange: fn(&mut dyn AnyApp, &mut dyn AnyApp),
@@ -142,6 +149,8 @@ pub(super) enum Step {
 #[derive(Clone, Copy, Default, PartialEq)]
 pub(super) struct ResponseHash {
     rules: Rules,
+    /// True if only the outline is hashed, because responses have unstable fields.
+    is_outline: bool,
     hash: u64,
 }
 
@@ -153,6 +162,7 @@ pub(super) struct Execution<'a> {
     pub(super) rows: Option<&'a Arc<Rows>>,
     /// The digester to which the response is added.
     pub(super) digester: &'a mut Digester,
+    pub(super) stability: &'a mut ResponseStability,
     /// Set once the command has been applied.
     pub(super) is_responding: bool,
     pub(super) response_hash: ResponseHash,
@@ -175,12 +185,14 @@ impl<'a> Execution<'a> {
         call: Option<Call<'a>>,
         rows: Option<&'a Arc<Rows>>,
         digester: &'a mut Digester,
+        stability: &'a mut ResponseStability,
     ) -> Self {
         Self {
             context,
             call,
             rows,
             digester,
+            stability,
             is_responding: false,
             response_hash: ResponseHash::default(),
         }
@@ -189,7 +201,14 @@ impl<'a> Execution<'a> {
 
 impl ResponseHash {
     pub(super) fn of(rules: Rules, response: &impl Serialize) -> Result<Self, CodecError> {
-        Ok(Self { rules, hash: Digester::for_responses(rules).summarize(response)?.identity.whole })
+        let hash = Digester::for_responses(rules).summarize(response)?.identity.whole;
+        Ok(Self { rules, is_outline: false, hash })
+    }
+
+    fn of_outline(rules: Rules, response: &impl Serialize) -> Result<Self, CodecError> {
+        let mut digester = Digester::for_total(rules).outlining();
+        digester.add(0, response)?;
+        Ok(Self { rules, is_outline: true, hash: digester.outline() })
     }
 }
 
@@ -202,8 +221,10 @@ impl AppType {
                 version: A::VERSION,
                 key_memory_bytes: A::KEY_MEMORY_BYTES,
                 encoding: A::ENCODING,
-                decode: |encoding, bytes| Ok(Box::new(encoding.decode::<A>(bytes)?)),
-                read: |encoding, from| Ok(Box::new(encoding.read::<A>(from)?)),
+                decode: |encoding, bytes| Ok(Box::new(encoding.decode_all::<A>(bytes)?)),
+                digest: |state, rules, known| known.digest(state.typed::<A>(), rules, A::ENCODING),
+                check: |state, bytes| changed_places(state.typed::<A>(), bytes, A::ENCODING),
+                is_read: |encoding, bytes, state| is_read(encoding, bytes, state.typed::<A>()),
                 has_standby: A::STANDBY,
                 exchange: |one, other| mem::swap(one.typed_mut::<A>(), other.typed_mut()),
                 hash_command: |encoding, bytes| {
@@ -282,7 +303,7 @@ impl<A: App> AnyApp for A {
     }
 
     fn survey(&self, rules: Rules) -> Result<Digester, CodecError> {
-        Digester::of(self, rules)
+        StateStability::default().digest(self, rules, A::ENCODING)
     }
 
     fn add_to(&self, digester: &mut Digester) -> Result<Summary, CodecError> {
@@ -306,14 +327,12 @@ impl<A: App> AnyApp for A {
     }
 
     fn check_encoded(&self, bytes: &[u8]) -> Result<(), CodecError> {
-        let digester = &Digester::without_paths(Rules::Fields);
-        let summary = digester.summarize(self)?;
-        let original = Original { value: self, digester, summary, encoding: A::ENCODING };
-        original.check(&A::ENCODING.decode(bytes)?, A::ENCODING)
+        changed_places(self, bytes, A::ENCODING).map(drop)
     }
 
     fn execute(&mut self, execution: &mut Execution<'_>) -> Result<(), CodecError> {
-        let Execution { context, call, rows, digester, is_responding, response_hash } = execution;
+        let Execution { context, call, rows, digester, stability, is_responding, response_hash } =
+            execution;
         let command = match call {
             Some(Call { encoding, command: bytes, unchecked, .. }) => {
                 let command = encoding.decode(bytes)?;
@@ -333,10 +352,17 @@ impl<A: App> AnyApp for A {
             Some(Call { format, responses, .. }) => {
                 encode_response::<A>(&response, context.index, digester, *format, responses)
             }
-            None => digester.add(context.index.0, &response),
+            None => add_unsent::<A>(&response, context, digester),
         };
-        let summary = recorded.unwrap_or_else(|error| panic!("its response: {error}"));
-        *response_hash = ResponseHash { rules: digester.rules, hash: summary.identity.whole };
+        let hash = recorded.and_then(|(summary, fidelity)| {
+            let rules = digester.rules;
+            if stability.on_response(&response, fidelity, A::ENCODING, digester) {
+                Ok(ResponseHash { rules, is_outline: false, hash: summary.identity.whole })
+            } else {
+                ResponseHash::of_outline(rules, &response)
+            }
+        });
+        *response_hash = hash.unwrap_or_else(|error| panic!("its response: {error}"));
         Ok(())
     }
 
@@ -352,8 +378,24 @@ impl<A: App> AnyApp for A {
             Step::DroppedTimer => return Ok(pop_timer(self, context).is_some()),
         };
         let Some(command) = command else { return Ok(false) };
-        Ok(ResponseHash::of(first.rules, &apply(self, context, command))? == first)
+        let hash = if first.is_outline { ResponseHash::of_outline } else { ResponseHash::of };
+        Ok(hash(first.rules, &apply(self, context, command))? == first)
     }
+}
+
+/// Adds the response of a timer to a digester. No caller gets it, so it may lose data.
+fn add_unsent<A: App>(
+    value: &A::Response,
+    context: &Context,
+    digester: &mut Digester,
+) -> Result<(Summary, Fidelity), CodecError> {
+    let summary = digester.add(context.index.0, value)?;
+    let original = Original { value, digester, summary, encoding: A::ENCODING };
+    let fidelity = without_panic(|| {
+        let bytes = A::ENCODING.encode(value)?;
+        original.check(&bytes, &A::ENCODING.decode(&bytes)?, A::ENCODING)
+    });
+    Ok((summary, fidelity.unwrap_or(Fidelity::Exact)))
 }
 
 #[inline(always)]

@@ -1,7 +1,7 @@
 //! Encodes and decodes commands and responses, with a round-trip check that no data is lost.
 //!
-//! A command that would come back changed is refused before it is proposed. A response that would
-//! come back changed is replaced by an error, because its command has already taken effect.
+//! A command that would lose data is refused before it is proposed. A response that would
+//! lose data is replaced by an error, because its command has already taken effect.
 //!
 //! From format 2 on, a *label* precedes each command: its encoding, the version of its proposer,
 //! and its *shape*, a hash of the fields that hold data. Serde ignores unknown fields, so a replica
@@ -21,9 +21,9 @@ use crate::codec::{CodecError, Encoding, decode};
 use crate::outcome::Rejected;
 use crate::sessions::Head;
 use crate::sessions::queue::Commands;
-use crate::values::completeness::check_kept;
+use crate::values::completeness::{check_kept, check_numbers};
 use crate::values::digest::{Digest, Digester, Rules, Summary};
-use crate::values::fidelity::Original;
+use crate::values::fidelity::{Fidelity, Original};
 
 /// The first byte of the response to a command that panicked. Its index follows. Other responses
 /// begin with the tag of their encoding, or are a [`KeyRefusal`](super::entry::key::KeyRefusal).
@@ -35,6 +35,9 @@ const EXECUTED_IN_FORMAT_1: u8 = 0;
 /// The [shape] of a command that loses data even in its own release, as with `skip_deserializing`.
 /// Earlier releases of Kontiki have proposed such commands. They are not checked for completeness.
 const LOSSY: u32 = u32::MAX;
+/// The advice for a field that a release has added, and that an earlier one would drop.
+pub(super) const NEW_FIELD_ADVICE: &str = "if a new field has a default that is not zero or empty, such as \
+    a variant, leave that default out with `#[serde(default, skip_serializing_if = \"…\")]`";
 
 /// An encoded command.
 #[derive(Debug)]
@@ -69,7 +72,7 @@ impl Prepared {
     /// decoding.
     ///
     /// # Errors
-    /// Serde cannot serialize the command, or it would come back changed.
+    /// Serde cannot serialize the command, or it would lose data.
     #[inline]
     pub fn encode<A: App>(
         &mut self,
@@ -97,7 +100,7 @@ impl Prepared {
         }
         let original = Original { value, digester, summary, encoding };
         match encoding.decode(encoded.first().1) {
-            Ok(decoded) => original.check(&decoded, A::ENCODING).map(Ok),
+            Ok(decoded) => original.check(encoded.first().1, &decoded, A::ENCODING).map(|_| Ok(())),
             // The format of the group is at fault, and not the command.
             Err(error) if format == Format::Two && encoding != A::ENCODING => {
                 Err(original.refusal(error, A::ENCODING))
@@ -221,7 +224,8 @@ pub(super) fn panic_response(index: Index) -> Bytes {
     [&[PANICKED][..], &index.0.to_le_bytes()].concat().into()
 }
 
-/// Adds the response to the command at `index` to a digester, and appends it to `buffer`.
+/// Adds the response to the command at `index` to a digester, and appends it to `buffer`. A response that is
+/// replaced by an error counts as exact.
 ///
 /// # Errors
 /// Serde cannot serialize the response.
@@ -232,7 +236,7 @@ pub(super) fn encode_response<A: App>(
     digester: &mut Digester,
     format: Format,
     buffer: &mut Vec<u8>,
-) -> Result<Summary, CodecError> {
+) -> Result<(Summary, Fidelity), CodecError> {
     let tag_at = buffer.len();
     buffer.push(0);
     let is_packed = format.always_packs(A::ENCODING);
@@ -243,11 +247,11 @@ pub(super) fn encode_response<A: App>(
         let original = Original { value, digester, summary, encoding };
         let appended = if is_packed { Ok(()) } else { encoding.append(value, buffer) };
         let checked = appended.map(|()| match encoding.decode(&buffer[tag_at + 1..]) {
-            Ok(decoded) => original.check(&decoded, A::ENCODING),
+            Ok(decoded) => original.check(&buffer[tag_at + 1..], &decoded, A::ENCODING),
             Err(error) => Err(original.refusal(error, A::ENCODING)),
         });
-        if let Ok(Ok(())) = checked {
-            return Ok(summary);
+        if let Ok(Ok(fidelity)) = checked {
+            return Ok((summary, fidelity));
         }
         buffer.truncate(tag_at + 1);
         if format == Format::Two && encoding != A::ENCODING {
@@ -260,14 +264,14 @@ pub(super) fn encode_response<A: App>(
             buffer[tag_at] = UNREADABLE;
             buffer.extend(reason.to_string().as_bytes());
         }
-        return Ok(summary);
+        return Ok((summary, Fidelity::Exact));
     }
 }
 
 /// Decodes a response in format 2 or 3.
 ///
 /// # Errors
-/// The bytes are not a response of this type, or the response would have come back changed.
+/// The bytes are not a response of this type, or the response would have lost data.
 #[inline]
 pub fn decode_response<A: App>(bytes: &[u8]) -> Result<A::Response, CodecError> {
     if let Some(reason) = bytes.strip_prefix(&[UNREADABLE]) {
@@ -312,8 +316,7 @@ pub(super) fn check_complete<A: App>(
     bytes: &[u8],
     command: &A::Command,
 ) -> Result<(), CodecError> {
-    if label.encoding != Encoding::MessagePack || label.version < A::VERSION || label.shape == LOSSY
-    {
+    if label.encoding != Encoding::MessagePack || label.shape == LOSSY {
         return Ok(());
     }
     // In the same shape, all fields with data are still there.
@@ -322,7 +325,12 @@ pub(super) fn check_complete<A: App>(
     if shape(&digester.digest) == label.shape {
         return Ok(());
     }
+    check_numbers(bytes, command)?;
+    if label.version < A::VERSION {
+        return Ok(());
+    }
     check_kept(bytes, &label.encoding.encode(command)?)
+        .map_err(|error| CodecError::new(format!("{error}; {NEW_FIELD_ADVICE}")))
 }
 
 /// Guesses the size of an encoded command. The log may keep the unused capacity in memory.

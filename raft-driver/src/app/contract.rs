@@ -28,10 +28,12 @@ use query::Queries;
 /// [tables](Self::disk_tables).
 ///
 /// Each command, response and snapshot is decoded once, and compared with the original in serde's
-/// data model. A command that would come back changed is refused. Such a response is replaced by an
-/// error, and such a state gets no snapshot, so the node keeps its log.
+/// data model. A command that would lose data is refused. Such a response is replaced by an
+/// error, and such a state gets no snapshot, so the node keeps its log. A value that its own parser
+/// normalises, or that is written differently each time, passes, but replicas do not compare its field.
 ///
-/// A later release may add fields with `#[serde(default)]`, and enum variants. A release that
+/// A later release may add fields with `#[serde(default)]`, and enum variants. A default that is not
+/// zero or empty also needs `skip_serializing_if`, or the previous release refuses the value. A release that
 /// executes a command differently needs a new [`VERSION`](Self::VERSION).
 #[doc(alias("FSM", "state machine", "RSM"))]
 pub trait App: Serialize + DeserializeOwned + Send + Sync + 'static {

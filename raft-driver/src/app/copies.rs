@@ -17,6 +17,7 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 use super::any::AnyApp;
 use crate::values::digest::{Digester, Rules};
+use crate::values::stability::StateStability;
 
 /// The most checks that wait for their digest: those of the last reports in the log at the start,
 /// and the newest one.
@@ -24,10 +25,14 @@ pub(super) const DIGESTS_MAX: usize = 8;
 
 /// Computes the digest of a state. A state that cannot be serialized gets an empty digest, and is
 /// not compared.
-pub(super) fn digest_state(state: &dyn AnyApp, rules: Rules) -> Digester {
+pub(super) fn digest_state(
+    state: &dyn AnyApp,
+    rules: Rules,
+    stability: &StateStability,
+) -> Digester {
     /// A state that fails does so at each check, so the warnings become rarer.
     static FAILURES: AtomicU64 = AtomicU64::new(1);
-    state.survey(rules).unwrap_or_else(|error| {
+    (state.app_type().digest)(state, rules, stability).unwrap_or_else(|error| {
         if FAILURES.fetch_add(1, Relaxed).is_power_of_two() {
             tracing::warn!(%error, "the state is neither compared nor saved");
         }

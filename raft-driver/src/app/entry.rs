@@ -12,6 +12,7 @@
 //!   f5 4b │ 4 │ a `Control` in bincode                                                from format 4 on
 //!   f5 4b │ 5 │ a `Control` in bincode                                                from format 5 on
 //!   f5 4b │ 6 │ origin u64 │ a `Control` in bincode                                   from format 5 on
+//!   f5 4b │ 7 │ a `Control` in bincode                                                from format 6 on
 //!   Numbers are little-endian.
 //! ```
 //! In format 1 an entry is a bare frame of the sessions, with a command in bincode. Releases that
@@ -44,6 +45,7 @@ const KEYED: u8 = 3;
 const CONTROL_IN_FORMAT_4: u8 = 4;
 const CONTROL_IN_FORMAT_5: u8 = 5;
 const CONTROL_WITH_ORIGIN: u8 = 6;
+const CONTROL_IN_FORMAT_6: u8 = 7;
 
 /// The contents of an entry.
 pub(super) enum Contents<'a> {
@@ -175,6 +177,7 @@ pub(super) fn format_begun_by(entry: &[u8]) -> Option<FormatNumber> {
     match entry.strip_prefix(&MAGIC)? {
         [CONTROL_IN_FORMAT_4, ..] => Some(FormatNumber::FOUR),
         [CONTROL_IN_FORMAT_5 | CONTROL_WITH_ORIGIN, ..] => Some(FormatNumber::FIVE),
+        [CONTROL_IN_FORMAT_6, ..] => Some(FormatNumber::SIX),
         _ => (head_in(entry)?.1.order != Order::BeforeFormat4).then_some(FormatNumber::FOUR),
     }
 }
@@ -248,7 +251,8 @@ impl Control {
         let kind = match format.0 {
             ..=3 => CONTROL,
             4 => CONTROL_IN_FORMAT_4,
-            5.. => CONTROL_IN_FORMAT_5,
+            5 => CONTROL_IN_FORMAT_5,
+            6.. => CONTROL_IN_FORMAT_6,
         };
         self.encode_after(&[kind])
     }
@@ -356,7 +360,10 @@ impl<'a> Contents<'a> {
     #[inline]
     pub(super) fn control(bytes: &[u8]) -> Option<Control> {
         let control = match bytes.strip_prefix(&MAGIC)? {
-            [CONTROL | CONTROL_IN_FORMAT_4 | CONTROL_IN_FORMAT_5, control @ ..] => control,
+            [
+                CONTROL | CONTROL_IN_FORMAT_4 | CONTROL_IN_FORMAT_5 | CONTROL_IN_FORMAT_6,
+                control @ ..,
+            ] => control,
             [CONTROL_WITH_ORIGIN, rest @ ..] => rest.get(size_of::<u64>()..)?,
             _ => return None,
         };

@@ -16,7 +16,7 @@ use super::entry::{Command, Label};
 use crate::codec::{CodecError, Encoding};
 use crate::panics::without_panic;
 use crate::sessions::{Closing, Frame, Head, Request, SecretOpening, is_secret};
-use crate::values::completeness::check_kept;
+use crate::values::completeness::{check_kept, check_numbers};
 
 /// The parts of an entry that come from the replica.
 #[derive(Clone, Copy, Debug)]
@@ -79,6 +79,9 @@ fn prepare<A: App>(
     let command = label.encoding.decode(sent)?;
     let mut prepared = Prepared::new::<A>(&command, format)??;
     let own = Label::decode(prepared.label()).ok_or_else(unknown_format)?;
+    if label.encoding == Encoding::MessagePack && own.shape != label.shape {
+        check_numbers(sent, &command)?;
+    }
     match label.encoding {
         Encoding::MessagePack if own.encoding == label.encoding => {
             check_kept(sent, prepared.command())?

@@ -9,7 +9,8 @@
 //! with `ff`, so a release that knows only format 1 stops at a snapshot of a later format.
 //!
 //! A snapshot replaces the log, so its last byte is returned only after [`Image::read`] has read
-//! all of it, and has found the state that was written. That takes the memory of a second state.
+//! all of it, and has found all data of the state that was written. That takes the memory of the bytes and of a
+//! second state. The header names the fields that [differ](crate::values::stability) after a round trip.
 //!
 //! A release refuses a snapshot if it is below the group's active version, or lacks a field that
 //! holds data there. It may drop such a field only if it is later than the writer, or if it is
@@ -19,21 +20,23 @@
 mod capture;
 mod stream;
 
-use std::io::{Cursor, Read};
+use std::io::Read;
 use std::marker::PhantomData;
 
 use serde::{Deserialize, Serialize};
 
 use super::App;
 use super::any::{AnyApp, AppType};
+use super::command::NEW_FIELD_ADVICE;
 use super::entry::format::{Format, FormatNumber};
 use super::group::Group;
-use crate::codec::{CodecError, Encoding, decode_first};
+use crate::codec::{CodecError, Encoding, OWN_VALUE_ADVICE, decode_first};
 use crate::sessions::Sessions;
 use crate::tables::Tables;
 use crate::tables::rows::Contents;
 use crate::tables::stream::{Destination, Incoming};
 use crate::values::digest::{Digest, Digester, Identity};
+use crate::values::stability::Places;
 pub(super) use capture::{Capture, Encoded};
 pub(super) use stream::later;
 
@@ -52,6 +55,10 @@ pub struct Image<A: ?Sized = dyn AnyApp> {
     pub(super) state: Box<dyn AnyApp>,
     pub(super) digester: Digester,
     pub(super) rows: Contents,
+    /// The fields that are not compared.
+    pub(super) unstable: Places,
+    /// The ids of the fields with data that the release of the writer does not know.
+    pub(super) added: Vec<u64>,
     identity: Identity,
     app: PhantomData<A>,
 }
@@ -68,15 +75,25 @@ struct Header {
     /// The digest of the state, which names all fields that the writer has.
     #[serde(default)]
     digest: Option<Digest>,
+    /// The fields that are not compared, from format 6 on.
+    #[serde(default, skip_serializing_if = "Places::is_empty")]
+    unstable: Places,
 }
 
 impl Header {
-    /// Reads a snapshot up to its state. Returns the bytes that it has read if the snapshot has no header.
-    fn read(from: &mut dyn Read) -> Result<Result<Self, Vec<u8>>, CodecError> {
+    /// Returns the bytes before the state.
+    fn encode(&self) -> Result<Vec<u8>, CodecError> {
+        let header = Encoding::MessagePack.encode(self)?;
+        let len = (header.len() as u64).to_le_bytes();
+        Ok([&MAGIC[..], &[tag_of(self.group.format)], &len, &header].concat())
+    }
+
+    /// Reads a snapshot up to its state. Returns `None` if the snapshot has no header.
+    fn read(from: &mut dyn Read) -> Result<Option<Self>, CodecError> {
         let mut start = Vec::new();
         from.take(3).read_to_end(&mut start).map_err(CodecError::decoding)?;
         if start.first() != Some(&MAGIC[0]) {
-            return Ok(Err(start));
+            return Ok(None);
         }
         let mut known = (FormatNumber::TWO.0..=FormatNumber::NEWEST.0).map(FormatNumber);
         let Some(format) = known.find(|format| start == [MAGIC[0], MAGIC[1], tag_of(*format)])
@@ -86,16 +103,23 @@ impl Header {
         };
         let mut len = [0; 8];
         from.read_exact(&mut len).map_err(CodecError::decoding)?;
-        let mut header: Self =
-            Encoding::MessagePack.read(&mut from.take(u64::from_le_bytes(len)))?;
+        let bytes = read_all(&mut from.take(u64::from_le_bytes(len)))?;
+        let mut header: Self = Encoding::MessagePack.decode_all(&bytes)?;
         header.group.format = format;
-        Ok(Ok(header))
+        Ok(Some(header))
     }
+}
+
+/// Reads a stream to its end. A `Deserialize` may borrow from its input, so states are decoded from memory.
+fn read_all(from: &mut dyn Read) -> Result<Vec<u8>, CodecError> {
+    let mut bytes = Vec::new();
+    from.read_to_end(&mut bytes).map_err(CodecError::decoding)?;
+    Ok(bytes)
 }
 
 /// Reads a snapshot up to its state. Returns the encoding and the time of the state, except in format 1.
 pub(super) fn read_head(from: &mut dyn Read) -> Result<Option<(Encoding, u64)>, CodecError> {
-    Ok(Header::read(from)?.ok().map(|header| (header.encoding, header.sessions.clock_ms())))
+    Ok(Header::read(from)?.map(|header| (header.encoding, header.sessions.clock_ms())))
 }
 
 /// The reason why a snapshot is not read.
@@ -150,8 +174,18 @@ impl<A: ?Sized> Image<A> {
     }
 
     pub(super) fn cast<B: ?Sized>(self) -> Image<B> {
-        let Self { sessions, group, state, digester, rows, identity, .. } = self;
-        Image { sessions, group, state, digester, rows, identity, app: PhantomData }
+        let Self { sessions, group, state, digester, rows, unstable, added, identity, .. } = self;
+        Image {
+            sessions,
+            group,
+            state,
+            digester,
+            rows,
+            unstable,
+            added,
+            identity,
+            app: PhantomData,
+        }
     }
 }
 
@@ -163,7 +197,7 @@ impl AppType {
     /// The snapshot cannot be decoded, needs a later version, or has data that this release would
     /// lose.
     pub fn read_image(&self, from: &mut dyn Read) -> Result<Image, CodecError> {
-        self.try_read(from).map_err(|reason| match reason {
+        self.try_decode(&read_all(from)?).map_err(|reason| match reason {
             Unreadable::Snapshot(error) => error,
             Unreadable::State { version: None, problem, advice } => {
                 CodecError::new(format!("{problem}; {advice}"))
@@ -196,16 +230,17 @@ impl AppType {
         image.with_rows(rows.finish())
     }
 
-    fn try_read(&self, from: &mut dyn Read) -> Result<Image, Unreadable> {
-        let Header { version, encoding, sessions, group, fields, digest } =
-            match Header::read(from)? {
-                Ok(header) => header,
-                Err(start) => return self.read_format_1(Cursor::new(start).chain(from)),
-            };
+    fn try_decode(&self, snapshot: &[u8]) -> Result<Image, Unreadable> {
+        let mut state = snapshot;
+        let Some(Header { version, encoding, sessions, group, fields, digest, unstable }) =
+            Header::read(&mut state)?
+        else {
+            return self.decode_format_1(snapshot);
+        };
         check_version(self.version, group.active_version)?;
         let refuse =
             |problem, advice| Unreadable::State { version: Some(version), problem, advice };
-        let state = (self.read)(encoding, from).map_err(|error| {
+        let state = (self.decode)(encoding, state).map_err(|error| {
             let advice = match (encoding, self.encoding) {
                 (Encoding::MessagePack, _) => ", or give new fields a default",
                 (Encoding::Bincode, Encoding::Bincode) => "; bincode allows no new fields",
@@ -214,12 +249,19 @@ impl AppType {
                      Kontiki without changing your types, and take a snapshot in MessagePack"
                 }
             };
-            refuse(error.to_string(), format!("start the release that wrote it{advice}"))
+            let advice = format!("start the release that wrote it{advice}");
+            if version == self.version {
+                return refuse(
+                    error.to_string(),
+                    format!("{OWN_VALUE_ADVICE}; otherwise {advice}"),
+                );
+            }
+            refuse(error.to_string(), advice)
         })?;
         let image = Image::of(sessions, group, state)?;
         let digester = &image.digester;
         // Serde has given a default to a field that a later release has removed, with its data.
-        let written = digest.filter(|_| version > self.version);
+        let written = digest.as_ref().filter(|_| version > self.version);
         if let Some(id) = written.and_then(|it| digester.digest.ids().find(|id| it.lacks(*id))) {
             let problem = format!("it has removed `{}`", digester.path(id));
             return Err(refuse(problem, format!("start version {version} again")));
@@ -233,17 +275,17 @@ impl AppType {
         {
             let advice = format!(
                 "start the release that wrote it, or raise `App::VERSION` above {version} to \
-                 remove the field"
+                 remove the field; {NEW_FIELD_ADVICE}, and take a snapshot before you roll back"
             );
             return Err(refuse(format!("the data in `{path}` would be lost"), advice));
         }
-        Ok(image)
+        let is_added = |id: &u64| digest.as_ref().is_some_and(|written| written.lacks(*id));
+        let added = digester.digest.used().filter(is_added).collect();
+        Ok(Image { unstable, added, ..image })
     }
 
-    fn read_format_1(&self, mut from: impl Read) -> Result<Image, Unreadable> {
-        let mut bytes = Vec::new();
-        from.read_to_end(&mut bytes).map_err(CodecError::decoding)?;
-        let decoded = decode_first(&bytes)
+    fn decode_format_1(&self, snapshot: &[u8]) -> Result<Image, Unreadable> {
+        let decoded = decode_first(snapshot)
             .and_then(|(sessions, rest)| Ok((sessions, (self.decode)(Encoding::Bincode, rest)?)));
         let (sessions, state) = decoded.map_err(|error| Unreadable::State {
             version: None,
@@ -261,7 +303,7 @@ impl Image {
         mut state: Box<dyn AnyApp>,
     ) -> Result<Self, CodecError> {
         state.tables().into_iter().for_each(Tables::detach);
-        let mut digester = Digester::new(group.format.values().fields());
+        let mut digester = Digester::new(group.format.fields()).outlining();
         let identity = state.add_to(&mut digester)?.identity;
         Ok(Self {
             sessions,
@@ -269,6 +311,8 @@ impl Image {
             state,
             digester,
             rows: Contents::default(),
+            unstable: Places::new(),
+            added: Vec::new(),
             identity,
             app: PhantomData,
         })

@@ -5,6 +5,7 @@ mod format;
 mod generated;
 mod group;
 mod laps;
+mod normalised;
 mod order;
 mod origins;
 mod prefetch;
@@ -12,6 +13,7 @@ mod releases;
 mod replicas;
 mod runs;
 mod skips;
+mod stability;
 mod standby;
 mod undo;
 mod values;
@@ -196,7 +198,7 @@ fn a_savepoint_is_bounded_by_the_size_of_the_state() {
     use any::{ResponseHash, Step};
     use copies::savepoint::{BYTES_MIN, Savepoint};
     let mut state = Numbers::default();
-    let mut savepoint = Savepoint::new(&state, 0, None).expect("encodable");
+    let mut savepoint = Savepoint::new(&state, 0, None, &Default::default()).expect("encodable");
     let (context, append) = (Context::default(), encoded(&Command::Append(1)));
     for sum in 1..=5000_u64 {
         state.numbers.push(1);

@@ -8,24 +8,22 @@
 //! | `Some(value)` | the value, unless that would be nil |
 //! | `Some(None)`, `Some(Some(()))`, … | the extension `SOME_NIL`, whose byte counts the `Some`s |
 //! | a 128-bit number | 16 bytes, big-endian |
+//! | a [number of serde_json](super::json) | a number, whatever the features of that crate |
 //!
-//! Apart from the extension, these are the bytes of `rmp-serde` with `with_struct_map`. That crate
+//! Apart from the extension and those numbers, these are the bytes of `rmp-serde` with `with_struct_map`. That crate
 //! has no hook for a `Some` around nil.
 
-use std::any::type_name;
 use std::io::Write;
 
 use serde::ser::{self, Serialize};
 
+use super::json::{NUMBER_NAME, Number};
 use super::packer::{Collection, EXTENSION_NAME, Length, Packer, somes};
 use super::stack::{Stack, too_deep};
 use super::{CodecError, read_ahead};
 
 /// The size from which the buffer is flushed to the sink.
 const CHUNK_BYTES: usize = 64 << 10;
-
-/// Repetitions may make a value this many times as large, plus a chunk. Nested ones multiply.
-const GROWTH_MAX: usize = 8;
 
 type Done = Result<(), CodecError>;
 
@@ -36,31 +34,17 @@ pub(super) struct Encoder<'a> {
     sink: Option<&'a mut dyn Write>,
     /// The number of open collections whose length is not written yet.
     unsized_count: usize,
-    /// The name of a type whose sequences repeat their first element at their end.
-    repeating: Option<&'static str>,
-    repeated_bytes: usize,
     stack: Stack,
 }
 
 impl<'a> Encoder<'a> {
     #[inline]
     pub(super) fn new(buffer: &'a mut Vec<u8>) -> Self {
-        Self {
-            packer: Packer::new(buffer),
-            sink: None,
-            unsized_count: 0,
-            repeating: None,
-            repeated_bytes: 0,
-            stack: Stack::default(),
-        }
+        Self { packer: Packer::new(buffer), sink: None, unsized_count: 0, stack: Stack::default() }
     }
 
     pub(super) fn streaming(self, sink: &'a mut dyn Write) -> Self {
         Self { sink: Some(sink), ..self }
-    }
-
-    pub(super) fn repeating(self, type_name: &'static str) -> Self {
-        Self { repeating: Some(type_name), ..self }
     }
 
     /// Writes a value to the sink, or else appends it to the buffer.
@@ -75,7 +59,7 @@ impl<'a> Encoder<'a> {
         if self.stack.is_spent() {
             return Err(too_deep(""));
         }
-        value.serialize(Value { encoder: self, type_name: type_name::<T>(), somes: 0 })?;
+        value.serialize(Value { encoder: self, somes: 0 })?;
         if self.sink.is_some()
             && self.packer.buffer().len() >= CHUNK_BYTES
             && self.unsized_count == 0
@@ -94,17 +78,16 @@ impl<'a> Encoder<'a> {
     }
 }
 
-/// Returns the input of [`Packer::extension`].
-pub(crate) fn extension_pair<T: Serialize + ?Sized>(pair: &T) -> Result<Vec<u8>, CodecError> {
+/// Encodes a part that is not written as it is, such as the input of [`Packer::extension`].
+pub(crate) fn pack_part<T: Serialize + ?Sized>(part: &T) -> Result<Vec<u8>, CodecError> {
     let mut bytes = Vec::new();
-    Encoder::new(&mut bytes).value(pair)?;
+    Encoder::new(&mut bytes).value(part)?;
     Ok(bytes)
 }
 
 /// The serializer of one value.
 struct Value<'a, 'b> {
     encoder: &'a mut Encoder<'b>,
-    type_name: &'static str,
     /// The number of `Some`s directly around the value.
     somes: u8,
 }
@@ -115,7 +98,7 @@ impl<'a, 'b> Value<'a, 'b> {
         let encoder = self.encoder;
         encoder.unsized_count += usize::from(len.is_none());
         let len = encoder.packer.begin(kind, len)?;
-        Ok(Parts { encoder, kind, len, count: 0, first_end: 0, repeats: false })
+        Ok(Parts { encoder, kind, len, count: 0, is_number: false })
     }
 }
 
@@ -191,9 +174,9 @@ impl<'a, 'b> ser::Serializer for Value<'a, 'b> {
         value: &T,
     ) -> Done {
         if name == EXTENSION_NAME {
-            return self.encoder.packer.extension(&extension_pair(value)?);
+            return self.encoder.packer.extension(&pack_part(value)?);
         }
-        value.serialize(Self { type_name: type_name::<T>(), ..self })
+        value.serialize(self)
     }
 
     fn serialize_newtype_variant<T: Serialize + ?Sized>(
@@ -208,9 +191,7 @@ impl<'a, 'b> ser::Serializer for Value<'a, 'b> {
     }
 
     fn serialize_seq(self, len: Option<usize>) -> Result<Parts<'a, 'b>, CodecError> {
-        let repeats = self.encoder.repeating == Some(self.type_name);
-        let parts = self.begin(Collection::Array, len.filter(|_| !repeats))?;
-        Ok(Parts { repeats, ..parts })
+        self.begin(Collection::Array, len)
     }
 
     fn serialize_tuple(self, len: usize) -> Result<Parts<'a, 'b>, CodecError> {
@@ -248,7 +229,12 @@ impl<'a, 'b> ser::Serializer for Value<'a, 'b> {
         read_ahead::collect_map(self, entries)
     }
 
-    fn serialize_struct(self, _: &'static str, len: usize) -> Result<Parts<'a, 'b>, CodecError> {
+    fn serialize_struct(self, name: &'static str, len: usize) -> Result<Parts<'a, 'b>, CodecError> {
+        if name == NUMBER_NAME && len == 1 {
+            let Self { encoder, .. } = self;
+            let len = Length::Written(len);
+            return Ok(Parts { encoder, kind: Collection::Map, len, count: 0, is_number: true });
+        }
         self.serialize_map(Some(len))
     }
 
@@ -270,9 +256,8 @@ struct Parts<'a, 'b> {
     kind: Collection,
     len: Length,
     count: usize,
-    first_end: usize,
-    /// True if the first element is repeated.
-    repeats: bool,
+    /// True for a number of serde_json, of which nothing is written yet.
+    is_number: bool,
 }
 
 impl Parts<'_, '_> {
@@ -280,32 +265,23 @@ impl Parts<'_, '_> {
     fn add<T: Serialize + ?Sized>(&mut self, value: &T) -> Done {
         self.encoder.value(value)?;
         self.count += 1;
-        if self.count == 1 {
-            self.first_end = self.encoder.packer.buffer().len();
-        }
         Ok(())
     }
 
-    fn finish(mut self) -> Done {
-        if let Length::DueAt(start) = self.len {
+    #[cold]
+    fn add_number<T: Serialize + ?Sized>(&mut self, text: &T) -> Done {
+        if let Some(number) = Number::in_field(text) {
+            return self.add(&number);
+        }
+        self.encoder.packer.variant(NUMBER_NAME)?;
+        self.add(text)
+    }
+
+    fn finish(self) -> Done {
+        if let Length::DueAt(_) = self.len {
             self.encoder.unsized_count -= 1;
-            if self.repeats && self.count > 1 {
-                self.repeat_first(start)?;
-            }
         }
         self.encoder.packer.end(self.kind, self.len, self.count)
-    }
-
-    fn repeat_first(&mut self, start: usize) -> Done {
-        let Encoder { packer, repeated_bytes, .. } = self.encoder;
-        let original_bytes = packer.buffer().len() - *repeated_bytes;
-        *repeated_bytes += self.first_end - start;
-        if *repeated_bytes > GROWTH_MAX * original_bytes + CHUNK_BYTES {
-            return Err(CodecError::encoding("its repetitions are too large"));
-        }
-        packer.buffer().extend_from_within(start..self.first_end);
-        self.count += 1;
-        Ok(())
     }
 }
 
@@ -338,6 +314,9 @@ macro_rules! structs {
 
             #[inline]
             fn serialize_field<T: Serialize + ?Sized>(&mut self, name: &'static str, value: &T) -> Done {
+                if self.is_number {
+                    return self.add_number(value);
+                }
                 self.encoder.packer.text(name)?;
                 self.add(value)
             }

@@ -178,7 +178,8 @@ impl<'a> Packer<'a> {
         Ok(())
     }
 
-    fn data(&mut self, data: &[u8]) {
+    /// Appends bytes as they are.
+    pub(crate) fn data(&mut self, data: &[u8]) {
         if data.len() >= LONG_BYTES {
             self.buffer().reserve(data.len() + LONG_BYTES / 8);
         }

@@ -27,6 +27,13 @@ impl Stack {
     pub(crate) fn is_spent(self) -> bool {
         self.0.abs_diff(Self::default().0) > BYTES_MAX
     }
+
+    /// Returns whether an address lies in the part of the stack that the pass takes at present.
+    #[inline(never)] // The frame of the caller must lie within that part.
+    pub(crate) fn holds(self, address: usize) -> bool {
+        let top = Self::default().0;
+        (top.min(self.0)..top.max(self.0)).contains(&address)
+    }
 }
 
 /// Returns the error for the part with this path. Only the beginning of the path is shown.

@@ -25,6 +25,7 @@ use super::database::{Pin, RowsView, Space};
 use super::scan::Scan;
 use crate::codec::CodecError;
 use crate::outcome::Rejected;
+use crate::values::stability::RowStability;
 
 pub(super) const HASH_BYTES: usize = 8;
 /// The weight of a write besides its bytes. Each takes memory, and changes a page of the store.
@@ -42,6 +43,7 @@ pub(crate) struct Rows {
     state: Mutex<State>,
     /// The reason why the replica must stop.
     failure: OnceLock<String>,
+    pub(crate) stability: RowStability,
 }
 
 #[derive(Default)]

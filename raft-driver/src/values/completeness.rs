@@ -11,8 +11,11 @@ use std::collections::BTreeMap;
 use rmp::Marker;
 use rmp::decode::{read_array_len, read_map_len, read_nil};
 use rmpv::ValueRef;
+use serde::Serialize;
 
-use crate::codec::CodecError;
+use super::digest::Digester;
+use crate::codec::json::NUMBER_NAME;
+use crate::codec::{CodecError, Encoding};
 
 /// The most characters of a name in an error.
 const NAME_CHARS_MAX: usize = 100;
@@ -32,6 +35,26 @@ pub(crate) fn check_kept(sent: &[u8], kept: &[u8]) -> Result<(), CodecError> {
     Err(CodecError::new(format!("the field `{}` is unknown", paths.text(known))))
 }
 
+/// Fails if `sent`, in MessagePack, has a number of serde_json that was `decoded` as a map. A build without
+/// the feature `arbitrary_precision` does that to a number that is [not plain](crate::codec::json).
+pub(crate) fn check_numbers(sent: &[u8], decoded: &impl Serialize) -> Result<(), CodecError> {
+    let name = NUMBER_NAME.as_bytes();
+    if !sent.windows(name.len()).any(|window| window[0] == name[0] && window == name) {
+        return Ok(());
+    }
+    let kept = Encoding::MessagePack.encode(decoded)?;
+    let mut paths = Paths::default();
+    paths.add(&kept)?;
+    if !paths.has_number || Digester::default().summarize(decoded)?.has_long_number {
+        return Ok(());
+    }
+    Err(CodecError::new(
+        "a JSON number has more digits than this build can hold; switch on the feature \
+         `arbitrary_precision` of serde_json on all nodes"
+            .into(),
+    ))
+}
+
 /// The number of the parent's path, and a name.
 type Step<'a> = (Option<usize>, &'a str);
 
@@ -40,6 +63,8 @@ type Step<'a> = (Option<usize>, &'a str);
 struct Paths<'a> {
     steps: Vec<Step<'a>>,
     numbers: BTreeMap<Step<'a>, usize>,
+    /// True if the struct of a number of serde_json was met. Its field adds no path.
+    has_number: bool,
 }
 
 /// The next parts of a collection. A number is that of the collection's path.
@@ -65,7 +90,10 @@ impl<'a> Paths<'a> {
                 (Parts::Entries(path), key) => {
                     let name = key.skip(&mut bytes)?.unwrap_or("*");
                     let is_nil = read_nil(&mut &bytes[..]).is_ok();
-                    let path = if is_nil { path } else { Some(self.number((path, name))) };
+                    let is_number = name == NUMBER_NAME;
+                    self.has_number |= is_number;
+                    let path =
+                        if is_nil || is_number { path } else { Some(self.number((path, name))) };
                     open.push((Parts::Values(path), 1));
                 }
             }

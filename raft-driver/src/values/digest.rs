@@ -18,22 +18,26 @@
 //! never compared. Digests are stored in logs and snapshots. Any change of the hashes is a new
 //! format.
 
+mod fingerprint;
 mod hints;
 mod location;
 mod order;
 mod parts;
+mod places;
 mod serializer;
+mod suspects;
 mod walk;
 
 use std::collections::BTreeSet;
 
-use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use crate::codec::CodecError;
+pub use fingerprint::Fingerprint;
 use hints::Hints;
 use location::{Aspect, Location, mix};
-use order::Order;
+use order::{Order, UnknownSequences};
+pub(crate) use suspects::Suspects;
 use walk::Walk;
 pub(crate) use walk::{Identity, Summary};
 
@@ -48,17 +52,30 @@ pub(crate) enum Rules {
     /// The rules of formats 1 and 2, for all purposes. Each key of a flattened map is a field.
     #[default]
     Format2,
+    /// Works like `Fields`, but takes a number of serde_json as serde passes it. Formats 3 to 5 name the
+    /// fields of snapshots and hash rows by these rules.
+    Format3,
     /// The rules for finding the fields that hold data. The ids are those of format 2.
     Fields,
-    /// The rules for comparing replicas that run this version of their app.
-    Comparison { version: u32 },
+    /// The rules for comparing replicas that run this version of their app. From format 6 on, a number of
+    /// serde_json counts as a [plain one](crate::codec::json).
+    Comparison { version: u32, has_plain_numbers: bool },
 }
 
 impl Rules {
+    /// Returns the rules for comparing replicas in the newest format.
+    pub(crate) const fn newest(version: u32) -> Self {
+        Self::Comparison { version, has_plain_numbers: true }
+    }
+
+    fn has_plain_numbers(self) -> bool {
+        matches!(self, Self::Fields | Self::Comparison { has_plain_numbers: true, .. })
+    }
+
     /// Returns the most fields in a digest. A value with more keeps those with the lowest ids.
     fn fields_max(self) -> usize {
         match self {
-            Self::Format2 | Self::Fields => 512,
+            Self::Format2 | Self::Format3 | Self::Fields => 512,
             Self::Comparison { .. } => 1024,
         }
     }
@@ -137,14 +154,26 @@ impl Digest {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Digester {
     pub(crate) digest: Digest,
-    /// The path of each field of the digest, for messages. `None` if paths are not wanted.
-    paths: Option<Vec<String>>,
+    /// The place and the path of each field of the digest. `None` if paths are not wanted.
+    paths: Option<Vec<(u64, Box<str>)>>,
     hints: Hints,
     /// True if only the total is wanted, and the digest stays empty.
     omits_fields: bool,
     pub(crate) rules: Rules,
     /// True if the order of all sequences is ignored.
     is_unordered: bool,
+    /// The collection types that are not known by their names. `None` ignores their order.
+    order: Option<Box<Order>>,
+    /// True if the suspects are wanted.
+    is_watching: bool,
+    pub(crate) suspects: Suspects,
+    /// The hash of all that a [round trip](super::fidelity) must keep. `None` if it is not wanted.
+    outline: Option<u64>,
+    /// The places of the fields that the completed digest leaves out.
+    left_out: Box<[u64]>,
+    /// The number of the unstable fields and types that were known. Only two digests with the same
+    /// number have comparable [seals](Self::seal).
+    pub(crate) findings: u16,
     /// The number of [`Timers`](crate::Timers) in the values.
     pub(crate) timers: u8,
     /// The sum over all fields, including those beyond the limit.
@@ -177,7 +206,36 @@ impl Digester {
     /// Returns an empty digester for responses. It ignores the order of lists, because a response
     /// that lists the keys of a hash map does no harm.
     pub(crate) fn for_responses(rules: Rules) -> Self {
-        Self { is_unordered: true, ..Self::new(rules) }
+        Self { is_unordered: true, ..Self::new(rules) }.watching()
+    }
+
+    /// Returns an empty digester that also finds the suspects and the sequences of unknown types.
+    pub(crate) fn for_test(rules: Rules) -> Self {
+        Self::with_lists(rules, Vec::new()).watching()
+    }
+
+    /// Returns an empty digester in whose hash of the whole the order of these types counts.
+    pub(crate) fn with_lists(rules: Rules, lists: Vec<&'static str>) -> Self {
+        let mut order = Box::<Order>::default();
+        order.lists = lists;
+        Self { order: Some(order), ..Self::new(rules) }
+    }
+
+    #[inline]
+    pub(crate) fn watching(self) -> Self {
+        Self { is_watching: true, ..self }
+    }
+
+    pub(crate) fn outlining(self) -> Self {
+        Self { outline: Some(0), ..self }
+    }
+
+    pub(crate) fn outline(&self) -> u64 {
+        self.outline.unwrap_or_default()
+    }
+
+    pub(crate) fn unknown_sequences(&self) -> impl Iterator<Item = UnknownSequences> {
+        self.order.iter().flat_map(|order| &order.unknown).copied()
     }
 
     /// Forgets all values, and keeps the memory.
@@ -190,23 +248,6 @@ impl Digester {
         self.whole = 0;
         self.structure = 0;
         self.bytes = 0;
-    }
-
-    /// Computes the digest of a state.
-    pub(crate) fn of<T>(state: &T, rules: Rules) -> Result<Self, CodecError>
-    where
-        T: Serialize + DeserializeOwned,
-    {
-        let mut digester = Self::new(rules);
-        let mut order = Order::default();
-        digester.add_in_order(0, state, &mut order, None)?;
-        if let Rules::Comparison { .. } = rules
-            && order.find_lists(state)
-        {
-            digester = Self::new(rules);
-            digester.add_in_order(0, state, &mut order, None)?;
-        }
-        Ok(digester.completed())
     }
 
     /// Adds a value. `number` tells it from the other values.
@@ -228,7 +269,15 @@ impl Digester {
         value: &T,
         bytes: Option<&mut Vec<u8>>,
     ) -> Result<Summary, CodecError> {
-        self.add_in_order(number, value, &mut self.order(), bytes)
+        let mut own = self.order.take();
+        let mut usual = self.order();
+        let summary =
+            Walk::add(value, number, self, own.as_deref_mut().unwrap_or(&mut usual), bytes);
+        self.order = own;
+        let summary = summary?;
+        self.whole = self.whole.wrapping_add(mix(number, summary.identity.whole));
+        self.bytes += summary.bytes;
+        Ok(summary)
     }
 
     /// Returns what [`add`](Self::add) would return, and adds nothing.
@@ -237,26 +286,29 @@ impl Digester {
         Walk::summarize(value, self.rules, &mut self.order())
     }
 
-    /// Adds the hash of the whole to the digest. No value may be added afterwards.
+    /// Adds the hash of the whole to the digest, or removes the fields that are left out, which that hash
+    /// would cover. No value may be added afterwards.
     pub(crate) fn completed(mut self) -> Self {
-        if let Rules::Comparison { version } = self.rules {
+        if self.is_partial() {
+            self.remove_left_out();
+        } else if let Rules::Comparison { version, .. } = self.rules {
             let id = mix(self.structure, version.into()) >> 16 | FORMAT_IDS;
             if let Some(at) = self.find(id, &Location::root(self.rules, 0)) {
                 self.digest.fields[at].1 = self.whole;
             }
         }
-        Self { hints: Hints::default(), ..self }
+        Self { hints: Hints::default(), order: None, ..self }
     }
 
     /// Returns the path of a field for a message.
     pub(crate) fn path(&self, id: u64) -> &str {
         let at = self.digest.position(id).ok();
-        at.and_then(|at| self.paths.as_ref()?.get(at)).map_or("?", String::as_str)
+        at.and_then(|at| self.paths.as_ref()?.get(at)).map_or("?", |(_, path)| path)
     }
 
     /// Returns the name of a value's type, with the name of its variant, or else with those of its fields.
     pub(crate) fn kind(&self, type_name: &str) -> String {
-        let outermost = self.paths.iter().flatten().filter_map(|path| path.split('.').next());
+        let outermost = self.paths.iter().flatten().filter_map(|(_, path)| path.split('.').next());
         let names: BTreeSet<&str> = outermost.filter(|name| !["", "*"].contains(name)).collect();
         let names = Vec::from_iter(names).join(", ");
         let variant = Location::root(self.rules, 0).field.wrapping_add(Aspect::Variant as u64);
@@ -270,20 +322,6 @@ impl Digester {
     #[inline]
     fn order(&self) -> Order {
         if self.is_unordered { Order::ignored() } else { Order::default() }
-    }
-
-    #[inline(always)]
-    fn add_in_order<T: Serialize>(
-        &mut self,
-        number: u64,
-        value: &T,
-        order: &mut Order,
-        bytes: Option<&mut Vec<u8>>,
-    ) -> Result<Summary, CodecError> {
-        let summary = Walk::add(value, number, self, order, bytes)?;
-        self.whole = self.whole.wrapping_add(mix(number, summary.identity.whole));
-        self.bytes += summary.bytes;
-        Ok(summary)
     }
 
     /// Adds `hash` to the sum of a field.
@@ -325,7 +363,7 @@ impl Digester {
             // Every replica of a host keeps several digesters with paths.
             fields.reserve_exact(1);
             paths.reserve_exact(1);
-            paths.insert(at, location.path());
+            paths.insert(at, (location.place(), location.path().into()));
             paths.truncate(fields_max);
         } else if fields.len() == fields.capacity() {
             fields.reserve(USUAL_FIELDS);
@@ -333,57 +371,6 @@ impl Digester {
         fields.insert(at, (id, 0));
         fields.truncate(fields_max);
         Some(at)
-    }
-}
-
-/// A digest with the names of its fields, by which the simulator compares values as replicas do.
-#[derive(Clone, Debug, Default)]
-#[doc(alias("digest", "state hash", "checksum"))]
-pub struct Fingerprint(Digester);
-
-impl Fingerprint {
-    /// Returns the fingerprint of a state, in a release with this version.
-    ///
-    /// # Errors
-    /// Serde cannot serialize the value.
-    pub fn of_state<T>(state: &T, version: u32) -> Result<Self, CodecError>
-    where
-        T: Serialize + DeserializeOwned,
-    {
-        Digester::of(state, Rules::Comparison { version }).map(Self)
-    }
-
-    /// Returns the fingerprint of a value that cannot be decoded. It ignores the order of all
-    /// sequences that are not known to be lists.
-    ///
-    /// # Errors
-    /// Serde cannot serialize the value.
-    pub fn of_view(view: &impl Serialize) -> Result<Self, CodecError> {
-        Self::with(Digester::new(Rules::Comparison { version: 0 }), view)
-    }
-
-    /// Returns the fingerprint of a response, which ignores the order of lists.
-    ///
-    /// # Errors
-    /// Serde cannot serialize the value.
-    pub fn of_response(response: &impl Serialize, version: u32) -> Result<Self, CodecError> {
-        Self::with(Digester::for_responses(Rules::Comparison { version }), response)
-    }
-
-    /// Returns the path of a field that both values have, and in which they differ. The path is
-    /// empty if they differ only as a whole.
-    pub fn difference(&self, other: &Self) -> Option<&str> {
-        self.0.digest.difference(&other.0.digest).map(|id| self.0.path(id))
-    }
-
-    #[cfg(test)]
-    pub(crate) fn is_same(&self, other: &Self) -> bool {
-        self.0.digest == other.0.digest
-    }
-
-    fn with(mut digester: Digester, value: &impl Serialize) -> Result<Self, CodecError> {
-        digester.add(0, value)?;
-        Ok(Self(digester.completed()))
     }
 }
 

@@ -1,17 +1,33 @@
-//! Round-trip check: decoding must return the value that was encoded.
+//! Round-trip check: decoding must return all data of the value that was encoded.
 //!
 //! Serde does not promise that: `untagged` takes the first variant that fits, a skipped field gets
 //! its default, and bincode takes the next field for one that was skipped. So every command,
 //! response and state is decoded once, and compared with the original in serde's data model.
+//!
+//! A value that differs passes only if it has lost nothing. It must keep its *outline*: all types, variants,
+//! lengths, integers and booleans of each field, in any order, and whether a text or a float is empty. And
+//! each text or float that has changed must have reached its parser, as the [`Audit`] of the decoder shows.
+
+use std::collections::BTreeMap;
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use super::digest::{Digester, Rules, Summary};
-use crate::codec::{CodecError, Encoding};
+use super::digest::{Digester, Identity, Rules, Summary};
+use crate::codec::{Audit, CodecError, Encoding};
 
 /// The initial capacity of the buffer for a row. The tables keep only a copy.
 const USUAL_ROW_BYTES: usize = 512;
+/// The most fields that an error names.
+const PATHS_MAX: usize = 3;
+
+/// The result of a round trip that has lost nothing.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Fidelity {
+    Exact,
+    /// A parser has normalised a part, or a part is written in another order.
+    Changed,
+}
 
 /// A value that is being encoded.
 pub(crate) struct Original<'a, T> {
@@ -22,60 +38,131 @@ pub(crate) struct Original<'a, T> {
     pub(crate) encoding: Encoding,
 }
 
-impl<T: Serialize> Original<'_, T> {
-    /// Fails unless `decoded` equals the original. `own` is the encoding that the app has chosen.
+impl<T: Serialize + DeserializeOwned> Original<'_, T> {
+    /// Fails unless the value that was `decoded` from these bytes has all data of the original. `own` is the
+    /// encoding that the app has chosen.
     #[inline(always)]
-    pub(crate) fn check(&self, decoded: &T, own: Encoding) -> Result<(), CodecError> {
+    pub(crate) fn check(
+        &self,
+        bytes: &[u8],
+        decoded: &T,
+        own: Encoding,
+    ) -> Result<Fidelity, CodecError> {
         if self.digester.summarize(decoded)?.identity == self.summary.identity {
-            return Ok(());
+            return Ok(Fidelity::Exact);
         }
-        Err(self.refusal(changed(&fields_of(self.value)?, &fields_of(decoded)?), own))
+        self.check_changed(bytes, decoded, own)
     }
 
     /// Adds advice to the reason why the round trip fails.
     pub(crate) fn refusal(&self, reason: impl std::fmt::Display, own: Encoding) -> CodecError {
         refusal(self.encoding, own, &reason)
     }
+
+    #[cold]
+    fn check_changed(
+        &self,
+        bytes: &[u8],
+        decoded: &T,
+        own: Encoding,
+    ) -> Result<Fidelity, CodecError> {
+        let original = Outlined::of(self.value)?;
+        let is_read = || is_read(self.encoding, bytes, decoded);
+        let checked = original.check(&Outlined::of(decoded)?, is_read);
+        checked.map(|()| Fidelity::Changed).map_err(|reason| self.refusal(reason, own))
+    }
 }
 
-/// Encodes the value of a row after `gap` zeros. Also returns a hash of its data, which depends neither
-/// on empty fields nor on the order of hash maps.
-pub(crate) fn encode_row<T: Serialize + DeserializeOwned>(
+/// The fields of a value, with their paths and its outline.
+pub(crate) struct Outlined {
+    pub(crate) digester: Digester,
+    pub(crate) identity: Identity,
+}
+
+impl Outlined {
+    fn of(value: &impl Serialize) -> Result<Self, CodecError> {
+        let mut digester = Digester::new(Rules::Fields).outlining();
+        let identity = digester.add(0, value)?.identity;
+        Ok(Self { digester, identity })
+    }
+
+    /// Fails with the place of the change if the decoded value has lost data. `is_read` calls [`is_read`].
+    pub(crate) fn check(
+        &self,
+        decoded: &Self,
+        is_read: impl FnOnce() -> bool,
+    ) -> Result<(), String> {
+        let has_outline = self.identity.types == decoded.identity.types
+            && self.digester.outline() == decoded.digester.outline();
+        if has_outline && is_read() {
+            Ok(())
+        } else {
+            Err(changed(&self.digester, &decoded.digester))
+        }
+    }
+}
+
+/// Returns whether each text and float in `bytes` that differs in the value `decoded` from them has reached
+/// its parser. Bincode can neither ignore nor buffer a value.
+pub(crate) fn is_read<T: Serialize + DeserializeOwned>(
+    encoding: Encoding,
+    bytes: &[u8],
+    decoded: &T,
+) -> bool {
+    let is_kept = || {
+        let again = Audit::of::<T>(&encoding.encode(decoded)?)?;
+        Ok::<_, CodecError>(Audit::of::<T>(bytes)?.is_kept_in(again))
+    };
+    encoding == Encoding::Bincode || is_kept().unwrap_or(false)
+}
+
+/// Fails unless `bytes` decode to all data of a value. Returns the places and paths of the fields that change.
+pub(crate) fn changed_places<T: Serialize + DeserializeOwned>(
+    value: &T,
+    bytes: &[u8],
+    encoding: Encoding,
+) -> Result<BTreeMap<u64, String>, CodecError> {
+    let digester = &Digester::without_paths(Rules::Fields);
+    let original = Original { value, digester, summary: digester.summarize(value)?, encoding };
+    let decoded = encoding.decode(bytes)?;
+    if original.check(bytes, &decoded, encoding)? == Fidelity::Exact {
+        return Ok(BTreeMap::new());
+    }
+    Ok(Outlined::of(value)?.digester.changed_places(&Outlined::of(&decoded)?.digester))
+}
+
+/// Encodes a value in MessagePack after `gap` zeros, and adds it to a digester. Fails if it would lose data.
+pub(crate) fn check_row<T: Serialize + DeserializeOwned>(
     value: &T,
     gap: usize,
-) -> Result<(Vec<u8>, u64), CodecError> {
-    let mut digester = Digester::for_total(Rules::Fields);
+    digester: &mut Digester,
+) -> Result<(Vec<u8>, Fidelity), CodecError> {
+    let encoding = Encoding::MessagePack;
     let mut row = Vec::with_capacity(USUAL_ROW_BYTES);
     row.resize(gap, 0);
     let summary = digester.add_and_pack(0, value, Some(&mut row))?;
-    let decoded: T = Encoding::MessagePack.decode(&row[gap..])?;
-    if digester.summarize(&decoded)?.identity != summary.identity {
-        return Err(CodecError::new(changed(&fields_of(value)?, &fields_of(&decoded)?)));
-    }
-    Ok((row, digester.total))
-}
-
-/// Returns the fields of a value, with their paths.
-fn fields_of(value: &impl Serialize) -> Result<Digester, CodecError> {
-    let mut digester = Digester::new(Rules::Fields);
-    digester.add(0, value)?;
-    Ok(digester)
+    let original = Original { value, digester, summary, encoding };
+    let fidelity = original.check(&row[gap..], &encoding.decode(&row[gap..])?, encoding)?;
+    Ok((row, fidelity))
 }
 
 /// Describes where a decoded value differs from the original.
 pub(crate) fn changed(original: &Digester, decoded: &Digester) -> String {
     let only_in = |one: &Digester, other: &Digester| {
         let id = one.digest.used().find(|id| other.digest.lacks(*id))?;
-        Some(one.path(id).to_owned())
+        Some(vec![one.path(id).to_owned()])
     };
-    let differing = original.digest.difference(&decoded.digest);
-    let path = only_in(original, decoded)
+    let mut paths = only_in(original, decoded)
         .or_else(|| only_in(decoded, original))
-        .or_else(|| Some(original.path(differing?).to_owned()));
-    match path.filter(|path| !path.is_empty()) {
-        Some(path) => format!("it would come back changed in `{path}`"),
-        None => "it would come back changed".into(),
+        .unwrap_or_else(|| original.changed_places(decoded).into_values().collect());
+    paths.retain(|path| !path.is_empty());
+    paths.sort();
+    paths.dedup();
+    paths.truncate(PATHS_MAX);
+    if paths.is_empty() {
+        return "it would come back changed".into();
     }
+    format!("it would come back changed in `{}`", paths.join("`, `"))
 }
 
 /// Adds advice to the reason why the round trip through an encoding fails. The app has chosen
@@ -87,8 +174,9 @@ pub(crate) fn refusal(
 ) -> CodecError {
     let advice = match (encoding, own) {
         (Encoding::MessagePack, _) => {
-            "check that the variants of an `untagged` enum do not overlap, that a skipped value \
-             equals the default of its field, and that no flattened key repeats a field"
+            "check that `Deserialize` reads all that `Serialize` writes, that the variants of an `untagged` \
+             enum do not overlap, that a skipped value equals the default of its field, and that no \
+             flattened key repeats a field"
         }
         (Encoding::Bincode, Encoding::Bincode) => {
             "bincode does not support `skip_serializing_if`, `flatten`, `tag` and `untagged`, so \

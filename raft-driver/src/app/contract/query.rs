@@ -3,7 +3,7 @@
 //! each batch of commands, until it has an answer.
 //!
 //! An argument with a field that this release does not know is refused. So is an answer above
-//! 16 MiB, or one that decoding would change. A panic fails only the query.
+//! 16 MiB, or one that would lose data. A panic fails only the query.
 
 use std::fmt;
 
@@ -13,7 +13,8 @@ use serde::de::DeserializeOwned;
 use crate::codec::{CodecError, Encoding};
 use crate::panics::without_panic;
 use crate::values::completeness::check_kept;
-use crate::values::fidelity::encode_row;
+use crate::values::digest::{Digester, Rules};
+use crate::values::fidelity::check_row;
 
 /// The size limit of an answer.
 const ANSWER_BYTES_MAX: usize = 16 << 20;
@@ -110,9 +111,9 @@ impl<A, Q: Serialize + DeserializeOwned, R: Serialize + DeserializeOwned> AnyQue
     }
 }
 
-/// Encodes an argument or an answer. Fails if it would come back changed.
+/// Encodes an argument or an answer. Fails if it would lose data.
 pub fn encode_value<T: Serialize + DeserializeOwned>(value: &T) -> Result<Vec<u8>, CodecError> {
-    encode_row(value, 0).map(|(bytes, _)| bytes)
+    check_row(value, 0, &mut Digester::for_total(Rules::Fields)).map(|(bytes, _)| bytes)
 }
 
 /// Decodes an argument or an answer.

@@ -8,7 +8,7 @@
 //! ```
 //! Invariants:
 //! - The steps are limited in size and in time, both in proportion to the state.
-//! - An encoded state becomes the savepoint only after it was decoded and found equal. For a large
+//! - An encoded state becomes the savepoint only after it was decoded and found complete. For a large
 //!   state, another thread does that, and the encoding mostly comes from a snapshot.
 //! - A rebuilt state must give the recorded response to each step, and the recorded digest at the
 //!   last check (a log entry at which replicas compare digests). Otherwise the replica stops, and
@@ -33,6 +33,7 @@ use crate::sessions::Context;
 use crate::tables::rows::Rows;
 use crate::threshold::Threshold;
 use crate::values::digest::{Digester, Rules};
+use crate::values::stability::StateStability;
 use copy::CheapCopy;
 
 /// The least size of steps after which a new savepoint is made.
@@ -51,8 +52,10 @@ const SMALL_STATE_BYTES: Threshold = Threshold { usual: 256 << 10, shrunk: 256 }
 pub(crate) struct Savepoint {
     state: Saved,
     steps: Steps,
-    /// The last check with a digest, the rules of that digest, and its hash of the whole state.
-    checked: (Index, Rules, u64),
+    /// The last check with a digest, and the rules, the findings and the seal of that digest.
+    checked: (Index, Rules, u16, u64),
+    /// The unstable fields, in which a decoded state may differ.
+    pub(crate) stability: Arc<StateStability>,
     /// The size of steps after which a new savepoint is made. It grows with the state, so that the
     /// cost of saving the state stays proportional to the bytes of commands.
     bytes_max: usize,
@@ -93,6 +96,7 @@ impl Savepoint {
         state: &dyn AnyApp,
         state_bytes: u64,
         rows: Option<Arc<Rows>>,
+        stability: &Arc<StateStability>,
     ) -> Result<Self, CodecError> {
         let app = state.app_type();
         let (state, bytes_max) = match state.copy_cheaply() {
@@ -101,7 +105,7 @@ impl Savepoint {
                 state_bytes as usize / COPY_FRACTION,
             ),
             None if app.has_standby && rows.is_none() => {
-                (Saved::Standby(Standby::new(app, state.encode()?)), usize::MAX)
+                (Saved::Standby(Standby::new(app, state.encode()?, stability)), usize::MAX)
             }
             None => {
                 let bytes = state.encode()?;
@@ -113,6 +117,7 @@ impl Savepoint {
             state,
             steps: Steps::default(),
             checked: Default::default(),
+            stability: Arc::clone(stability),
             bytes_max: bytes_max.max(BYTES_MIN),
             steps_time: Duration::ZERO,
             time_max: steps_time_max(state_bytes),
@@ -145,7 +150,7 @@ impl Savepoint {
     }
 
     pub(crate) fn on_digest(&mut self, check: Index, digest: &Digester) {
-        self.checked = (check, digest.rules, digest.whole);
+        self.checked = (check, digest.rules, digest.findings, digest.seal());
     }
 
     /// Notes the time of a batch of entries, and passes its steps to the standby, if there is one.
@@ -238,11 +243,12 @@ impl Savepoint {
             rows.undo();
             attach(&mut *state, rows);
         }
-        let (check, rules, whole) = self.checked;
+        let (check, rules, findings, seal) = self.checked;
         let before = self.steps.iter().take_while(|(_, context, _)| context.index < check).count();
         let rows = self.rows.as_ref();
         steps::repeat(self.steps.iter().take(before), &mut *state, rows).map_err(difference)?;
-        if before > 0 && state.survey(rules).is_ok_and(|digest| digest.whole != whole) {
+        let digest = || (state.app_type().digest)(&*state, rules, &self.stability);
+        if before > 0 && digest().is_ok_and(|it| it.findings == findings && it.seal() != seal) {
             return Err(difference(format!("its digest at entry {check}")));
         }
         steps::repeat(self.steps.iter().skip(before), &mut *state, rows).map_err(difference)?;
@@ -272,7 +278,7 @@ impl Savepoint {
         self.steps_time = Duration::ZERO;
         let (renewed, _) = pauses.measure(|| {
             if self.is_large(state_bytes, pauses) {
-                self.renew_later(state, Capture::bare(pauses.host.clone()))
+                self.renew_later(state, Capture::bare(pauses.host.clone(), &self.stability))
             } else {
                 self.renew_at_once(state, state_bytes)
             }
@@ -289,9 +295,9 @@ impl Savepoint {
             // That encoder has no limit of depth.
             state.add_to(&mut Digester::without_paths(Rules::Fields))?;
         }
-        let mut new = Self::new(state, state_bytes, self.rows.clone())?;
+        let mut new = Self::new(state, state_bytes, self.rows.clone(), &self.stability)?;
         if let Saved::Encoded(.., bytes) = &new.state {
-            state.check_encoded(bytes)?;
+            self.stability.add((state.app_type().check)(state, bytes)?);
         }
         new.rows.iter().for_each(|rows| rows.set_savepoint());
         // Use the memory of the steps again.

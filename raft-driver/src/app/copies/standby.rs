@@ -38,6 +38,7 @@ use crate::app::contract::host::Host;
 use crate::app::snapshot::{Capture, later};
 use crate::codec::CodecError;
 use crate::values::digest::{Digester, Rules};
+use crate::values::stability::StateStability;
 use copies::Copies;
 use queue::Queue;
 
@@ -99,10 +100,14 @@ struct Worker<'a>(&'a Standby);
 
 impl Standby {
     /// Creates the standby of an encoded state. The first job decodes it.
-    pub(crate) fn new(app: &'static AppType, state: Vec<u8>) -> Arc<Self> {
+    pub(crate) fn new(
+        app: &'static AppType,
+        state: Vec<u8>,
+        stability: &Arc<StateStability>,
+    ) -> Arc<Self> {
         Arc::new(Self {
             turn: Mutex::default(),
-            copies: Mutex::new(Copies::new(app, state)),
+            copies: Mutex::new(Copies::new(app, state, Arc::clone(stability))),
             queue: Mutex::default(),
             has_progressed: Condvar::new(),
         })

@@ -8,6 +8,7 @@
 //! | 3 | all values in the app's encoding, which are also compared as a whole |
 //! | 4 | the order and the keys of commands, and more commands in flight |
 //! | 5 | checks that name the origin of their group, and sessions that close |
+//! | 6 | snapshots that name the fields which are not compared, and one hash for a JSON number in all builds |
 //!
 //! A group moves to the next format when all of its members have reported that they know it.
 
@@ -39,12 +40,44 @@ impl FormatNumber {
     pub const THREE: Self = Self(3);
     pub const FOUR: Self = Self(4);
     pub const FIVE: Self = Self(5);
-    pub const NEWEST: Self = Self::FIVE;
+    pub const SIX: Self = Self(6);
+    pub const NEWEST: Self = Self::SIX;
 
     /// Returns whether commands may have an order and a key.
     #[inline]
     pub fn has_order_and_keys(self) -> bool {
         self >= Self::FOUR
+    }
+
+    /// Returns whether a state that differs from its own round trip may get a snapshot. A release before
+    /// format 6 would compare the fields that have changed.
+    pub(crate) fn names_unstable_fields(self) -> bool {
+        self >= Self::SIX
+    }
+
+    /// Returns whether a number of serde_json is hashed as a [plain one](crate::codec::json).
+    #[inline]
+    pub(crate) fn has_plain_numbers(self) -> bool {
+        self >= Self::SIX
+    }
+
+    /// Returns the rules by which replicas of this version are compared.
+    pub(crate) fn comparison(self, version: u32) -> Rules {
+        match self.values() {
+            Format::One | Format::Two => Rules::Format2,
+            Format::Three => {
+                Rules::Comparison { version, has_plain_numbers: self.has_plain_numbers() }
+            }
+        }
+    }
+
+    /// Returns the rules by which a snapshot names its fields.
+    pub(crate) fn fields(self) -> Rules {
+        match self.values() {
+            Format::One | Format::Two => Rules::Format2,
+            Format::Three if self.has_plain_numbers() => Rules::Fields,
+            Format::Three => Rules::Format3,
+        }
     }
 
     /// Returns the format of the values.
@@ -88,21 +121,5 @@ impl Format {
     #[inline]
     pub(crate) fn always_packs(self, own: Encoding) -> bool {
         self >= Self::Three && own == Encoding::MessagePack
-    }
-
-    /// Returns the rules by which replicas of this version are compared.
-    pub(crate) fn comparison(self, version: u32) -> Rules {
-        match self {
-            Self::One | Self::Two => Rules::Format2,
-            Self::Three => Rules::Comparison { version },
-        }
-    }
-
-    /// Returns the rules by which a snapshot names its fields.
-    pub(crate) fn fields(self) -> Rules {
-        match self {
-            Self::One | Self::Two => Rules::Format2,
-            Self::Three => Rules::Fields,
-        }
     }
 }

@@ -11,6 +11,7 @@ use xxhash_rust::xxh3::xxh3_64;
 use crate::app::App;
 use crate::codec::CodecError;
 use crate::values::digest::{Digester, Rules};
+use crate::values::stability::StateStability;
 
 /// The longest key.
 const NAME_BYTES_MAX: usize = 128;
@@ -47,7 +48,15 @@ pub(crate) struct Fingerprint(pub(crate) u64, pub(crate) u64, pub(crate) u64);
 
 impl Fingerprint {
     pub(crate) fn of_command<A: App>(command: &A::Command) -> Result<Self, CodecError> {
-        let digester = Digester::of(command, Rules::Comparison { version: 0 })?;
+        // A retry may come from a process that knows only format 4.
+        let rules = Rules::Comparison { version: 0, has_plain_numbers: false };
+        let digester = StateStability::default().digest(command, rules, A::ENCODING)?;
+        if digester.is_partial() {
+            // The command is written differently each time, or differently after a member has decoded it.
+            let mut outlined = Digester::for_total(rules).outlining();
+            outlined.add(0, command)?;
+            return Ok(Self(outlined.outline(), 1, outlined.outline()));
+        }
         Ok(Self(digester.total, digester.structure, digester.whole))
     }
 

@@ -7,6 +7,7 @@
 //! A replica that was started with the same state keeps its own, with the fields that serde skips.
 
 use std::io::Cursor;
+use std::sync::Arc;
 
 use kontiki_core::Index;
 
@@ -14,12 +15,13 @@ use super::Replica;
 use super::control::{EFFECTIVE, IGNORED};
 use crate::app::any::AnyApp;
 use crate::app::entry::FirstPart;
-use crate::app::entry::format::Format;
+use crate::app::entry::format::{Format, FormatNumber};
 use crate::app::group::{Founding, Group};
 use crate::app::snapshot::{Capture, Image, check_version};
 use crate::codec::CodecError;
 use crate::sessions::Outcome;
 use crate::values::digest::{Digest, Digester, Rules};
+use crate::values::stability::StateStability;
 
 /// The digests and the size of the state with which this node was started.
 pub(super) struct InitialState {
@@ -33,10 +35,17 @@ pub(super) struct InitialState {
 impl InitialState {
     /// Computes the digests of an initial state. Fails unless it survives a round trip through a
     /// snapshot.
-    pub(super) fn of(state: &dyn AnyApp) -> Result<Self, CodecError> {
-        Capture::bare(None).encode(state)?.check()?;
-        let Digester { digest: fields, bytes, .. } = state.survey(Rules::Fields)?;
-        let total = state.survey(Rules::Format2)?.total;
+    pub(super) fn of(
+        state: &dyn AnyApp,
+        stability: &Arc<StateStability>,
+    ) -> Result<Self, CodecError> {
+        Capture::bare(None, stability).encode(state)?.check()?;
+        let digest = |rules| {
+            let mut digester = Digester::without_paths(rules);
+            state.add_to(&mut digester).map(|_| digester)
+        };
+        let Digester { digest: fields, bytes, .. } = digest(Rules::Fields)?;
+        let total = digest(Rules::Format2)?.total;
         Ok(Self { fields, bytes, total, whole: whole(state)? })
     }
 
@@ -56,7 +65,7 @@ impl InitialState {
 }
 
 fn whole(state: &dyn AnyApp) -> Result<u64, CodecError> {
-    Ok(state.survey(Format::NEWEST.comparison(state.app_type().version))?.whole)
+    Ok(state.survey(FormatNumber::THREE.comparison(state.app_type().version))?.whole)
 }
 
 /// The chunks of an initial state that have arrived.
@@ -111,7 +120,7 @@ impl<A: AnyApp + ?Sized> Replica<A> {
             }
         }
         self.found(Group::new(format, version, at.0));
-        self.app.responses = Some(Digester::for_responses(format.comparison(self.version())));
+        self.app.responses = Some(Digester::for_responses(self.comparison_rules()));
         self.founded_at = at;
         Ok(EFFECTIVE)
     }

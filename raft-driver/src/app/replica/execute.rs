@@ -27,13 +27,14 @@ use crate::app::entry::format::Format;
 use crate::app::entry::{Command, Label};
 use crate::app::group::{Group, Phase};
 use crate::app::snapshot::CONVERT_FIRST;
-use crate::codec::{CodecError, Encoding, encode};
+use crate::codec::{CodecError, Encoding, OWN_VALUE_ADVICE, encode};
 use crate::outcome::Rejected;
 use crate::panics::describe;
 use crate::panics::without_panic;
 use crate::sessions::Context;
 use crate::tables::rows::Rows;
 use crate::values::digest::{Digester, Rules};
+use crate::values::stability::ResponseStability;
 
 /// The most shapes of commands that are remembered as complete. Others are checked each time.
 const SHAPES_MAX: usize = 1024;
@@ -55,6 +56,7 @@ pub(super) struct Executor<A: ?Sized> {
     pub(super) executed_at: Index,
     /// The responses since the last check. `None` if some of them are unknown.
     pub(super) responses: Option<Digester>,
+    pub(super) response_stability: ResponseStability,
     /// The commands of this batch that the supervisor forbids to run, in ascending order.
     pub(super) to_skip: Vec<Index>,
     /// The versions and shapes of commands that this release decodes without a loss.
@@ -94,6 +96,7 @@ impl<A: AnyApp + ?Sized> Executor<A> {
             responses.extend_from_slice(known);
             return Ok(());
         }
+        self.follow_format(group);
         let context = &context.with_version(group.active_version);
         let is_new = |it: &Label| !self.complete_shapes.contains(&(it.version, it.shape));
         let unchecked = label.filter(is_new);
@@ -147,6 +150,7 @@ impl<A: AnyApp + ?Sized> Executor<A> {
         group: &Group,
         context: &Context,
     ) -> Result<Option<Bytes>, CodecError> {
+        self.follow_format(group);
         let context = &context.with_version(group.active_version);
         let first_ms = self.state.first_timer_ms();
         if first_ms.is_none_or(|at_ms| u128::from(at_ms) > context.time.as_millis()) {
@@ -189,7 +193,13 @@ impl<A: AnyApp + ?Sized> Executor<A> {
                 }
             };
             let attempt = call.as_mut().map(|call| Call { responses: call.responses, ..*call });
-            let mut execution = Execution::new(context, attempt, self.rows.as_ref(), digester);
+            let mut execution = Execution::new(
+                context,
+                attempt,
+                self.rows.as_ref(),
+                digester,
+                &mut self.response_stability,
+            );
             let run = panic::catch_unwind(AssertUnwindSafe(|| self.state.execute(&mut execution)));
             let Execution { is_responding, response_hash, .. } = execution;
             if let Some(poison_watch) = &mut self.poison_watch {
@@ -225,6 +235,18 @@ impl<A: AnyApp + ?Sized> Executor<A> {
             }
         }
         Ok(ExecutionResult::Panicked)
+    }
+
+    /// Lets the tables check and hash their rows by the rules of the group's format.
+    #[inline]
+    fn follow_format(&mut self, group: &Group) {
+        if let Some(rows) = &self.rows
+            && rows.stability.set_format_6(group.format.has_plain_numbers())
+            && self.savepoint.len_bytes() > 0
+        {
+            // An undo would repeat the earlier commands by the new rules.
+            self.savepoint.restart(self.state.erased(), self.state_bytes);
+        }
     }
 
     #[inline(always)]
@@ -277,10 +299,13 @@ fn undecodable(own: u32, index: Index, label: Option<Label>, error: &CodecError)
         Some(needed) if needed > own => {
             format!("this node runs version {own}, and needs version {needed}")
         }
-        Some(version) => format!(
-            "start the release of version {version} that proposed it; a later release must give \
-             new fields a default, keep all variants, and raise `App::VERSION` to remove a field"
-        ),
+        Some(version) => {
+            let advice = format!(
+                "start the release of version {version} that proposed it; a later release must give \
+                 new fields a default, keep all variants, and raise `App::VERSION` to remove a field"
+            );
+            if version == own { format!("{OWN_VALUE_ADVICE}; otherwise {advice}") } else { advice }
+        }
         None => format!(
             "{CONVERT_FIRST}; if the command was rejected at the time, start the previous release \
              and take a snapshot"

@@ -14,6 +14,7 @@ use kontiki_core::Index;
 use super::runner::WeakView;
 use super::{Executor, Replica};
 use crate::app::any::{AnyApp, attach};
+use crate::app::command::NEW_FIELD_ADVICE;
 use crate::app::contract::host::Host;
 use crate::app::copies::savepoint::Savepoint;
 use crate::app::entry::format::FormatNumber;
@@ -49,7 +50,7 @@ impl<A: AnyApp + ?Sized> Replica<A> {
         Ok(stream::snapshot(image, rows))
     }
 
-    /// Returns a snapshot without the rows. Reading it fails unless a restart would get this state.
+    /// Returns a snapshot without the rows. Reading it fails unless a restart would get all data.
     pub(super) fn image(
         &self,
         format: FormatNumber,
@@ -63,6 +64,9 @@ impl<A: AnyApp + ?Sized> Replica<A> {
             group,
             first: self.first.fields.clone(),
             host: threads.cloned(),
+            stability: Arc::clone(self.stability()),
+            // Each replica finds the unstable fields of an initial state by itself.
+            may_change: format.names_unstable_fields() || self.group.phase == Phase::New,
         };
         let Executor { savepoint, pauses, state, .. } = &self.app;
         if let Some(standby) = savepoint.standby() {
@@ -77,7 +81,7 @@ impl<A: AnyApp + ?Sized> Replica<A> {
         let (encoded, _) = pauses.measure(|| capture.encode(state.erased()));
         let encoded = Arc::new(encoded?);
         savepoint.offer(&encoded);
-        Ok(later(move || encoded.check().map(|()| encoded.bytes())))
+        Ok(later(move || encoded.check().and_then(|()| encoded.bytes())))
     }
 
     pub(in crate::app) fn restore(
@@ -98,8 +102,10 @@ impl<A: AnyApp + ?Sized> Replica<A> {
         image: Image,
         replacement: Replacement,
     ) -> Result<(), CodecError> {
-        let Image { sessions, mut group, state, digester, rows, .. } = image;
+        let Image { sessions, mut group, state, digester, rows, unstable, added, .. } = image;
         self.replace_state(index, state, rows, &digester)?;
+        self.stability().restore(unstable, &digester);
+        self.warn_of_added(&added, &digester);
         let rejections = mem::take(&mut group.rejections);
         let is_founded = group.phase == Phase::Founded;
         self.tell(|supervisor| supervisor.on_replaced(index, replacement, rejections, is_founded));
@@ -114,6 +120,18 @@ impl<A: AnyApp + ?Sized> Replica<A> {
         Ok(())
     }
 
+    /// Warns if the next snapshot will have data in a field that the writer of the last one does not know.
+    fn warn_of_added(&self, added: &[u64], state: &Digester) {
+        let is_changed = |id: &&u64| self.first.fields.sum(**id) != state.digest.sum(**id);
+        if let Some(id) = added.iter().find(is_changed) {
+            tracing::warn!(
+                field = state.path(*id),
+                remedy = NEW_FIELD_ADVICE,
+                "a new field has data, so the previous release may refuse the next snapshot"
+            );
+        }
+    }
+
     pub(super) fn replace_state(
         &mut self,
         at: Index,
@@ -123,7 +141,8 @@ impl<A: AnyApp + ?Sized> Replica<A> {
     ) -> Result<(), CodecError> {
         // An equal initial state is kept, with its fields that serde skips.
         let is_kept = self.app.changed_at == Index::ZERO && self.first.equals(&*state, digester)?;
-        let new = || Savepoint::new(&*state, digester.bytes, self.app.rows.clone());
+        let new =
+            || Savepoint::new(&*state, digester.bytes, self.app.rows.clone(), self.stability());
         let savepoint = (!is_kept).then(new).transpose()?;
         if let Some(own) = &self.app.rows {
             own.replace(rows);

@@ -1,9 +1,10 @@
-//! Serializes a state as a snapshot, and verifies by a round trip that a restart would get the same
-//! state.
+//! Serializes a state as a snapshot, and verifies by a round trip that a restart would get all of its
+//! data.
 //!
-//! The check decodes the bytes as a restart would, and compares the hashes of the two states.
+//! The check decodes the bytes as a restart would, and compares the hashes of the two states. A field that
+//! has changed without a loss is noted as unstable, and the header of the checked snapshot names it.
 //! `encode` builds the bytes in memory, and leaves the check to its caller. `stream` encodes and
-//! checks a copy of the state on other threads, and fails before its last bytes if the check does.
+//! checks a copy of the state on another thread.
 
 use std::io::{Read, Write};
 use std::panic::{self, AssertUnwindSafe};
@@ -11,17 +12,18 @@ use std::sync::{Arc, OnceLock, mpsc};
 
 use bytes::Bytes;
 
-use super::{Header, MAGIC, Unreadable, stream, tag_of};
+use super::{Header, Image, Unreadable, stream};
 use crate::app::any::{AnyApp, AppType};
 use crate::app::contract::host::Host;
-use crate::app::entry::format::Format;
+use crate::app::entry::format::{Format, FormatNumber};
 use crate::app::group::Group;
 use crate::codec::{CodecError, Encoding};
 use crate::panics::describe;
 use crate::sessions::Sessions;
 use crate::threshold::Threshold;
-use crate::values::digest::{Digest, Digester, Identity};
-use crate::values::fidelity::{changed, refusal};
+use crate::values::digest::{Digest, Digester};
+use crate::values::fidelity::{Outlined, changed, refusal};
+use crate::values::stability::StateStability;
 
 /// The size of a snapshot from which the engine [decodes](Host::decode) it.
 const LARGE_BYTES: Threshold = Threshold { usual: 16 << 20, shrunk: 1 << 10 };
@@ -33,13 +35,14 @@ pub(in crate::app) struct Capture {
     /// The digest of the state with which this node was started.
     pub(in crate::app) first: Digest,
     pub(in crate::app) host: Option<Arc<dyn Host>>,
+    pub(in crate::app) stability: Arc<StateStability>,
+    /// False if the state must come back exactly, because a reader may compare all fields.
+    pub(in crate::app) may_change: bool,
 }
 
 /// A snapshot in memory.
 pub(in crate::app) struct Encoded {
     bytes: Bytes,
-    /// The position of the state in those bytes.
-    state_start: usize,
     written: Arc<Written>,
     host: Option<Arc<dyn Host>>,
     check: OnceLock<Result<(), CodecError>>,
@@ -47,9 +50,20 @@ pub(in crate::app) struct Encoded {
 
 impl Capture {
     /// Returns the parts for a state without a group.
-    pub(in crate::app) fn bare(host: Option<Arc<dyn Host>>) -> Self {
-        let group = Group::new(Format::NEWEST, 1, 0);
-        Self { sessions: Sessions::default(), group, first: Digest::default(), host }
+    pub(in crate::app) fn bare(
+        host: Option<Arc<dyn Host>>,
+        stability: &Arc<StateStability>,
+    ) -> Self {
+        let mut group = Group::new(Format::NEWEST, 1, 0);
+        group.begin_format(FormatNumber::NEWEST);
+        Self {
+            sessions: Sessions::default(),
+            group,
+            first: Digest::default(),
+            host,
+            stability: Arc::clone(stability),
+            may_change: true,
+        }
     }
 
     pub(in crate::app) fn encode(self, state: &dyn AnyApp) -> Result<Encoded, CodecError> {
@@ -57,7 +71,6 @@ impl Capture {
         let is_packed = self.group.format.values().always_packs(state.app_type().encoding);
         let mut bytes = Vec::new();
         let (head, written) = self.head(state, is_packed.then_some(&mut bytes))?;
-        let state_start = head.len();
         // The head depends on the digest. Moving the encoded state behind it is much quicker than a
         // second pass.
         bytes.reserve_exact(head.len());
@@ -66,24 +79,20 @@ impl Capture {
             state.append_to(written.encoding, &mut bytes)?;
         }
         let written = Arc::new(written);
-        Ok(Encoded { bytes: bytes.into(), state_start, written, host, check: OnceLock::new() })
+        Ok(Encoded { bytes: bytes.into(), written, host, check: OnceLock::new() })
     }
 
-    /// Returns the snapshot of a copy. Other threads encode and check it while it is read.
+    /// Returns the snapshot of a copy. Another thread encodes and checks it at the first read.
     pub(in crate::app) fn stream(
         self,
         copy: Box<dyn AnyApp>,
         host: &Arc<dyn Host>,
     ) -> Box<dyn Read + Send> {
-        let threads = Arc::clone(host);
         stream::produced(Arc::clone(host), move |into| {
-            let (head, written) = self.head(&*copy, None)?;
-            let encoding = written.encoding;
-            let encoded = stream::produced(threads, move |into| {
-                into.write_all(&head).map_err(CodecError::encoding)?;
-                copy.write_to(encoding, into)
-            });
-            written.decode(&mut stream::copying(encoded, into)).map(drop)
+            let encoded = Self { host: None, ..self }.encode(&*copy)?;
+            drop(copy);
+            encoded.check()?;
+            into.write_all(&encoded.bytes()?).map_err(CodecError::encoding)
         })
     }
 
@@ -93,10 +102,9 @@ impl Capture {
         state: &dyn AnyApp,
         packed: Option<&mut Vec<u8>>,
     ) -> Result<(Vec<u8>, Written), CodecError> {
-        let Self { sessions, group, first, .. } = self;
+        let Self { sessions, group, first, stability, may_change, .. } = self;
         let format = group.format.values();
-        let tag = tag_of(group.format);
-        let mut digester = Digester::new(format.fields());
+        let mut digester = Digester::new(group.format.fields()).outlining();
         let summary = match packed {
             Some(bytes) => state.add_and_pack(&mut digester, bytes)?,
             None => state.add_to(&mut digester)?,
@@ -110,12 +118,13 @@ impl Capture {
             let changed = digester.digest.used().filter(is_changed);
             let fields = changed.map(|id| (id, digester.path(id).to_owned())).collect();
             let digest = Some(digester.digest.clone());
-            let header = Header { version: app.version, encoding, sessions, group, fields, digest };
-            let header = Encoding::MessagePack.encode(&header)?;
-            let len = (header.len() as u64).to_le_bytes();
-            [&MAGIC[..], &[tag], &len, &header].concat()
+            let version = app.version;
+            let unstable = Default::default();
+            Header { version, encoding, sessions, group, fields, digest, unstable }.encode()?
         };
-        Ok((head, Written { app, encoding, digester, identity: summary.identity }))
+        let state = Outlined { digester, identity: summary.identity };
+        let state_start = head.len();
+        Ok((head, Written { app, encoding, state, state_start, stability, may_change }))
     }
 }
 
@@ -123,30 +132,49 @@ impl Capture {
 struct Written {
     app: &'static AppType,
     encoding: Encoding,
-    digester: Digester,
-    identity: Identity,
+    state: Outlined,
+    /// The position of the state in the snapshot.
+    state_start: usize,
+    stability: Arc<StateStability>,
+    may_change: bool,
 }
 
 impl Written {
-    fn decode(&self, snapshot: &mut dyn Read) -> Result<Box<dyn AnyApp>, CodecError> {
-        let reason = match self.app.try_read(snapshot) {
-            Ok(image) if image.identity == self.identity => return Ok(image.state),
-            Ok(image) => changed(&self.digester, &image.digester),
-            Err(Unreadable::Snapshot(error)) => error.to_string(),
-            Err(Unreadable::State { problem, .. }) => problem,
-        };
+    fn decode(&self, snapshot: &[u8]) -> Result<Box<dyn AnyApp>, CodecError> {
+        let Image { state, digester, identity, .. } =
+            self.app.try_decode(snapshot).map_err(|reason| match reason {
+                Unreadable::Snapshot(error) => self.refusal(&error.to_string()),
+                Unreadable::State { problem, .. } => self.refusal(&problem),
+            })?;
+        if identity == self.state.identity {
+            return Ok(state);
+        }
+        let decoded = Outlined { digester, identity };
+        let is_read = || (self.app.is_read)(self.encoding, &snapshot[self.state_start..], &*state);
+        self.state.check(&decoded, is_read).map_err(|reason| self.refusal(&reason))?;
+        if !self.may_change {
+            return Err(CodecError::new(format!(
+                "the state gets no snapshot yet: {}; upgrade Kontiki on all members",
+                changed(&self.state.digester, &decoded.digester)
+            )));
+        }
+        self.stability.add(self.state.digester.changed_places(&decoded.digester));
+        Ok(state)
+    }
+
+    fn refusal(&self, reason: &str) -> CodecError {
         let reason = format!("the state could not be restored from its snapshot: {reason}");
-        Err(refusal(self.encoding, self.app.encoding, &reason))
+        refusal(self.encoding, self.app.encoding, &reason)
     }
 }
 
 impl Encoded {
-    /// Returns the state that a restart would get. Fails unless it equals the one that was encoded.
+    /// Returns the state that a restart would get. Fails unless it has all data of the encoded one.
     pub(in crate::app) fn decode(&self) -> Result<Box<dyn AnyApp>, CodecError> {
         let written = Arc::clone(&self.written);
-        let bytes = self.bytes();
+        let bytes = self.bytes.clone();
         let decode = move || {
-            panic::catch_unwind(AssertUnwindSafe(|| written.decode(&mut &bytes[..])))
+            panic::catch_unwind(AssertUnwindSafe(|| written.decode(&bytes)))
                 .unwrap_or_else(|panic| Err(CodecError::decoding(describe(&*panic))))
         };
         let Some(host) = self.host.as_ref().filter(|_| self.bytes.len() >= LARGE_BYTES.get())
@@ -163,16 +191,23 @@ impl Encoded {
         self.check.get_or_init(|| self.decode().map(drop)).clone()
     }
 
-    /// Returns the whole snapshot, whether or not it was checked.
-    pub(in crate::app) fn bytes(&self) -> Bytes {
-        self.bytes.clone()
+    /// Returns the whole snapshot. Its header names the fields that are known to be unstable, so it must have
+    /// been checked.
+    pub(in crate::app) fn bytes(&self) -> Result<Bytes, CodecError> {
+        let unstable = self.written.stability.fields();
+        let mut state = &self.bytes[..];
+        let header = if unstable.is_empty() { None } else { Header::read(&mut state)? };
+        match header.filter(|header| header.group.format.names_unstable_fields()) {
+            Some(header) => Ok([&Header { unstable, ..header }.encode()?, state].concat().into()),
+            None => Ok(self.bytes.clone()),
+        }
     }
 
     pub(in crate::app) fn state(&self) -> (&'static AppType, Encoding, Bytes) {
-        (self.written.app, self.written.encoding, self.bytes.slice(self.state_start..))
+        (self.written.app, self.written.encoding, self.bytes.slice(self.written.state_start..))
     }
 
     pub(in crate::app) fn len_bytes(&self) -> usize {
-        self.bytes.len() - self.state_start
+        self.bytes.len() - self.written.state_start
     }
 }

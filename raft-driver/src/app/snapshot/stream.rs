@@ -1,4 +1,4 @@
-//! A bounded pipe between serde, which writes bytes, and the reader of a snapshot.
+//! A bounded pipe between the thread that encodes a snapshot and its reader.
 //!
 //! The producer starts on another thread at the first read. The reader sees the end only if the
 //! producer has succeeded, so a truncated snapshot is always an error. `later` defers a producer in
@@ -72,26 +72,6 @@ impl Read for Chunks {
             self.is_complete = self.current.get_ref().is_empty();
         }
         self.current.read(into)
-    }
-}
-
-/// Returns a reader that also writes all that it reads to `into`.
-pub(super) fn copying(from: impl Read, into: &mut Sink) -> impl Read {
-    Copying { from, into }
-}
-
-struct Copying<'a, R> {
-    from: R,
-    into: &'a mut Sink,
-}
-
-impl<R: Read> Read for Copying<'_, R> {
-    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        // A part below the size of a chunk stays in the sink until the next one, or the flush.
-        let len_max = buffer.len().min(CHUNK_BYTES / 2);
-        let len = self.from.read(&mut buffer[..len_max])?;
-        self.into.write_all(&buffer[..len])?;
-        Ok(len)
     }
 }
 

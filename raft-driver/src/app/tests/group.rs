@@ -22,6 +22,13 @@ impl Log {
         Self::founded_in(Format::NEWEST, state)
     }
 
+    /// Returns the log of a group that has begun the newest format.
+    pub(super) fn newest<A: App>(state: A) -> Self {
+        let mut log = Self::founded(state);
+        log.push(Control::BeginFormat3.encode_in(protocol::FormatNumber::NEWEST));
+        log
+    }
+
     pub(super) fn founded_in<A: App>(format: Format, state: A) -> Self {
         let mut log = Self { entries: Vec::new(), term: Term(1), unix_ms: 0, format, session: 0 };
         let founder = Runner::new(state).expect("encodable");

@@ -189,6 +189,30 @@ fn entries_and_snapshots_of_a_later_format_stop_a_node() {
     log.push(Bytes::from_static(b"\xf5K\x03"));
     assert_says(&node::<Last<Old>>().try_follow(&log).expect_err("unknown"), &["upgrade it"]);
     let error =
-        node::<Last<Old>>().0.restore(Index(1), &mut &b"\xffK\x07"[..]).expect_err("unknown");
+        node::<Last<Old>>().0.restore(Index(1), &mut &b"\xffK\x08"[..]).expect_err("unknown");
     assert_says(&error.to_string(), &["upgrade it"]);
+}
+
+#[test]
+fn a_default_that_is_not_empty_is_refused_with_its_remedy() {
+    #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+    struct Careless {
+        amount: u64,
+        #[serde(default = "hundred")]
+        limit: u64,
+    }
+    let mut log = Log::founded(Last::<Old>::default());
+    let mut writer = node::<Last<Careless, 2>>();
+    log.command::<Last<Careless, 2>>(Careless { amount: 1, limit: 100 });
+    writer.follow(&log);
+    let remedy = ["limit`", "skip_serializing_if"];
+    assert_says(&node::<Last<Old>>().try_follow(&log).expect_err("unknown"), &remedy);
+    assert_says(&node::<Last<Old>>().restore(&writer).expect_err("unknown"), &remedy);
+
+    let (mut log, mut old) = (Log::founded(Last::<Old>::default()), node::<Last<Old>>());
+    old.execute(&mut log, Old { amount: 1 });
+    let (_, snapshot) = old.snapshot().expect("taken");
+    let added = |app: &protocol::AppType| app.read_image(&mut &snapshot[..]).expect("read").added;
+    assert_eq!(added(protocol::AppType::of::<Last<Careless, 2>>()).len(), 1);
+    assert!(added(protocol::AppType::of::<Last<New, 2>>()).is_empty());
 }

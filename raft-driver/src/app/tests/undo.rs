@@ -16,7 +16,7 @@ struct Tickets<const IS_CLONED: bool> {
     slots: Slots,
 }
 
-/// A collection whose order matters, which only a probe reveals.
+/// A collection whose order matters, which only round trips reveal.
 #[derive(Clone, Default, Serialize, Deserialize)]
 #[serde(transparent)]
 struct Slots(Vec<bool>);

@@ -221,7 +221,8 @@ fn other_writers_of_message_pack_are_understood() {
 #[test]
 fn junk_is_refused_with_bounded_memory() {
     let decodes = |bytes: &[u8]| {
-        let streamed = Encoding::MessagePack.read::<Value>(&mut &bytes[..]);
+        let mut stream = bytes;
+        let streamed = crate::codec::unpack(&mut stream, std::marker::PhantomData::<Value>);
         Encoding::MessagePack.decode::<Value>(bytes).or(streamed).map_err(|it| it.to_string())
     };
     for marker in [0xdb, 0xc6, 0xdd, 0xdf, 0xc9] {

@@ -7,9 +7,9 @@ use serde::ser::{SerializeSeq, SerializeTuple};
 
 use super::*;
 use crate::values::digest::{Digester, Rules};
-use crate::values::fidelity::encode_row;
+use crate::values::stability::RowStability;
 
-const RULES: [Rules; 3] = [Rules::Format2, Rules::Fields, Rules::Comparison { version: 2 }];
+const RULES: [Rules; 3] = [Rules::Format2, Rules::Fields, Rules::newest(2)];
 
 #[derive(Serialize)]
 #[serde(rename = "_ExtStruct")]
@@ -54,7 +54,7 @@ fn everything() -> impl Serialize {
 }
 
 pub(super) fn assert_same_in_one_walk(value: &impl Serialize) {
-    for rules in RULES {
+    for rules in RULES.into_iter().chain([Rules::Format3]) {
         let mut one = Digester::new(rules);
         let mut bytes = vec![7];
         let packed = one.add_and_pack(1, value, Some(&mut bytes));
@@ -143,7 +143,7 @@ fn a_value_and_its_decoded_copy_are_each_walked_once() {
     assert_eq!(walks(), 2, "a command");
     node.follow(&log);
     assert_eq!(walks(), 2, "a response");
-    encode_row(&Counted, 0).expect("encodable");
+    RowStability::default().encode("t", &Counted, 0).expect("encodable");
     assert_eq!(walks(), 2, "a row");
     node.snapshot().expect("encodable");
     assert_eq!(walks(), 2, "a state");

@@ -36,23 +36,31 @@ pub(super) struct Location<'a> {
     pub(super) exact: u64,
     parent: Option<&'a Location<'a>>,
     name: &'static str,
+    /// The hash of that name, or zero for an element.
+    step: u64,
 }
 
 impl<'a> Location<'a> {
     #[inline]
     pub(super) fn root(rules: Rules, number: u64) -> Self {
         let field = match rules {
-            Rules::Format2 | Rules::Fields => 0,
+            Rules::Format2 | Rules::Format3 | Rules::Fields => 0,
             Rules::Comparison { .. } => mix(3, 3),
         };
-        Self { field, exact: number, parent: None, name: "" }
+        Self { field, exact: number, parent: None, name: "", step: 0 }
     }
 
     /// Returns the location of a part whose name belongs to the type.
     #[inline]
     pub(super) fn named(&'a self, name: &'static str, hash: u64) -> Self {
         let parent = Some(self);
-        Self { field: mix(self.field, hash), exact: mix(self.exact, hash), parent, name }
+        Self {
+            field: mix(self.field, hash),
+            exact: mix(self.exact, hash),
+            parent,
+            name,
+            step: hash,
+        }
     }
 
     /// Returns the location of an element of a collection. Elements with different `rule`s are
@@ -60,13 +68,27 @@ impl<'a> Location<'a> {
     #[inline]
     pub(super) fn element(&'a self, rule: u64, key: u64) -> Self {
         let parent = Some(self);
-        Self { field: mix(self.field, rule), exact: mix(self.exact, key), parent, name: "*" }
+        Self {
+            field: mix(self.field, rule),
+            exact: mix(self.exact, key),
+            parent,
+            name: "*",
+            step: 0,
+        }
     }
 
     /// Returns the location of a part in a walk without sums, which needs only its path.
     #[inline]
     pub(super) fn unhashed(&'a self, name: &'static str) -> Self {
-        Self { field: 0, exact: 0, parent: Some(self), name }
+        Self { field: 0, exact: 0, parent: Some(self), name, step: 0 }
+    }
+
+    /// Returns the *place*: a hash of the path that is the same under all rules, and for all aspects. Snapshots
+    /// store it.
+    pub(super) fn place(&self) -> u64 {
+        let below_root = std::iter::successors(Some(self), |location| location.parent)
+            .filter(|location| location.parent.is_some());
+        below_root.fold(0, |place, location| mix(place, location.step))
     }
 
     pub(super) fn path(&self) -> String {

@@ -3,18 +3,10 @@
 //!
 //! Serde does not tell a list from a set. Even a `Vec` may be a `HashSet` that `#[serde(into)]` has
 //! converted, and a wrong guess must not raise an alarm. So the collections of well-known crates are
-//! recognised by their names, and any other type is tested: it is a list if it gives back a sequence
-//! whose first element was repeated at the end. A set drops that element, and a type that groups or
-//! sorts its elements moves it.
-
-use std::panic::{self, AssertUnwindSafe};
-
-use serde::Serialize;
-use serde::de::DeserializeOwned;
+//! recognised by their names. The order of any other type is ignored, until
+//! [round trips](crate::values::stability) have shown that the type keeps it.
 
 use super::Rules;
-use super::walk::Walk;
-use crate::codec::with_repetitions;
 
 /// The crates whose collections are recognised by their names.
 const CRATES: [&str; 7] = ["alloc", "std", "hashbrown", "im", "imbl", "indexmap", "rpds"];
@@ -31,16 +23,17 @@ pub(super) enum Meaning {
     Unknown,
 }
 
+/// The name of a type, the number of the elements in its sequences, and a hash of their order.
+pub(crate) type UnknownSequences = (&'static str, u64, u64);
+
 /// The types in one value that are known to be lists, or still need the test.
-#[derive(Default)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct Order {
     is_ignored: bool,
     /// The names of the types that were tested, and are lists.
-    lists: Vec<&'static str>,
-    /// The names of the types that need a test, because they have several elements.
-    untested: Vec<&'static str>,
-    /// The type whose sequences are hashed as [`with_repetitions`] changes them.
-    pub(super) repeating: Option<&'static str>,
+    pub(super) lists: Vec<&'static str>,
+    /// The types of unknown meaning that have several elements.
+    pub(super) unknown: Vec<UnknownSequences>,
 }
 
 impl Order {
@@ -78,31 +71,24 @@ impl Order {
         }
     }
 
-    /// Notes a type whose meaning is unknown.
-    pub(super) fn note_untested(&mut self, type_name: &'static str) {
-        if !self.untested.contains(&type_name) {
-            self.untested.push(type_name);
+    /// Notes a sequence whose meaning is unknown, with the hash of its elements in their order.
+    pub(super) fn note_unknown(&mut self, type_name: &'static str, len: u64, hash: u64) {
+        match self.unknown.iter_mut().find(|(name, ..)| *name == type_name) {
+            Some((_, elements, sum)) => {
+                *elements += len;
+                *sum = sum.wrapping_add(hash);
+            }
+            None => self.unknown.push((type_name, len, hash)),
         }
-    }
-
-    /// Tests the types that a walk through `value` has noted. Returns whether any is a list.
-    pub(super) fn find_lists<T: Serialize + DeserializeOwned>(&mut self, value: &T) -> bool {
-        self.lists = std::mem::take(&mut self.untested);
-        self.lists.retain(|type_name| is_list(value, type_name));
-        !self.lists.is_empty()
     }
 }
 
-fn is_list<T: Serialize + DeserializeOwned>(value: &T, type_name: &'static str) -> bool {
-    let whole = |value: &T, repeating| {
-        let mut order = Order { lists: vec![type_name], repeating, ..Order::default() };
-        let summary = Walk::summarize(value, Rules::Comparison { version: 0 }, &mut order);
-        summary.ok().map(|it| it.identity.whole)
-    };
-    // A type may refuse a repeated element with an error, or with a panic.
-    let repeated = panic::catch_unwind(AssertUnwindSafe(|| with_repetitions(value, type_name)));
-    let Ok(Ok(repeated)) = repeated else { return false };
-    whole(&repeated, None).is_some_and(|found| Some(found) == whole(value, Some(type_name)))
+/// Returns whether the elements come from a hash table, whatever type has passed them on. Its order may depend on
+/// its history, even if it survives each round trip.
+#[inline]
+pub(super) fn is_hashed(iterator: &str) -> bool {
+    let is_list = ["&alloc::", "&["].iter().any(|start| iterator.starts_with(start));
+    !is_list && (iterator.contains("::hash::") || iterator.contains("hashbrown::"))
 }
 
 /// Returns the path of the type inside references and pointers, or `[` for a slice.

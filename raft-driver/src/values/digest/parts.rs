@@ -15,8 +15,9 @@ use super::location::{Aspect, Location, hash_name, mix};
 use super::order::Meaning;
 use super::serializer::{Visited, Visitor};
 use super::walk::{Kind, Shape, Walk, Whole};
-use crate::codec::CodecError;
+use crate::codec::json::{NUMBER_NAME, Number};
 use crate::codec::packer::{Collection, Length};
+use crate::codec::{CodecError, pack_part};
 
 type Done = Result<(), CodecError>;
 
@@ -39,8 +40,10 @@ pub(super) struct Sequence<'a, 'w, const HAS_SUMS: bool> {
     len: Length,
     meaning: Meaning,
     count: u64,
-    first: u64,
+    is_temporary: bool,
     sum: Sum,
+    /// The hash of the elements in their order, if its meaning is unknown.
+    ordered: Sum,
 }
 
 impl<'a, 'w, const HAS_SUMS: bool> Sequence<'a, 'w, HAS_SUMS> {
@@ -52,7 +55,18 @@ impl<'a, 'w, const HAS_SUMS: bool> Sequence<'a, 'w, HAS_SUMS> {
         whole.walk.descend(whole.location)?;
         let len = whole.walk.begin(Collection::Array, len)?;
         let meaning = whole.walk.order.meaning(whole.walk.rules, whole.type_name);
-        Ok(Self { whole, len, meaning, count: 0, first: 0, sum: Sum::default() })
+        let is_temporary = whole.walk.is_temporary(whole.address);
+        whole.walk.temporaries += u32::from(is_temporary);
+        let [sum, ordered] = Default::default();
+        Ok(Self { whole, len, meaning, count: 0, is_temporary, sum, ordered })
+    }
+
+    /// Treats a type that is not known by its name as a set, if the condition holds.
+    #[inline]
+    pub(super) fn ignore_order_if(&mut self, condition: impl FnOnce() -> bool) {
+        if matches!(self.meaning, Meaning::Unknown | Meaning::TestedList) && condition() {
+            self.meaning = Meaning::Set;
+        }
     }
 }
 
@@ -76,20 +90,26 @@ impl<const HAS_SUMS: bool> ser::SerializeSeq for Sequence<'_, '_, HAS_SUMS> {
         let location = if HAS_SUMS { location.element(rule, key) } else { location.unhashed("*") };
         let element = walk.visit(&location, value)?;
         self.sum.add(position, element);
-        if self.count == 1 {
-            self.first = element;
+        if self.meaning == Meaning::Unknown {
+            self.ordered.add(self.count, element);
         }
         Ok(())
     }
 
     fn end(mut self) -> Visited {
         self.whole.end(Collection::Array, self.len, self.count)?;
-        let order = &mut *self.whole.walk.order;
-        if self.meaning == Meaning::Unknown && self.count > 1 {
-            order.note_untested(self.whole.type_name);
-        }
-        if order.repeating == Some(self.whole.type_name) && self.count > 1 {
-            self.sum.add(self.count + 1, self.first);
+        let Visitor { walk, location, type_name, .. } = &mut self.whole;
+        walk.temporaries -= u32::from(self.is_temporary);
+        match self.meaning {
+            _ if self.count < 2 => {}
+            Meaning::Unknown => {
+                walk.order.note_unknown(type_name, self.count, self.ordered.0);
+                walk.note_suspect(location, self.count, self.ordered.0);
+            }
+            Meaning::List if self.is_temporary => {
+                walk.note_suspect(location, self.count, self.sum.0)
+            }
+            Meaning::List | Meaning::TestedList | Meaning::Set => {}
         }
         self.whole.add(Aspect::Length, self.count);
         let kind = if self.count == 0 { Kind::Neutral } else { Kind::Sequence };
@@ -107,6 +127,7 @@ pub(super) struct Entries<'a, 'w, const HAS_SUMS: bool> {
     /// The sum over the last key, and its hash as a whole.
     key: [u64; 2],
     is_key_a_name: bool,
+    is_temporary: bool,
     kind: Kind,
     sum: Sum,
 }
@@ -123,6 +144,8 @@ impl<'a, 'w, const HAS_SUMS: bool> Entries<'a, 'w, HAS_SUMS> {
         let sum = Sum::default();
         whole.walk.descend(whole.location)?;
         let len = whole.walk.begin(Collection::Map, len)?;
+        let is_temporary = whole.walk.is_temporary(whole.address);
+        whole.walk.temporaries += u32::from(is_temporary);
         Ok(Self {
             whole,
             len,
@@ -130,6 +153,7 @@ impl<'a, 'w, const HAS_SUMS: bool> Entries<'a, 'w, HAS_SUMS> {
             has_length,
             key: [0; 2],
             is_key_a_name: false,
+            is_temporary,
             kind: Kind::Neutral,
             sum,
         })
@@ -155,7 +179,7 @@ impl<const HAS_SUMS: bool> ser::SerializeMap for Entries<'_, '_, HAS_SUMS> {
             self.whole.location.named("?", key_sum)
         } else {
             self.kind = Kind::Map;
-            self.whole.add(Aspect::Keys, key_sum | 1);
+            self.whole.walk.add_inexact(self.whole.location, Aspect::Keys, key_sum | 1, 1);
             self.whole.location.element(0, key_sum)
         };
         self.sum.add(key, self.whole.walk.visit(&location, value)?);
@@ -164,6 +188,7 @@ impl<const HAS_SUMS: bool> ser::SerializeMap for Entries<'_, '_, HAS_SUMS> {
 
     fn end(mut self) -> Visited {
         self.whole.end(Collection::Map, self.len, self.count)?;
+        self.whole.walk.temporaries -= u32::from(self.is_temporary);
         Ok(Whole { hash: mix(Kind::Map as u64, self.sum.0), kind: self.kind })
     }
 }
@@ -180,6 +205,8 @@ pub(super) struct Fields<'a, 'w, const HAS_SUMS: bool> {
     len: usize,
     count: u64,
     sum: Sum,
+    /// Set for a number of serde_json, whose only field decides how it is hashed and written.
+    number: Option<Whole>,
 }
 
 impl<'a, 'w, const HAS_SUMS: bool> Fields<'a, 'w, HAS_SUMS> {
@@ -200,11 +227,55 @@ impl<'a, 'w, const HAS_SUMS: bool> Fields<'a, 'w, HAS_SUMS> {
         };
         let location = variant.map_or(*location, |(name, hash)| location.named(name, hash));
         let label = variant.map_or(kind as u64, |(_, hash)| hash);
-        Ok(Self { walk, location, label, kind, collection, len, count: 0, sum: Sum::default() })
+        let sum = Sum::default();
+        Ok(Self { walk, location, label, kind, collection, len, count: 0, sum, number: None })
+    }
+
+    /// Begins the struct in which serde_json passes a [`Number`].
+    pub(super) fn of_number(Visitor { walk, location, .. }: Visitor<'a, 'w, HAS_SUMS>) -> Self {
+        let kind = Kind::Neutral;
+        Self {
+            walk,
+            location: *location,
+            label: kind as u64,
+            kind,
+            collection: Collection::Map,
+            len: 1,
+            count: 0,
+            sum: Sum::default(),
+            number: Some(Whole { hash: 0, kind }),
+        }
+    }
+
+    #[cold]
+    fn number<T: Serialize + ?Sized>(&mut self, text: &T) -> Done {
+        let number = Number::in_field(text);
+        if let Some(number) = number.filter(|_| self.walk.rules.has_plain_numbers()) {
+            self.number =
+                Some(number.serialize(Visitor::new(self.walk, &self.location, &number))?);
+            return Ok(());
+        }
+        self.number = None;
+        self.walk.summary.has_long_number |= number.is_none();
+        self.walk.note_type(hash_name(NUMBER_NAME));
+        // The bytes do not depend on the rules.
+        self.walk.try_pack(|packer| match number {
+            Some(number) => pack_part(&number).map(|bytes| packer.data(&bytes)),
+            None => packer.variant(NUMBER_NAME),
+        })?;
+        let packer = self.walk.packer.take_if(|_| number.is_some());
+        let added = self.field(NUMBER_NAME, hash_name(NUMBER_NAME), text);
+        if packer.is_some() {
+            self.walk.packer = packer;
+        }
+        added
     }
 
     #[inline]
     fn finish(&mut self) -> Visited {
+        if let Some(number) = self.number {
+            return Ok(number);
+        }
         let len = Length::Written(self.len);
         self.walk.try_pack(|packer| packer.end(self.collection, len, self.count as usize))?;
         Ok(Whole { hash: mix(!self.label, self.sum.0), kind: self.kind })
@@ -263,6 +334,9 @@ macro_rules! structs {
             // The name is a constant only in the caller.
             #[cfg_attr(not(debug_assertions), inline(always))]
             fn serialize_field<T: Serialize + ?Sized>(&mut self, name: &'static str, value: &T) -> Done {
+                if name == NUMBER_NAME && self.number.is_some() {
+                    return self.number(value);
+                }
                 self.walk.try_pack(|packer| packer.text(name))?;
                 self.field(name, hash_name(name), value)
             }

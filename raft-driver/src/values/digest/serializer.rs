@@ -9,15 +9,17 @@
 
 use std::any::type_name;
 
-use serde::ser::{self, Serialize};
+use serde::ser::{self, Serialize, SerializeSeq};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::Rules;
 use super::location::{Aspect, Location, hash_name, mix};
+use super::order::is_hashed;
 use super::parts::{Entries, Fields, Sequence};
 use super::walk::{Kind, Shape, Walk, Whole};
+use crate::codec::json::NUMBER_NAME;
 use crate::codec::packer::{Collection, EXTENSION_NAME, Length, somes};
-use crate::codec::{CodecError, extension_pair, read_ahead};
+use crate::codec::{CodecError, pack_part, read_ahead};
 use crate::timers::is_timers;
 
 pub(super) type Visited = Result<Whole, CodecError>;
@@ -26,6 +28,8 @@ pub(super) struct Visitor<'a, 'w, const HAS_SUMS: bool> {
     pub(super) walk: &'a mut Walk<'w, HAS_SUMS>,
     pub(super) location: &'a Location<'a>,
     pub(super) type_name: &'static str,
+    /// The address of the value, or zero if the value is a reference.
+    pub(super) address: usize,
     /// The number of `Some`s directly around the value.
     somes: u64,
 }
@@ -43,12 +47,12 @@ enum Scalar {
 
 impl<'a, 'w, const HAS_SUMS: bool> Visitor<'a, 'w, HAS_SUMS> {
     #[inline]
-    pub(super) fn new(
+    pub(super) fn new<T: ?Sized>(
         walk: &'a mut Walk<'w, HAS_SUMS>,
         location: &'a Location<'a>,
-        type_name: &'static str,
+        value: &T,
     ) -> Self {
-        Self { walk, location, type_name, somes: 0 }
+        Self { walk, location, type_name: type_name::<T>(), address: address_of(value), somes: 0 }
     }
 
     #[inline]
@@ -58,13 +62,19 @@ impl<'a, 'w, const HAS_SUMS: bool> Visitor<'a, 'w, HAS_SUMS> {
 
     /// Adds a scalar, which is empty if `value` is zero.
     #[inline(always)]
-    fn scalar(mut self, class: Scalar, kind: Kind, value: u64, bytes: usize) -> Visited {
+    fn scalar(self, class: Scalar, kind: Kind, value: u64, bytes: usize) -> Visited {
         self.walk.summary.bytes += bytes as u64;
         let aspect = match (class, self.walk.rules) {
             (Scalar::Float, Rules::Comparison { .. }) => Aspect::Float,
             _ => Aspect::Scalar,
         };
-        self.add(aspect, value);
+        let outline = match class {
+            Scalar::Text => u64::from(value != 0),
+            // A zero may lose its sign.
+            Scalar::Float => u64::from(value << 1 != 0),
+            _ => value,
+        };
+        self.walk.add_inexact(self.location, aspect, value, outline);
         let kind = if value == 0 && kind != Kind::Bytes { Kind::Neutral } else { kind };
         Ok(Whole { hash: mix(class as u64, value), kind })
     }
@@ -97,6 +107,9 @@ impl<'a, 'w, const HAS_SUMS: bool> Visitor<'a, 'w, HAS_SUMS> {
     fn text(self, kind: Kind, value: &[u8]) -> Visited {
         let hash = if value.is_empty() { 0 } else { xxh3_64(value) };
         self.walk.note_type(mix(Scalar::Text as u64, kind as u64));
+        if value.len() > 1 && self.walk.is_suspect(self.type_name, self.address) {
+            self.walk.note_suspect(self.location, value.len() as u64, hash);
+        }
         self.scalar(Scalar::Text, kind, hash, value.len() + 1)
     }
 
@@ -164,7 +177,7 @@ impl<'a, 'w, const HAS_SUMS: bool> Visitor<'a, 'w, HAS_SUMS> {
     /// Visits an extension of MessagePack, whose bytes are not those of its parts.
     #[cold]
     fn extension<T: Serialize + ?Sized>(self, pair: &T) -> Visited {
-        self.walk.try_pack(|packer| packer.extension(&extension_pair(pair)?))?;
+        self.walk.try_pack(|packer| packer.extension(&pack_part(pair)?))?;
         let packer = self.walk.packer.take();
         let whole = pair.serialize(Visitor { walk: &mut *self.walk, ..self });
         self.walk.packer = packer;
@@ -181,6 +194,11 @@ impl<'a, 'w, const HAS_SUMS: bool> Visitor<'a, 'w, HAS_SUMS> {
     ) -> Result<(), CodecError> {
         self.walk.try_pack(|packer| packer.end(kind, len, count as usize))
     }
+}
+
+#[inline(always)]
+fn address_of<T: ?Sized>(value: &T) -> usize {
+    if type_name::<T>().starts_with('&') { 0 } else { std::ptr::from_ref(value).addr() }
 }
 
 macro_rules! integers {
@@ -218,7 +236,7 @@ impl<'a, 'w, const HAS_SUMS: bool> ser::Serializer for Visitor<'a, 'w, HAS_SUMS>
     fn serialize_char(self, value: char) -> Visited {
         match self.walk.rules {
             Rules::Comparison { .. } => self.serialize_str(value.encode_utf8(&mut [0; 4])),
-            Rules::Format2 | Rules::Fields => {
+            Rules::Format2 | Rules::Format3 | Rules::Fields => {
                 self.walk.try_pack(|packer| packer.text(value.encode_utf8(&mut [0; 4])))?;
                 self.scalar(Scalar::Text, Kind::Text, value.into(), 4)
             }
@@ -303,6 +321,7 @@ impl<'a, 'w, const HAS_SUMS: bool> ser::Serializer for Visitor<'a, 'w, HAS_SUMS>
     ) -> Visited {
         self.walk.note_type(hash_name(name));
         self.type_name = type_name::<T>();
+        self.address = address_of(value);
         if name == EXTENSION_NAME { self.extension(value) } else { value.serialize(self) }
     }
 
@@ -321,6 +340,16 @@ impl<'a, 'w, const HAS_SUMS: bool> ser::Serializer for Visitor<'a, 'w, HAS_SUMS>
     #[inline]
     fn serialize_seq(self, len: Option<usize>) -> Result<Sequence<'a, 'w, HAS_SUMS>, CodecError> {
         Sequence::new(self, len)
+    }
+
+    #[inline]
+    fn collect_seq<I: IntoIterator<Item: Serialize>>(self, elements: I) -> Visited {
+        let mut elements = elements.into_iter();
+        let (len_min, len_max) = elements.size_hint();
+        let mut sequence = Sequence::new(self, len_max.filter(|len| *len == len_min))?;
+        sequence.ignore_order_if(|| is_hashed(type_name::<I>()));
+        elements.try_for_each(|element| sequence.serialize_element(&element))?;
+        sequence.end()
     }
 
     fn serialize_tuple(self, len: usize) -> Result<Fields<'a, 'w, HAS_SUMS>, CodecError> {
@@ -365,6 +394,9 @@ impl<'a, 'w, const HAS_SUMS: bool> ser::Serializer for Visitor<'a, 'w, HAS_SUMS>
     ) -> Result<Fields<'a, 'w, HAS_SUMS>, CodecError> {
         if is_timers(name, self.type_name) {
             self.walk.note_timers();
+        }
+        if name == NUMBER_NAME && len == 1 {
+            return Ok(Fields::of_number(self));
         }
         self.fields(name, Collection::Map, len)
     }

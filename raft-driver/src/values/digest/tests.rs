@@ -1,10 +1,11 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 
+use serde::de::DeserializeOwned;
 use serde_json::json;
 
 use super::*;
 
-const RULES: Rules = Rules::Comparison { version: 1 };
+const RULES: Rules = Rules::newest(1);
 
 trait Data: Serialize + DeserializeOwned {}
 impl<T: Serialize + DeserializeOwned> Data for T {}
@@ -90,6 +91,25 @@ fn the_order_of_groups_in_a_converted_hash_map_is_ignored() {
 }
 
 #[test]
+fn the_order_of_a_wrapped_set_with_a_fixed_hasher_is_ignored() {
+    /// Lets all elements collide, so that they keep the order of their insertion in each round trip.
+    #[derive(Default)]
+    struct Constant;
+    impl std::hash::Hasher for Constant {
+        fn write(&mut self, _: &[u8]) {}
+
+        fn finish(&self) -> u64 {
+            0
+        }
+    }
+    #[derive(Serialize, Deserialize)]
+    #[serde(transparent)]
+    struct Ids(HashSet<u8, std::hash::BuildHasherDefault<Constant>>);
+    let [one, other] = [[1, 2], [2, 1]].map(|ids| Ids(ids.into_iter().collect()));
+    assert_eq!(difference(&one, &other), None);
+}
+
+#[test]
 fn an_element_counts_as_a_whole() {
     let pairs = |second: [char; 2]| BTreeSet::from([(1, second[0]), (2, second[1])]);
     assert_eq!(difference(&pairs(['a', 'b']), &pairs(['b', 'a'])).as_deref(), Some(""));
@@ -110,7 +130,7 @@ fn the_order_of_a_list_counts_behind_any_wrapper() {
 }
 
 #[test]
-fn the_test_of_a_recursive_list_takes_bounded_memory() {
+fn a_recursive_list_is_tested_too() {
     #[derive(Serialize, Deserialize)]
     #[serde(transparent)]
     struct Tree(Vec<Tree>);

@@ -8,13 +8,12 @@
 //! parts of a map's key get no fields: their sum identifies the entry. A value that is nested too
 //! deeply is an error, not a stack overflow.
 
-use std::any::type_name;
-
 use serde::Serialize;
 
 use super::location::{Aspect, Location, mix};
 use super::order::Order;
 use super::serializer::Visitor;
+use super::suspects::is_steady;
 use super::{Digester, Rules};
 use crate::codec::CodecError;
 use crate::codec::packer::{Collection, Length, Packer};
@@ -25,7 +24,7 @@ use crate::codec::stack::{Stack, too_deep};
 pub(crate) struct Identity {
     pub(crate) whole: u64,
     /// The sum over the names of structs and the widths of numbers, which a release may change.
-    types: u64,
+    pub(crate) types: u64,
 }
 
 /// The hashes and the size of one value.
@@ -37,6 +36,8 @@ pub(crate) struct Summary {
     /// True if the value contains `Some(None)` or the like, which format 2 cannot write as
     /// MessagePack.
     pub(crate) has_some_nothing: bool,
+    /// True if the value contains a number of serde_json that is [not plain](crate::codec::json).
+    pub(crate) has_long_number: bool,
 }
 
 /// The kind of a value. It tells the forms of an untagged enum or of JSON apart, which have no
@@ -86,6 +87,11 @@ pub(super) struct Walk<'a, const HAS_SUMS: bool> {
     /// The sum over the key of a map, while one is visited.
     key: Option<u64>,
     stack: Stack,
+    /// True if there is a digester, and it wants the suspects, or the outline.
+    is_watched: bool,
+    is_outlined: bool,
+    /// The number of temporary collections around the present part.
+    pub(super) temporaries: u32,
 }
 
 impl<'a> Walk<'a, true> {
@@ -100,9 +106,23 @@ impl<'a> Walk<'a, true> {
     ) -> Result<Summary, CodecError> {
         let mut walk = Self::new(digester.rules, order);
         walk.is_compared = matches!(digester.rules, Rules::Comparison { .. });
+        walk.is_watched = digester.is_watching;
+        walk.is_outlined = digester.outline.is_some();
         walk.digester = Some(digester);
         walk.packer = bytes.map(Packer::new);
-        walk.run(value, number)
+        if walk.is_watched { walk.run_watched(value, number) } else { walk.run(value, number) }
+    }
+
+    /// Begins the walk in a frame of its own, which separates the value from the temporaries of the walk.
+    #[inline(never)]
+    fn run_watched<T: Serialize>(&mut self, value: &T, number: u64) -> Result<Summary, CodecError> {
+        self.stack = Stack::default();
+        self.run_apart(value, number)
+    }
+
+    #[inline(never)]
+    fn run_apart<T: Serialize>(&mut self, value: &T, number: u64) -> Result<Summary, CodecError> {
+        self.run(value, number)
     }
 }
 
@@ -129,6 +149,9 @@ impl<'a, const HAS_SUMS: bool> Walk<'a, HAS_SUMS> {
             packer: None,
             key: None,
             stack: Stack::default(),
+            is_watched: false,
+            is_outlined: false,
+            temporaries: 0,
         }
     }
 
@@ -152,8 +175,7 @@ impl<'a, const HAS_SUMS: bool> Walk<'a, HAS_SUMS> {
         location: &Location<'_>,
         value: &T,
     ) -> Result<u64, CodecError> {
-        let Whole { hash, kind } =
-            value.serialize(Visitor::new(self, location, type_name::<T>()))?;
+        let Whole { hash, kind } = value.serialize(Visitor::new(self, location, value))?;
         if HAS_SUMS && self.is_compared {
             self.add_part(location, kind);
         }
@@ -222,6 +244,26 @@ impl<'a, const HAS_SUMS: bool> Walk<'a, HAS_SUMS> {
         self.summary.identity.types = self.summary.identity.types.wrapping_add(hash);
     }
 
+    /// Returns whether the walk looks for suspects, and a conversion has made the part at this address.
+    #[inline]
+    pub(super) fn is_temporary(&self, address: usize) -> bool {
+        HAS_SUMS
+            && self.is_watched
+            && (self.temporaries > 0 || address != 0 && self.stack.holds(address))
+    }
+
+    /// Returns whether the walk looks for suspects, and the text or the bytes of this part are one.
+    #[inline]
+    pub(super) fn is_suspect(&self, type_name: &str, address: usize) -> bool {
+        HAS_SUMS && self.is_watched && (!is_steady(type_name) || self.is_temporary(address))
+    }
+
+    pub(super) fn note_suspect(&mut self, location: &Location<'_>, len: u64, hash: u64) {
+        if let Some(digester) = self.digester().filter(|digester| digester.is_watching) {
+            digester.suspects.add(location.field, len, hash);
+        }
+    }
+
     pub(super) fn note_timers(&mut self) {
         if let Some(digester) = self.digester() {
             digester.timers = digester.timers.saturating_add(1);
@@ -238,7 +280,7 @@ impl<'a, const HAS_SUMS: bool> Walk<'a, HAS_SUMS> {
     /// Adds the kind of a value. A release with another version may give a field another type.
     #[inline]
     pub(super) fn add_kind(&mut self, location: &Location<'_>, kind: Kind) {
-        if let Rules::Comparison { version } = self.rules
+        if let Rules::Comparison { version, .. } = self.rules
             && kind != Kind::Bytes
             && self.key.is_none()
         {
@@ -249,7 +291,31 @@ impl<'a, const HAS_SUMS: bool> Walk<'a, HAS_SUMS> {
     /// Adds one aspect of a value. Zero is empty.
     #[inline]
     pub(super) fn add_aspect(&mut self, location: &Location<'_>, aspect: Aspect, value: u64) {
+        self.add_inexact(location, aspect, value, value);
+    }
+
+    /// Adds an aspect of which a round trip must keep only `outline`.
+    #[inline]
+    pub(super) fn add_inexact(
+        &mut self,
+        location: &Location<'_>,
+        aspect: Aspect,
+        value: u64,
+        outline: u64,
+    ) {
+        if HAS_SUMS && self.is_outlined {
+            self.add_to_outline(location.field.wrapping_add(aspect as u64), outline);
+        }
         self.add_value(location, aspect as u64, value);
+    }
+
+    #[inline]
+    fn add_to_outline(&mut self, id: u64, value: u64) {
+        if let Some(outline) = self.digester().and_then(|digester| digester.outline.as_mut())
+            && value != 0
+        {
+            *outline = outline.wrapping_add(mix(id, value));
+        }
     }
 
     /// Adds an aspect that the digests of earlier releases lack. It stays out of the sums that they have.

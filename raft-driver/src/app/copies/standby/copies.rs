@@ -11,6 +11,7 @@
 //! differently to a command, the copies count as different permanently.
 
 use std::panic::{self, AssertUnwindSafe};
+use std::sync::Arc;
 
 use bytes::Bytes;
 
@@ -23,6 +24,7 @@ use crate::app::snapshot::Capture;
 use crate::codec::CodecError;
 use crate::panics::describe;
 use crate::values::digest::{Digester, Rules};
+use crate::values::stability::StateStability;
 
 pub(super) struct Copies {
     app: &'static AppType,
@@ -31,6 +33,7 @@ pub(super) struct Copies {
     digest: Option<(Rules, Digester)>,
     unsaved: Vec<Unsaved>,
     has_captured: bool,
+    stability: Arc<StateStability>,
 }
 
 enum StandbyState {
@@ -49,9 +52,13 @@ struct Unsaved {
 }
 
 impl Copies {
-    pub(super) fn new(app: &'static AppType, state: Vec<u8>) -> Self {
+    pub(super) fn new(
+        app: &'static AppType,
+        state: Vec<u8>,
+        stability: Arc<StateStability>,
+    ) -> Self {
         let own = StandbyState::Encoded(state);
-        Self { app, own, digest: None, unsaved: Vec::new(), has_captured: false }
+        Self { app, own, digest: None, unsaved: Vec::new(), has_captured: false, stability }
     }
 
     /// Returns whether the copies should exchange their roles.
@@ -71,9 +78,9 @@ impl Copies {
                 let now = || host.map(Host::now).unwrap_or_default();
                 let mut digest = None;
                 let done = self.attempt(|copies| {
-                    let state = copies.state()?;
+                    copies.state()?;
                     let start = now();
-                    let taken = digest_state(state, rules);
+                    let taken = copies.own_digest(rules)?;
                     digest = Some((taken.clone(), now().saturating_sub(start)));
                     copies.digest = Some((rules, taken));
                     copies.has_captured = true;
@@ -93,7 +100,9 @@ impl Copies {
 
     /// Returns a copy that has passed through its encoding unchanged.
     pub(super) fn duplicate(&mut self) -> Result<Box<dyn AnyApp>, CodecError> {
-        Capture::bare(None).encode(self.state().map_err(CodecError::new)?)?.decode()
+        Capture::bare(None, &self.stability)
+            .encode(self.state().map_err(CodecError::new)?)?
+            .decode()
     }
 
     /// Exchanges the standby with the serving copy, which has made the same steps.
@@ -108,9 +117,7 @@ impl Copies {
     pub(super) fn compare(&mut self) -> bool {
         self.has_captured = false;
         let compared = self.digest.take().map_or(Ok(()), |(rules, digest)| {
-            guarded(|| {
-                check_equal(&digest_state(self.state()?, rules), &digest).map_err(of_standby)
-            })
+            guarded(|| check_equal(&self.own_digest(rules)?, &digest).map_err(of_standby))
         });
         let mut are_equal = compared.is_ok();
         for Unsaved { bytes, decoded, slot } in std::mem::take(&mut self.unsaved) {
@@ -134,11 +141,16 @@ impl Copies {
     ) -> Result<(), String> {
         guarded(|| {
             check_equal(
-                &digest_state(self.state()?, Rules::Fields),
-                &digest_state(other, Rules::Fields),
+                &self.own_digest(Rules::Fields)?,
+                &digest_state(other, Rules::Fields, &self.stability),
             )
             .map_err(describe)
         })
+    }
+
+    fn own_digest(&mut self, rules: Rules) -> Result<Digester, String> {
+        let stability = Arc::clone(&self.stability);
+        Ok(digest_state(self.state()?, rules, &stability))
     }
 
     fn follow(&mut self, batch: &Batch) -> Result<(), String> {
@@ -158,7 +170,7 @@ impl Copies {
             return Ok(()); // Its reader was dropped.
         }
         let encoded = capture.encode(self.state()?);
-        match encoded.and_then(|encoded| Ok((encoded.decode()?, encoded.bytes()))) {
+        match encoded.and_then(|encoded| Ok((encoded.decode()?, encoded.bytes()?))) {
             Ok((decoded, bytes)) => {
                 self.unsaved.push(Unsaved { bytes, decoded, slot: Slot::clone(slot) });
                 self.has_captured = true;
@@ -199,10 +211,13 @@ fn guarded(work: impl FnOnce() -> Result<(), String>) -> Result<(), String> {
 
 /// Fails with the path of a difference.
 fn check_equal(served: &Digester, other: &Digester) -> Result<(), String> {
-    if served.whole == other.whole {
+    let difference = served.digest.difference(&other.digest);
+    let is_comparable = served.findings == other.findings;
+    let is_equal = if is_comparable { served.seal() == other.seal() } else { difference.is_none() };
+    if is_equal {
         return Ok(());
     }
-    Err(match served.digest.difference(&other.digest).map(|id| served.path(id)) {
+    Err(match difference.map(|id| served.path(id)) {
         None | Some("") => "its state".to_owned(),
         Some(path) => format!("`{path}` of its state"),
     })

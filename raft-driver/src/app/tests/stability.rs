@@ -1,0 +1,244 @@
+//! A field that differs from its own round trip is left out of the comparison, and all others are compared.
+
+use std::collections::HashMap;
+
+use rust_decimal::Decimal;
+use serde::{Deserializer, Serializer};
+
+use super::group::{Log, Node, assert_says};
+use super::normalised::negative_zero;
+use super::*;
+use crate::protocol::{FormatNumber, Prepared, Replica, Response};
+use crate::tables::Table;
+
+/// The entries of a ledger that has booked a negative zero, and its snapshot. See [`super::format`].
+const FORMAT_6: &str = include_str!("format-6.txt");
+
+/// A hash map that is written as bytes, in the order of its iteration.
+#[derive(Clone, Debug, Default, PartialEq)]
+struct Packed(HashMap<u8, u8>);
+
+impl Serialize for Packed {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.serialize_bytes(&Vec::from_iter(self.0.iter().flat_map(|(key, it)| [*key, *it])))
+    }
+}
+
+impl<'de> Deserialize<'de> for Packed {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        let bytes = Bytes::deserialize(deserializer)?;
+        Ok(Self(bytes.chunks(2).map(|pair| (pair[0], pair[1])).collect()))
+    }
+}
+
+/// A hash map that is written as a list in a struct of its own name.
+#[derive(Clone, Debug, Default, PartialEq, Deserialize)]
+#[serde(from = "Wire")]
+struct Listed(HashMap<u8, u8>);
+
+#[derive(Serialize, Deserialize)]
+#[serde(rename = "Listed")]
+struct Wire {
+    entries: Vec<(u8, u8)>,
+}
+
+impl Serialize for Listed {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        Wire { entries: self.0.clone().into_iter().collect() }.serialize(serializer)
+    }
+}
+
+impl From<Wire> for Listed {
+    fn from(wire: Wire) -> Self {
+        Self(wire.entries.into_iter().collect())
+    }
+}
+
+#[derive(Default, Serialize, Deserialize)]
+struct Ledger<const HAS_STANDBY: bool = false> {
+    fees: Vec<Decimal>,
+    packed: Packed,
+    listed: Listed,
+    count: u64,
+    tables: Option<Tables>,
+    #[serde(skip)]
+    miscounts: bool,
+}
+
+#[derive(Serialize, Deserialize)]
+enum Step {
+    Charge,
+    Label(u8),
+    Ignore(Packed, Listed),
+    Pad(String),
+    Panic,
+}
+
+impl<const HAS_STANDBY: bool> App for Ledger<HAS_STANDBY> {
+    const STANDBY: bool = HAS_STANDBY;
+    type Command = Step;
+    type Response = (Option<Decimal>, Packed);
+
+    fn apply(&mut self, _: &Context, step: Step) -> Self::Response {
+        match step {
+            Step::Charge => self.fees.push(negative_zero()),
+            Step::Label(key) => {
+                self.packed.0.insert(key, 1);
+                self.listed.0.insert(key, key / 4);
+            }
+            Step::Ignore(..) | Step::Pad(_) => self.count += 1 + u64::from(self.miscounts),
+            Step::Panic => panic!("on purpose"),
+        }
+        let response = (self.fees.last().copied(), self.packed.clone());
+        if let Some(tables) = &mut self.tables {
+            tables.insert(Table::new("last"), 0_u8, &response);
+            tables.insert(Table::new("fee"), 0_u8, &response.0);
+        }
+        response
+    }
+
+    fn disk_tables(&mut self) -> Option<&mut Tables> {
+        self.tables.as_mut()
+    }
+}
+
+fn uncompared<A: App>(node: &Node<A>) -> Vec<String> {
+    let parts = node.0.view().look(Replica::uncompared);
+    parts.iter().map(|part| part.split_once(':').expect("a remedy").0.to_owned()).collect()
+}
+
+#[track_caller]
+fn assert_sound<A: App>(log: &mut Log, nodes: &mut [Node<A>]) {
+    log.compare(nodes);
+    nodes.iter().for_each(|node| assert_eq!(node.standing(), "sound"));
+}
+
+fn with_tables() -> Ledger {
+    Ledger { tables: Some(Tables::default()), ..Ledger::default() }
+}
+
+#[test]
+fn nodes_that_begin_with_a_normalised_snapshot_agree_with_one_that_has_never_taken_one() {
+    let mut log = Log::newest(with_tables());
+    let mut nodes = [1, 2, 3].map(|id| Node::new(id, with_tables()));
+    let mut writer = Node::new(4, with_tables());
+    assert!(matches!(writer.execute(&mut log, Step::Charge), Response::Executed((Some(_), _))));
+    // The second snapshot comes back exactly, and must still name the field.
+    let [first, second, _] = &mut nodes;
+    first.restore(&writer).expect("restored");
+    second.restore(first).expect("restored");
+    assert_eq!(uncompared(second), ["`fees.*` of the state"]);
+    for _ in 0..2 {
+        log.command::<Ledger>(Step::Pad(String::new()));
+        assert_sound(&mut log, &mut nodes);
+    }
+    assert_eq!(uncompared(&nodes[2]), ["`_` of the responses"]);
+}
+
+#[test]
+fn a_map_behind_a_conversion_raises_no_alarm_at_any_size() {
+    for _ in 0..20 {
+        let mut log = Log::newest(with_tables());
+        let mut nodes = [1, 2, 3].map(|id| Node::new(id, with_tables()));
+        for key in 0..6 {
+            log.command::<Ledger>(Step::Label(key));
+            let map = HashMap::from_iter((0..key).map(|key| (key, key)));
+            log.command::<Ledger>(Step::Ignore(Packed(map.clone()), Listed(map)));
+            assert_sound(&mut log, &mut nodes);
+            let [first, second, _] = &mut nodes;
+            first.restore(second).expect("restored");
+        }
+        assert_eq!(
+            uncompared(&nodes[2]),
+            [
+                "`_` of the responses",
+                "`listed.entries.*._` of the state",
+                "`packed` of the state",
+                "the text in some rows of the table `last`"
+            ]
+        );
+    }
+}
+
+#[test]
+fn a_difference_beside_unstable_fields_is_found() {
+    let ledger = |miscounts| Ledger::<false> { miscounts, ..Ledger::default() };
+    let mut log = Log::newest(ledger(false));
+    let mut nodes = [1, 2, 3].map(|id| Node::new(id, ledger(id == 1)));
+    for step in (0..8).map(Step::Label).chain([Step::Charge]) {
+        log.command::<Ledger>(step);
+    }
+    assert_sound(&mut log, &mut nodes);
+    nodes.iter().for_each(|node| _ = node.snapshot().expect("taken"));
+    log.command::<Ledger>(Step::Pad(String::new()));
+    log.compare(&mut nodes);
+    assert_says(&nodes[0].standing(), &["diverged", "`count` of its state"]);
+}
+
+fn undoes_a_panic<const HAS_STANDBY: bool>() {
+    let mut log = Log::newest(Ledger::<HAS_STANDBY>::default());
+    let mut nodes = [1, 2, 3].map(|id| Node::new(id, Ledger::<HAS_STANDBY>::default()));
+    let renewal = Step::Pad("x".repeat(copies::savepoint::BYTES_MIN));
+    for step in (0..8).map(Step::Label).chain([Step::Charge, renewal, Step::Label(9)]) {
+        log.command::<Ledger>(step);
+    }
+    assert_sound(&mut log, &mut nodes);
+    let (index, _) = log.command::<Ledger>(Step::Panic);
+    nodes.iter_mut().for_each(|node| node.follow(&log));
+    log.control(&protocol::Control::Reject { index });
+    assert_sound(&mut log, &mut nodes);
+    assert!(uncompared(&nodes[0]).contains(&"`fees.*` of the state".to_owned()));
+    nodes[0].snapshot().expect("taken");
+}
+
+#[test]
+fn the_savepoint_and_the_standby_may_differ_in_unstable_fields() {
+    undoes_a_panic::<false>();
+    undoes_a_panic::<true>();
+}
+
+#[test]
+fn a_group_before_format_6_takes_no_snapshot_that_a_member_would_misjudge() {
+    let mut log = Log::founded(Ledger::<false>::default());
+    let mut node = Node::new(1, Ledger::<false>::default());
+    node.execute(&mut log, Step::Charge);
+    assert_says(&node.snapshot().expect_err("too early"), &["`fees.*`", "upgrade Kontiki"]);
+}
+
+#[test]
+fn a_group_before_format_6_refuses_a_row_that_a_member_would_refuse() {
+    let mut log = Log::founded(with_tables());
+    assert!(matches!(
+        Node::new(1, with_tables()).execute(&mut log, Step::Charge),
+        Response::Panicked(_)
+    ));
+}
+
+#[test]
+fn the_retry_of_an_unordered_command_has_its_fingerprint() {
+    let entry = |len| {
+        let map = HashMap::from_iter((0..len).map(|key| (key, key)));
+        let command = Step::Ignore(Packed(map.clone()), Listed(map));
+        let mut prepared = Prepared::default();
+        prepared.set_key::<Ledger>(b"key", &command).expect("serializable");
+        format!("{prepared:?}")
+    };
+    assert_eq!(entry(8), entry(8));
+    assert_ne!(entry(8), entry(9));
+}
+
+#[test]
+fn the_recorded_snapshot_of_format_6_names_its_unstable_field() {
+    let (entries, snapshot) = format::read(FORMAT_6);
+    let mut log = Log::founded(Ledger::<false>::default());
+    log.entries.clear();
+    entries.into_iter().for_each(|entry| _ = log.push(entry));
+    let mut nodes = [1, 2, 3].map(|id| Node::new(id, Ledger::<false>::default()));
+    nodes[0].0.restore(Index(log.entries.len() as u64), &mut &snapshot[..]).expect("readable");
+    assert_sound(&mut log, &mut nodes);
+    assert_eq!(uncompared(&nodes[0]), ["`fees.*` of the state"]);
+    for node in &nodes {
+        assert_eq!(node.0.view().look(|replica| replica.format()), FormatNumber::SIX);
+        node.state(|ledger| assert_eq!(ledger.fees, [Decimal::ZERO]));
+    }
+}

@@ -1,0 +1,59 @@
+//! Finds the *suspects* in a value: the parts that may be written differently each time.
+//!
+//! A hash map has no order. Serde sees that unless a type converts the map first, to a list, a text or
+//! bytes. So a part is a suspect if an unknown type writes it, or if it is a temporary that was made during
+//! the walk. A suspect changes no hash. It only causes the round trips that [test](crate::values::stability) it.
+
+use super::location::mix;
+
+/// The beginnings of the names of types that write equal values as equal texts or bytes.
+const STEADY: [&str; 13] = [
+    "alloc::",
+    "str",
+    "char",
+    "core::",
+    "std::path::",
+    "bytes::",
+    "serde_bytes::",
+    "serde_json::",
+    "chrono::",
+    "jiff::",
+    "rust_decimal::",
+    "time::",
+    "uuid::",
+];
+const POINTERS: [&str; 4] =
+    ["&", "core::option::Option<", "alloc::boxed::Box<", "alloc::sync::Arc<"];
+
+/// The hashes of the suspects in a value. Both are zero if it has none.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Suspects {
+    pub(crate) contents: u64,
+    /// A hash of their fields and their lengths.
+    pub(crate) sizes: u64,
+}
+
+impl Suspects {
+    pub(crate) fn exist(self) -> bool {
+        self != Self::default()
+    }
+
+    pub(super) fn add(&mut self, field: u64, len: u64, hash: u64) {
+        self.contents = self.contents.wrapping_add(mix(field, hash));
+        self.sizes = self.sizes.wrapping_add(mix(field, len));
+    }
+}
+
+/// Returns whether the text or the bytes that this type writes are known to follow from its value.
+#[inline]
+pub(super) fn is_steady(mut type_name: &str) -> bool {
+    if matches!(type_name, "alloc::string::String" | "&alloc::string::String") {
+        return true;
+    }
+    while let Some(inner) = POINTERS.iter().find_map(|pointer| type_name.strip_prefix(pointer)) {
+        type_name = inner;
+    }
+    // The name of a primitive type has no path, unlike that of a crate which begins like it.
+    let fits = |start: &&str| start.ends_with(':') || !type_name.contains(':');
+    STEADY.iter().any(|start| type_name.starts_with(start) && fits(start))
+}
