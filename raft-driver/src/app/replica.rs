@@ -15,6 +15,7 @@
 //! | `digests`, `repair` | compute digests, and replace a diverged state |
 //! | `poison` | names a command that aborts the process |
 //! | `snapshots`, `saving`, `prefetching` | take snapshots, and save and read tables |
+//! | `uncompared` | names the fields that are left out of the comparison |
 //! | `offline` | replays a log outside of a node |
 
 mod bootstrap;
@@ -30,6 +31,7 @@ pub(super) mod runner;
 mod saving;
 mod snapshots;
 mod supervision;
+mod uncompared;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::mem;
@@ -260,11 +262,12 @@ impl<A: ?Sized> Replica<A> {
 impl<A: AnyApp> Replica<A> {
     pub(super) fn new(mut state: A) -> Result<Self, CodecError> {
         let rows = saving::adopt(&mut state)?;
-        let first = InitialState::of(&state)?;
+        let stability = Arc::default();
+        let first = InitialState::of(&state, &stability)?;
         rows.iter().for_each(|rows| rows.set_savepoint());
         Ok(Self {
             app: Executor {
-                savepoint: Savepoint::new(&state, first.bytes, rows.clone())?,
+                savepoint: Savepoint::new(&state, first.bytes, rows.clone(), &stability)?,
                 pauses: match rows {
                     Some(_) => Pauses::with_tables(state.app_type().has_standby),
                     None => Pauses::default(),
@@ -274,6 +277,7 @@ impl<A: AnyApp> Replica<A> {
                 state_bytes: first.bytes,
                 changed_at: Index::ZERO,
                 responses: Some(Digester::for_responses(Rules::Format2)),
+                response_stability: Default::default(),
                 executed_at: Index::ZERO,
                 to_skip: Vec::new(),
                 complete_shapes: BTreeSet::new(),

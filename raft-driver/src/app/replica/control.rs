@@ -92,7 +92,7 @@ impl<A: AnyApp + ?Sized> Replica<A> {
         self.group.versions.retain(|node, _| roster.members().any(|member| member == *node));
         self.checked = entry.index;
         self.response_bytes = self.sessions.response_bytes();
-        let rules = self.group.format.values().comparison(self.version());
+        let rules = self.comparison_rules();
         let responses = self.app.responses.replace(Digester::for_responses(rules));
         let responses = responses.unwrap_or_default().completed();
         let state = self.take_digest(entry.index, rules);

@@ -57,8 +57,10 @@ impl<A: AnyApp + ?Sized> Replica<A> {
             self.copies.push_back((check, rules, copy));
             dropped.map(|(check, ..)| check)
         } else {
-            let (digester, time) =
-                self.app.pauses.measure(|| digest_state(self.app.state.erased(), rules));
+            let (digester, time) = self
+                .app
+                .pauses
+                .measure(|| digest_state(self.app.state.erased(), rules, self.stability()));
             return self.note_digest(check, digester, time);
         };
         if let Some(dropped) = dropped {
@@ -112,7 +114,9 @@ impl Replica<dyn AnyApp> {
         self.tell(|supervisor| supervisor.on_difference(Divergence::new(finding, Remedy::Repair)));
         self.is_news = true;
         // The replica still executes commands, and `force_state` may keep its state.
-        if let Ok(savepoint) = Savepoint::new(&self.app.state, self.app.state_bytes, None) {
+        if let Ok(savepoint) =
+            Savepoint::new(&self.app.state, self.app.state_bytes, None, self.stability())
+        {
             self.app.savepoint = savepoint;
             self.tell(Supervisor::on_digests_lost); // The old standby had them in its queue.
         }
@@ -155,8 +159,9 @@ impl<A: AnyApp + ?Sized> View<A> {
     pub fn digest_copy(&self) {
         let taken = self.change(|it| it.copies.pop_front().zip(it.host()));
         let Some(((check, rules, copy), host)) = taken else { return };
+        let stability = self.look(|replica| Arc::clone(replica.stability()));
         let start = host.now();
-        let digester = digest_state(&*copy, rules);
+        let digester = digest_state(&*copy, rules, &stability);
         drop(copy);
         let time = host.now().saturating_sub(start);
         self.change(|replica| replica.on_digest(check, Some((digester, time))));
