@@ -172,7 +172,8 @@ pub enum NotExecuted {
         /// The version that the group has activated.
         active: u32,
     },
-    /// A member runs a release that cannot decode all of the command. Upgrade that member.
+    /// A member runs a release that cannot decode all of the command. Upgrade that member. If the command only
+    /// has the default of a new field, leave that out with `#[serde(skip_serializing_if)]` instead.
     #[error(
         "the command was not executed: node {node:#} cannot read it ({reason}); upgrade that node"
     )]

@@ -234,6 +234,10 @@ pub struct AppStatus {
     pub key_bytes: u64,
     /// The [size](crate::App::KEY_MEMORY_BYTES) at which this node refuses new keys.
     pub key_bytes_max: u64,
+    /// The fields that differ from their own round trip, and that this node therefore does not compare with
+    /// other replicas. Each text names the field and the remedy.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub uncompared: Vec<String>,
     /// True while a skipped command waits for the other members.
     #[serde(skip)]
     pub(crate) has_open_skip: bool,

@@ -224,6 +224,7 @@ impl Service {
                     capture_wait_ms: replica.capture_wait().as_millis() as u64,
                     key_bytes: replica.key_bytes(),
                     key_bytes_max: self.key_bytes_max(),
+                    uncompared: replica.uncompared(),
                     has_open_skip,
                 };
                 self.link.status.lock().unwrap_or_else(PoisonError::into_inner).app = Some(app);

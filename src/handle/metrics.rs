@@ -168,7 +168,7 @@ fn replication(status: &Status) -> [MetricFamily; 2] {
     ]
 }
 
-fn app(app: &AppStatus) -> [MetricFamily; 9] {
+fn app(app: &AppStatus) -> [MetricFamily; 10] {
     [
         gauge("kontiki_app_version", "The version that this node runs.", app.version.into()),
         gauge(
@@ -211,6 +211,11 @@ fn app(app: &AppStatus) -> [MetricFamily; 9] {
             "The size at which new keys are refused.",
             app.key_bytes_max as f64,
         ),
+        gauge(
+            "kontiki_app_uncompared_fields",
+            "The number of fields that differ from their own round trip, and are not compared.",
+            app.uncompared.len() as f64,
+        ),
     ]
 }
 
@@ -234,6 +239,7 @@ mod tests {
             capture_wait_ms: 7500,
             key_bytes: 8,
             key_bytes_max: 9,
+            uncompared: vec![String::new(); 10],
             has_open_skip: false,
         };
         let page = TextEncoder::new().encode_to_string(&app(&status)).expect("encoded");
@@ -248,6 +254,7 @@ mod tests {
             "kontiki_app_capture_wait_seconds_total 7.5",
             "kontiki_app_key_bytes 8",
             "kontiki_app_key_limit_bytes 9",
+            "kontiki_app_uncompared_fields 10",
         ];
         assert_eq!(values, expected);
     }
