@@ -45,6 +45,7 @@
 //! - the calls are not linearizable with respect to the model;
 //! - `apply`, an [invariant](Simulation::invariant) or a [check](Simulation::check) panics;
 //! - a node stops because it cannot read a command or a snapshot;
+//! - a node of another release encodes an ordinary command so that a member cannot read it;
 //! - a rule of Raft is violated.
 
 mod calls;

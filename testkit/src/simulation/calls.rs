@@ -12,7 +12,7 @@ use kontiki_driver::sessions::queue::{ClientSession, Commands, NoAnswer};
 use kontiki_driver::sessions::{self, Answer, Frame};
 use kontiki_driver::{Applied, NoSnapshot, RequestResult};
 
-use super::finding::{Finding, FindingKind};
+use super::finding::{Cause, Finding, FindingKind};
 use super::model::{SharedModel, look_at};
 use super::outcome::{Outcome, Refused};
 use super::release::Instance;
@@ -141,9 +141,10 @@ impl Callers<'_> {
         if !is_active(command.needs_version, self.model.lock().active_version) {
             return Ok(self.calls.add(Outcome::NotExecuted(Refused::Inactive)));
         }
-        if let Some(member) = self.test_decoding(&command) {
+        if let Some((member, _)) = self.test_decoding(&command) {
             return Ok(self.calls.add(Outcome::NotExecuted(Refused::Unreadable(member.get()))));
         }
+        let command = self.as_sent_by(node, command)?;
         let (label, bytes) =
             (&command.labelled[..command.label_len], command.labelled.slice(command.label_len..));
         let request = match self.releases.borrow().of(node).kind {
@@ -206,13 +207,34 @@ impl Callers<'_> {
         look_at(self.simulator, self.key, node, look)
     }
 
-    /// Shows a command to the decoders of the running members. Returns one that cannot read it.
-    fn test_decoding(&self, command: &Command) -> Option<NodeId> {
+    /// Shows a command to the decoders of the running members. Returns one that cannot read it, and the reason.
+    fn test_decoding(&self, command: &Command) -> Option<(NodeId, String)> {
         let releases = self.releases.borrow();
         let others = releases.all().filter(|(_, release)| release.id != command.release);
         let mut running = others.filter(|(id, _)| self.working(*id).is_some());
-        let unable = running.find(|(_, release)| (release.read)(&command.labelled).is_err());
-        unable.map(|(id, _)| id)
+        running.find_map(|(id, release)| Some((id, (release.read)(&command.labelled).err()?)))
+    }
+
+    /// Returns a command of another release as the app on this node would encode it. All members can read the
+    /// original, so it is an ordinary command, and they must read that encoding too.
+    fn as_sent_by(&self, node: NodeId, command: Command) -> Result<Command, Finding> {
+        let release = self.releases.borrow().of(node).clone();
+        if release.kind != Kind::App || release.id == command.release {
+            return Ok(command);
+        }
+        let active = self.model.lock().active_version;
+        let own = (release.recode)(&command.labelled).ok();
+        let Some(own) = own.filter(|own| is_active(own.needs_version, active)) else {
+            return Ok(command);
+        };
+        let Some((member, reason)) = self.test_decoding(&own) else { return Ok(own) };
+        let text = format!(
+            "node {} refuses the ordinary command `{}`, because node {} cannot read its encoding: {reason}",
+            node.get(),
+            command.text(),
+            member.get()
+        );
+        Err(Finding { cause: Some(Cause::NewDefault), ..Finding::new(FindingKind::Stop, text) })
     }
 
     fn attempt(&mut self, call: usize) -> Result<(), Finding> {

@@ -42,6 +42,7 @@ pub(super) enum Cause {
     Version,
     Surroundings,
     EarlyCommand,
+    NewDefault,
 }
 
 impl Finding {
@@ -87,6 +88,10 @@ impl fmt::Display for Finding {
             Cause::EarlyCommand => {
                 "a new command was executed before its version was active, so no node can be rolled \
                  back; return that version from `App::version_of`"
+            }
+            Cause::NewDefault => {
+                "the new release writes the default of a new field, or another form of an old one; \
+                 leave the default out with `skip_serializing_if`, or keep the old form"
             }
             Cause::Surroundings => {
                 "the result depends on the first state of the node, on the size of a batch, or on \

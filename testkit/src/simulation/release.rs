@@ -23,6 +23,8 @@ pub(super) struct Release {
     pub(super) make: Arc<dyn Fn() -> Result<Box<dyn Instance>, String> + Send + Sync>,
     /// Fails if the release cannot read a command.
     pub(super) read: fn(&Bytes) -> Result<(), String>,
+    /// Returns a command of another release as this one would send it.
+    pub(super) recode: fn(&Bytes) -> Result<Command, String>,
     /// Returns both responses as text if they differ for this release.
     pub(super) differ: fn(&Reply, &Reply) -> Option<[String; 2]>,
 }
@@ -34,6 +36,7 @@ pub(super) type Checks = Box<dyn FnMut(&dyn Instance, Option<(&Command, &Reply)>
 pub(super) trait Instance: StateMachine<Response = Reply, Error = String> + Any {
     fn see(&self, detail: Detail) -> Result<Seen, String>;
     fn watch_copy(&self) -> Option<Box<dyn Fn() -> Fingerprint>>;
+    fn uncompared(&self) -> Vec<String>;
     fn is_founded(&self) -> bool;
     fn overview(&self) -> Option<Overview>;
     fn founding(&self) -> Result<Vec<Bytes>, String>;
@@ -65,6 +68,7 @@ impl<S: Service> Simulation<S> {
                 Ok(Box::new(Typed::<S> { machine: S::machine(make())?, view: view.clone() }))
             }),
             read: |command| S::decode(command).map(drop),
+            recode: |command| S::encode(&S::decode(command)?),
             differ: differ::<S>,
         };
         let checks: Checks = Box::new(move |instance, executed| {
@@ -109,6 +113,10 @@ impl<S: Service> Instance for Typed<S> {
 
     fn watch_copy(&self) -> Option<Box<dyn Fn() -> Fingerprint>> {
         S::watch_copy(&self.machine)
+    }
+
+    fn uncompared(&self) -> Vec<String> {
+        S::uncompared(&self.machine)
     }
 
     fn is_founded(&self) -> bool {

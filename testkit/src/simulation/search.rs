@@ -6,7 +6,7 @@ mod script;
 mod shrink;
 
 use std::any::type_name;
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::fmt;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
@@ -66,6 +66,9 @@ pub struct Summary {
     pub upgrades: u64,
     /// The virtual time of all runs.
     pub time: Duration,
+    /// The fields that differ from their own round trip, so that neither the search nor the replicas compare
+    /// them. Each text names the field and the remedy.
+    pub uncompared: BTreeSet<String>,
 }
 
 /// A failure that a search has found and shrunk. It displays as the whole report.
@@ -119,6 +122,9 @@ impl Search {
     /// activated, and all commands come from `commands`. If it raises the version, upgraded nodes get
     /// some of those before, and [`App::version_of`](kontiki_driver::App::version_of) must hold back
     /// the ones that prevent a rollback.
+    ///
+    /// An upgraded node encodes the commands of the first release with its own types. The search fails if
+    /// another node cannot read the result, as when a new field has a default that is not empty.
     ///
     /// # Panics
     /// The search has an upgrade already, or the next release has a lower version.
@@ -275,11 +281,14 @@ impl std::error::Error for Failure {}
 
 impl fmt::Display for Summary {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { runs, commands, faults, upgrades, time } = self;
+        let Self { runs, commands, faults, upgrades, time, uncompared } = self;
         let seconds = time.as_secs();
         write!(f, "{runs} runs with {commands} commands and {faults} faults")?;
         write!(f, " in {seconds} virtual seconds")?;
-        if *upgrades > 0 { write!(f, "; {upgrades} completed the upgrade") } else { Ok(()) }
+        if *upgrades > 0 {
+            write!(f, "; {upgrades} completed the upgrade")?;
+        }
+        uncompared.iter().try_for_each(|field| write!(f, "\n{field}"))
     }
 }
 

@@ -8,7 +8,8 @@ use std::marker::PhantomData;
 use bytes::Bytes;
 use kontiki_core::Config;
 use kontiki_driver::protocol::{
-    Fingerprint, Format, Overview, Phase, Prepared, Response, decode_command, decode_response,
+    Fingerprint, Format, FormatNumber, Overview, Phase, Prepared, Response, decode_command,
+    decode_response,
 };
 use kontiki_driver::sessions::{Answer, Outcome};
 use kontiki_driver::{App, Runner, StateMachine};
@@ -63,6 +64,12 @@ pub trait Service: Sized + 'static {
     #[doc(hidden)]
     fn watch_copy(_: &Self::Machine) -> Option<Box<dyn Fn() -> Fingerprint>> {
         None
+    }
+
+    /// Describes the fields that differ from their own round trip.
+    #[doc(hidden)]
+    fn uncompared(_: &Self::Machine) -> Vec<String> {
+        Vec::new()
     }
 
     /// Returns whether the group has decided on its first state.
@@ -203,9 +210,13 @@ impl<A: App> Service for A {
     }
 
     fn differ(one: &A::Response, other: &A::Response) -> Option<[String; 2]> {
-        let [own, others] =
-            [one, other].map(|it| Fingerprint::of_response(it, A::VERSION).unwrap_or_default());
-        own.difference(&others).map(|_| [one, other].map(to_text))
+        let differs = |hash: fn(&A::Response) -> Result<Fingerprint, _>| {
+            let [own, others] = [one, other].map(|it| hash(it).unwrap_or_default());
+            own.difference(&others).is_some()
+        };
+        let has_difference = differs(|it| Fingerprint::of_response(it, A::VERSION))
+            && differs(|it| Fingerprint::of_tested_response(it, A::VERSION, A::ENCODING));
+        has_difference.then(|| [one, other].map(to_text))
     }
 
     fn encode(command: &A::Command) -> Result<Command, String> {
@@ -234,9 +245,11 @@ impl<A: App> Service for A {
     }
 
     fn see(runner: &Runner<A>, detail: Detail) -> Result<Seen, String> {
-        runner.view().read(|state| {
-            Seen::new(state, Fingerprint::of_state(state, A::VERSION).map_err(text)?, detail)
-        })
+        runner.view().look(|it| Seen::new(it.state(), it.fingerprint().map_err(text)?, detail))
+    }
+
+    fn uncompared(runner: &Runner<A>) -> Vec<String> {
+        runner.view().look(|replica| replica.uncompared())
     }
 
     fn watch_copy(runner: &Runner<A>) -> Option<Box<dyn Fn() -> Fingerprint>> {
@@ -256,7 +269,7 @@ impl<A: App> Service for A {
         let founding =
             runner.view().look(|replica| replica.founding(1, Format::NEWEST)).map_err(text)?;
         let entries = founding.entries(Config::new(node(1)).entry_bytes_max);
-        entries.map(|entry| Ok(entry.map_err(text)?.encode())).collect()
+        entries.map(|entry| Ok(entry.map_err(text)?.encode_in(FormatNumber::NEWEST))).collect()
     }
 }
 

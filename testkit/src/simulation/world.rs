@@ -54,6 +54,8 @@ pub(super) struct World {
     kept: BTreeSet<GroupKey>,
     keeper_at: Instant,
     pub(super) diagram: Option<Diagram>,
+    /// The fields that the checks of copies have left out.
+    pub(super) uncompared: BTreeSet<String>,
     /// The first failure. Nothing runs after it.
     finding: Option<Finding>,
 }
@@ -105,6 +107,7 @@ impl World {
             kept: BTreeSet::new(),
             keeper_at: Instant(0),
             diagram,
+            uncompared: BTreeSet::new(),
             finding: None,
         };
         if world.has_root() {
@@ -290,7 +293,10 @@ impl World {
     }
 
     pub(super) fn check_copies(&mut self) -> Result<(), Finding> {
-        self.models.borrow().iter().try_for_each(|model| model.lock().check_copies())
+        self.models
+            .borrow()
+            .iter()
+            .try_for_each(|model| model.lock().check_copies(&mut self.uncompared))
     }
 
     pub(super) fn assert_ignores_clock(&mut self) -> Result<(), Finding> {

@@ -6,6 +6,7 @@ mod copies;
 mod machines;
 mod scripts;
 mod standby;
+mod values;
 
 /// Returns the message with which `run` panics.
 fn panic_of<T>(run: impl FnOnce() -> T) -> String {

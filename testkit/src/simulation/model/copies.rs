@@ -3,19 +3,29 @@
 //! A node uses a copy at moments that a script may never reach: after a panic, and after a restart from a
 //! snapshot. So this check makes both kinds of copy before every entry.
 
+use std::collections::BTreeSet;
+
 use super::explain::Subject;
 use super::{Model, Reference, start};
 use crate::simulation::finding::{Cause, Finding, FindingKind};
 use crate::simulation::service::Kind;
 
 impl Model {
-    pub(in crate::simulation) fn check_copies(&self) -> Result<(), Finding> {
+    /// Adds the fields that differ from their own round trip to `uncompared`.
+    pub(in crate::simulation) fn check_copies(
+        &self,
+        uncompared: &mut BTreeSet<String>,
+    ) -> Result<(), Finding> {
         let mut apps =
             self.references.iter().filter(|reference| reference.release.kind == Kind::App);
-        apps.try_for_each(|reference| self.replay_on_copies(reference))
+        apps.try_for_each(|reference| self.replay_on_copies(reference, uncompared))
     }
 
-    fn replay_on_copies(&self, reference: &Reference) -> Result<(), Finding> {
+    fn replay_on_copies(
+        &self,
+        reference: &Reference,
+        uncompared: &mut BTreeSet<String>,
+    ) -> Result<(), Finding> {
         let Ok(mut instance) = start(&reference.release, &reference.base) else { return Ok(()) };
         for entry in self.entries_after(&reference.base) {
             let copy = instance.watch_copy().map(|hash| (hash(), hash));
@@ -37,6 +47,7 @@ impl Model {
             drop(
                 instance.snapshot().and_then(|mut bytes| instance.restore(entry.index, &mut bytes)),
             );
+            uncompared.extend(instance.uncompared());
         }
         Ok(())
     }

@@ -77,6 +77,7 @@ impl Search {
             summary.commands += run.world.executed();
             summary.upgrades += run.upgrade.release as u64;
             summary.time += run.world.now();
+            summary.uncompared.append(&mut run.world.uncompared);
             Ok(run.world.models())
         });
         let is_fault = |step: &&Step| {
