@@ -9,6 +9,7 @@
 pub(super) mod machine;
 mod rows;
 pub(super) mod scattered;
+mod unstable;
 pub(super) mod worker;
 
 use std::cell::{Cell, RefCell};
@@ -25,6 +26,8 @@ use kontiki_platform::Boxed;
 use kontiki_testkit::world::{Machine, compute};
 use serde::{Deserialize, Serialize};
 use tokio::task::AbortHandle;
+
+use unstable::Unstable;
 
 /// The kind of its groups.
 pub(super) const KIND: &str = "lists";
@@ -50,6 +53,7 @@ pub(super) struct Lists<const RELEASE: u32> {
     tables: Option<Tables>,
     timers: Timers<Command>,
     ballast: String,
+    unstable: Unstable,
     /// The positions of the executed steps of each sequence.
     steps: BTreeMap<u64, Vec<u64>>,
     /// The sequences of [`Command::Register`]. Skipping this field is a mistake of the service.
@@ -207,7 +211,10 @@ impl<const RELEASE: u32> App for Lists<RELEASE> {
             Command::Ballast(text) => self.ballast = text,
             Command::Discard(_) => {}
             Command::Novelty => *mark += u64::from(Self::VERSION),
-            Command::Glitch => *mark += u64::from(GLITCH.take()),
+            Command::Glitch => {
+                *mark += u64::from(GLITCH.take());
+                self.unstable.fill();
+            }
         }
         respond(Vec::new())
     }
@@ -259,6 +266,9 @@ impl<const RELEASE: u32> Lists<RELEASE> {
 
     /// Returns the new length of the list.
     fn append(&mut self, key: u8, number: u64) -> u64 {
+        if number.is_multiple_of(16) {
+            self.unstable.fill();
+        }
         if let Some(tables) = &mut self.tables {
             return rows::append(tables, key, number);
         }
