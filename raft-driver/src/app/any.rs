@@ -356,7 +356,7 @@ impl<A: App> AnyApp for A {
         };
         let hash = recorded.and_then(|(summary, fidelity)| {
             let rules = digester.rules;
-            if stability.on_response(&response, fidelity, A::ENCODING, digester) {
+            if stability.on_response(&response, (summary, fidelity), A::ENCODING, digester) {
                 Ok(ResponseHash { rules, is_outline: false, hash: summary.identity.whole })
             } else {
                 ResponseHash::of_outline(rules, &response)

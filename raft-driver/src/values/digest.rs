@@ -226,6 +226,11 @@ impl Digester {
         Self { is_watching: true, ..self }
     }
 
+    /// Spares the work of naming the fields.
+    pub(crate) fn unnamed(self) -> Self {
+        Self { paths: None, ..self }
+    }
+
     pub(crate) fn outlining(self) -> Self {
         Self { outline: Some(0), ..self }
     }

@@ -8,7 +8,7 @@
 //! | *normalised* by its parser | a negative zero | the check of each snapshot, savepoint, response and row |
 //! | *unordered*: written differently each time | a hash map in the bytes of protobuf | further round trips of values with suspects |
 //!
-//! Only the fields that two digests share are compared, so it suffices that one replica knows a field. A
+//! Two digests are compared in the fields that both have, so it suffices that one replica knows a field. A
 //! replica never forgets one while it has data there, and its snapshots name it, because a state that was
 //! decoded stays different from the original. The types get only bytes that they have written themselves.
 
@@ -19,7 +19,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use super::digest::{Digester, Fingerprint, Rules, Suspects};
+use super::digest::{Digester, Fingerprint, Rules, Summary, Suspects};
 use super::fidelity::{Fidelity, check_row};
 use crate::codec::{CodecError, Encoding};
 use crate::panics::without_panic;
@@ -35,7 +35,9 @@ const ROUNDS_BYTES_MAX: u64 = 1 << 20;
 const LIST_ELEMENTS_MIN: u64 = 24;
 /// The most fields and the most sizes of suspects that are remembered.
 const FIELDS_MAX: usize = 1024;
-const SIZES_MAX: usize = 1024;
+const SIZES_MAX: u64 = 1024;
+/// A tested value counts as one more size for each of this many bytes, which limits the time of all tests.
+const BYTES_PER_SIZE: u64 = 16 << 10;
 
 /// The paths of fields, by the hashes of their places.
 pub(crate) type Places = BTreeMap<u64, String>;
@@ -104,7 +106,7 @@ impl StateStability {
         let mut fields = Places::new();
         let mut sets = BTreeSet::new();
         for _ in 0..rounds {
-            let mut decoded = Digester::for_test(original.rules);
+            let mut decoded = Digester::for_test(original.rules).unnamed();
             decoded.add(0, &encoding.decode::<T>(&bytes)?)?;
             fields.append(&mut original.changed_places(&decoded));
             let is_kept =
@@ -146,12 +148,12 @@ impl ResponseStability {
     pub(crate) fn on_response<T: Serialize + DeserializeOwned>(
         &mut self,
         response: &T,
-        fidelity: Fidelity,
+        (summary, fidelity): (Summary, Fidelity),
         encoding: Encoding,
         digester: &mut Digester,
     ) -> bool {
         let suspects = std::mem::take(&mut digester.suspects);
-        let is_new = suspects.exist() && self.tested.insert(suspects);
+        let is_new = suspects.exist() && self.tested.insert(suspects, summary.bytes);
         // A response that varies may pass the next round trip, so one change is tested as thoroughly.
         if is_new || fidelity == Fidelity::Changed && !digester.is_partial() {
             self.test(response, encoding, digester.rules, ROUNDS);
@@ -172,16 +174,14 @@ impl ResponseStability {
         rules: Rules,
         rounds_max: u64,
     ) {
-        let digest = |value: &T| {
-            let mut digester = Digester::for_responses(rules);
-            digester.add(0, value).map(|_| digester)
-        };
+        let digest = |value: &T, mut digester: Digester| digester.add(0, value).map(|_| digester);
         // Ignore the error: a response that cannot be decoded is lost alike on all replicas.
         let _ = without_panic(|| {
-            let original = digest(response)?;
+            let original = digest(response, Digester::for_responses(rules))?;
             let bytes = encoding.encode(response)?;
             for _ in 0..rounds(rounds_max, bytes.len()) {
-                let decoded = digest(&encoding.decode(&bytes)?)?;
+                let decoded =
+                    digest(&encoding.decode(&bytes)?, Digester::for_responses(rules).unnamed())?;
                 extend(&mut self.fields, original.changed_places(&decoded));
             }
             Ok(())
@@ -235,7 +235,7 @@ impl RowStability {
         }
         let needs_test = digester.suspects.exist() && {
             let (tested, unordered) = &mut *self.findings();
-            unordered.contains(table) || tested.insert(digester.suspects)
+            unordered.contains(table) || tested.insert(digester.suspects, digester.bytes)
         };
         if fidelity == Fidelity::Exact && !needs_test {
             return Ok((row, digester.total));
@@ -262,12 +262,19 @@ impl RowStability {
 
 /// The sizes of the suspects that were tested. A map that has grown has another size, so it is tested again.
 #[derive(Debug, Default)]
-struct Sizes(BTreeSet<u64>);
+struct Sizes {
+    tested: BTreeSet<u64>,
+    count: u64,
+}
 
 impl Sizes {
-    /// Returns whether suspects of these sizes need a test.
-    fn insert(&mut self, suspects: Suspects) -> bool {
-        self.0.len() < SIZES_MAX && self.0.insert(suspects.sizes)
+    /// Returns whether a value with these suspects and this many bytes needs a test.
+    fn insert(&mut self, suspects: Suspects, bytes: u64) -> bool {
+        let is_new = self.count < SIZES_MAX && self.tested.insert(suspects.sizes);
+        if is_new {
+            self.count += 1 + bytes / BYTES_PER_SIZE;
+        }
+        is_new
     }
 }
 
@@ -308,10 +315,10 @@ impl Fingerprint {
         T: Serialize + DeserializeOwned,
     {
         let mut digester = Digester::for_responses(Rules::newest(version));
-        digester.add(0, response)?;
+        let summary = digester.add(0, response)?;
         ResponseStability::default().on_response(
             response,
-            Fidelity::Changed,
+            (summary, Fidelity::Changed),
             encoding,
             &mut digester,
         );
@@ -328,5 +335,22 @@ fn extend(fields: &mut Places, more: Places) {
         if fields.len() < FIELDS_MAX {
             fields.insert(place, path);
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_tests_of_sizes_and_the_fields_are_limited() {
+        for (bytes, expected) in [(0, SIZES_MAX), (BYTES_PER_SIZE, SIZES_MAX / 2)] {
+            let mut sizes = Sizes::default();
+            let all = (0..4 * SIZES_MAX).map(|number| Suspects { contents: 0, sizes: number / 2 });
+            assert_eq!(all.filter(|it| sizes.insert(*it, bytes)).count() as u64, expected);
+        }
+        let stability = StateStability::default();
+        stability.add((0..2 * FIELDS_MAX as u64).map(|place| (place, String::new())).collect());
+        assert_eq!(stability.fields().len(), FIELDS_MAX);
     }
 }
