@@ -314,9 +314,10 @@ impl Service {
         let now = self.link.platform.unix_time();
         let unix_ms = u64::try_from(now.as_millis()).unwrap_or(u64::MAX);
         let check = Control::Check { roster: self.roster(), unix_ms, is_start };
-        let origin = self.link.origin.get().filter(|_| self.format_number() >= FormatNumber::FIVE);
-        let entry =
-            origin.map_or_else(|| check.encode(), |origin| check.encode_with_origin(*origin));
+        let format = self.format_number();
+        let origin = self.link.origin.get().filter(|_| format >= FormatNumber::FIVE);
+        let entry = origin
+            .map_or_else(|| check.encode(), |origin| check.encode_with_origin_in(*origin, format));
         Ok(self.session.propose(entry, self.link.deadline()).await? == Outcome::Ticked)
     }
 

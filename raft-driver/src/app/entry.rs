@@ -13,6 +13,7 @@
 //!   f5 4b │ 5 │ a `Control` in bincode                                                from format 5 on
 //!   f5 4b │ 6 │ origin u64 │ a `Control` in bincode                                   from format 5 on
 //!   f5 4b │ 7 │ a `Control` in bincode                                                from format 6 on
+//!   f5 4b │ 8 │ origin u64 │ a `Control` in bincode                                   from format 6 on
 //!   Numbers are little-endian.
 //! ```
 //! In format 1 an entry is a bare frame of the sessions, with a command in bincode. Releases that
@@ -46,6 +47,7 @@ const CONTROL_IN_FORMAT_4: u8 = 4;
 const CONTROL_IN_FORMAT_5: u8 = 5;
 const CONTROL_WITH_ORIGIN: u8 = 6;
 const CONTROL_IN_FORMAT_6: u8 = 7;
+const CONTROL_WITH_ORIGIN_IN_FORMAT_6: u8 = 8;
 
 /// The contents of an entry.
 pub(super) enum Contents<'a> {
@@ -177,7 +179,7 @@ pub(super) fn format_begun_by(entry: &[u8]) -> Option<FormatNumber> {
     match entry.strip_prefix(&MAGIC)? {
         [CONTROL_IN_FORMAT_4, ..] => Some(FormatNumber::FOUR),
         [CONTROL_IN_FORMAT_5 | CONTROL_WITH_ORIGIN, ..] => Some(FormatNumber::FIVE),
-        [CONTROL_IN_FORMAT_6, ..] => Some(FormatNumber::SIX),
+        [CONTROL_IN_FORMAT_6 | CONTROL_WITH_ORIGIN_IN_FORMAT_6, ..] => Some(FormatNumber::SIX),
         _ => (head_in(entry)?.1.order != Order::BeforeFormat4).then_some(FormatNumber::FOUR),
     }
 }
@@ -190,7 +192,12 @@ pub(super) fn key_prefix(key: CommandKey<'_>) -> Vec<u8> {
 /// Returns the [origin](Control::encode_with_origin) that an entry names.
 pub(super) fn origin_in(entry: &Entry) -> Option<u64> {
     let Payload::Command(bytes) = &entry.payload else { return None };
-    bytes.strip_prefix(&[MAGIC[0], MAGIC[1], CONTROL_WITH_ORIGIN])?.try_get_u64_le().ok()
+    let [CONTROL_WITH_ORIGIN | CONTROL_WITH_ORIGIN_IN_FORMAT_6, rest @ ..] =
+        bytes.strip_prefix(&MAGIC)?
+    else {
+        return None;
+    };
+    rest.first_chunk().copied().map(u64::from_le_bytes)
 }
 
 /// Returns whether an entry is a command with a key.
@@ -261,7 +268,18 @@ impl Control {
     /// agree, and which each restore or recovery changes.
     #[doc(hidden)]
     pub fn encode_with_origin(&self, origin: u64) -> Bytes {
-        self.encode_after(&[&[CONTROL_WITH_ORIGIN][..], &origin.to_le_bytes()].concat())
+        self.encode_with_origin_in(origin, FormatNumber::FIVE)
+    }
+
+    /// Returns an entry that names the origin, and begins this format, which is format 5 or a later one. The
+    /// groups of a host follow the format of their root by their checks.
+    #[doc(hidden)]
+    pub fn encode_with_origin_in(&self, origin: u64, format: FormatNumber) -> Bytes {
+        let kind = match format.0 {
+            ..=5 => CONTROL_WITH_ORIGIN,
+            6.. => CONTROL_WITH_ORIGIN_IN_FORMAT_6,
+        };
+        self.encode_after(&[&[kind][..], &origin.to_le_bytes()].concat())
     }
 
     fn encode_after(&self, head: &[u8]) -> Bytes {
@@ -364,7 +382,9 @@ impl<'a> Contents<'a> {
                 CONTROL | CONTROL_IN_FORMAT_4 | CONTROL_IN_FORMAT_5 | CONTROL_IN_FORMAT_6,
                 control @ ..,
             ] => control,
-            [CONTROL_WITH_ORIGIN, rest @ ..] => rest.get(size_of::<u64>()..)?,
+            [CONTROL_WITH_ORIGIN | CONTROL_WITH_ORIGIN_IN_FORMAT_6, rest @ ..] => {
+                rest.get(size_of::<u64>()..)?
+            }
             _ => return None,
         };
         decode(control).ok()
