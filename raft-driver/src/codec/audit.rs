@@ -44,7 +44,7 @@ impl Receiver {
 
 impl Audit {
     /// Returns whether `again`, the audit of a decoded value's own encoding, has kept all that it must.
-    pub(crate) fn is_kept_in(mut self, mut again: Self) -> bool {
+    pub(crate) fn matches(mut self, mut again: Self) -> bool {
         for floats in [&mut self.floats, &mut again.floats] {
             floats.sort_by(|one, other| one.0.total_cmp(&other.0));
         }

@@ -111,7 +111,7 @@ pub(crate) fn is_read<T: Serialize + DeserializeOwned>(
 ) -> bool {
     let is_kept = || {
         let again = Audit::of::<T>(&encoding.encode(decoded)?)?;
-        Ok::<_, CodecError>(Audit::of::<T>(bytes)?.is_kept_in(again))
+        Ok::<_, CodecError>(Audit::of::<T>(bytes)?.matches(again))
     };
     encoding == Encoding::Bincode || is_kept().unwrap_or(false)
 }
