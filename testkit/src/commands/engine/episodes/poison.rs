@@ -157,7 +157,10 @@ pub(super) async fn late_report(episode: &Episode) {
     let spared = executor.machine.id();
     let trap = Trap::set(episode, move |machine| assert_eq!(machine.id(), spared, "as requested"));
     episode.facts().has_glitched = true; // The executor has to fetch the state.
-    sleep(3 * SECOND).await; // A check then follows the command at once.
+    // The first command of a kind waits until all members have decoded it.
+    let first = episode.execute(&leader.machine, group, Command::Abort(!trap.sequence));
+    first.await.expect("there is no fault");
+    sleep(5 * SECOND).await; // A check then follows the command at once.
     let network = episode.world.network();
     voters.iter().for_each(|voter| network.delay(spared, voter.machine.id(), SECOND * 7 / 10));
     let failing = async {
