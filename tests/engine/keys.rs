@@ -180,3 +180,47 @@ fn each_node_warns_and_refuses_at_its_own_limit_and_keeps_the_keys_of_the_others
         assert_eq!(warnings(), 1);
     });
 }
+
+/// Refuses odd amounts until an even one has come. From version 2 on, a refusal leaves its key unused.
+#[derive(Default, Serialize, Deserialize)]
+struct Gate<const VERSION: u32>(u64);
+
+impl<const VERSION: u32> App for Gate<VERSION> {
+    const VERSION: u32 = VERSION;
+    type Command = u64;
+    type Response = Option<u64>;
+
+    fn apply(&mut self, _: &Context, amount: u64) -> Option<u64> {
+        if self.0 == 0 && amount % 2 == 1 {
+            return None;
+        }
+        self.0 += amount;
+        Some(self.0)
+    }
+
+    fn uses_key(context: &Context, response: &Option<u64>) -> bool {
+        context.version() < 2 || response.is_some()
+    }
+}
+
+#[test]
+fn a_response_can_leave_its_key_unused_from_a_version_on() {
+    simulate(async {
+        let site = Site::new(1);
+        let node = site.node(1).start(Gate::<1>(0)).await.expect("starts");
+        assert_eq!(node.execute_with_key("old", 1).await, Ok(None));
+        node.shutdown().await;
+        let node = site.node(1).start(Gate::<2>(0)).await.expect("starts");
+        node.read(|_| ()).await.expect("serves");
+        node.activate_version(2).await.expect("activated");
+        assert_eq!(node.execute_with_key("new", 1).await, Ok(None));
+        assert_eq!(node.execute(2).await, Ok(Some(2)));
+        for _ in 0..2 {
+            assert_eq!(node.execute_with_key("old", 1).await, Ok(None));
+            assert_eq!(node.execute_with_key("new", 1).await, Ok(Some(3)));
+        }
+        node.shutdown().await;
+        let node = site.node(1).start(Gate::<2>(0)).await.expect("starts");
+        assert_eq!(node.execute_with_key("new", 1).await, Ok(Some(3)));
+    });
+}

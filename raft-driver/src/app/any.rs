@@ -166,6 +166,8 @@ pub(super) struct Execution<'a> {
     /// Set once the command has been applied.
     pub(super) is_responding: bool,
     pub(super) response_hash: ResponseHash,
+    /// The result of [`App::uses_key`].
+    pub(super) uses_key: bool,
 }
 
 /// The command of a caller, and the destination of its response.
@@ -195,6 +197,7 @@ impl<'a> Execution<'a> {
             stability,
             is_responding: false,
             response_hash: ResponseHash::default(),
+            uses_key: true,
         }
     }
 }
@@ -331,8 +334,16 @@ impl<A: App> AnyApp for A {
     }
 
     fn execute(&mut self, execution: &mut Execution<'_>) -> Result<(), CodecError> {
-        let Execution { context, call, rows, digester, stability, is_responding, response_hash } =
-            execution;
+        let Execution {
+            context,
+            call,
+            rows,
+            digester,
+            stability,
+            is_responding,
+            response_hash,
+            uses_key,
+        } = execution;
         let command = match call {
             Some(Call { encoding, command: bytes, unchecked, .. }) => {
                 let command = encoding.decode(bytes)?;
@@ -347,6 +358,7 @@ impl<A: App> AnyApp for A {
         if let Some(rows) = rows {
             attach(self, rows);
         }
+        *uses_key = call.is_none() || A::uses_key(context, &response);
         *is_responding = true;
         let recorded = match call {
             Some(Call { format, responses, .. }) => {

@@ -134,6 +134,21 @@ pub trait App: Serialize + DeserializeOwned + Send + Sync + 'static {
         1
     }
 
+    /// Returns whether this response uses up the idempotency key of its command. True by default.
+    ///
+    /// Return false for a response that means "retry later", such as that of a full outbox. The group
+    /// then does not remember the key, and executes a retry anew. So the command must have changed
+    /// nothing. As with an error, another call with the key may still be executed.
+    ///
+    /// This function is part of [`apply`](Self::apply), and has the same rules. In a service that runs
+    /// already, a new result needs a new [`VERSION`](Self::VERSION), and holds only from that
+    /// [`Context::version`] on.
+    #[doc(alias("idempotency", "transient"))]
+    fn uses_key(context: &Context, response: &Self::Response) -> bool {
+        let _ = (context, response);
+        true
+    }
+
     /// Returns a copy of the state that shares nearly all of its memory with it, such as the clone
     /// of a persistent collection. Another thread then encodes the copy for snapshots and compares
     /// it with the other replicas. Without a copy or a [standby](Self::STANDBY), commands wait meanwhile.

@@ -7,7 +7,8 @@
 //! - The member that proposes a command decides whether the table has space for its key, and the
 //!   entry carries that [verdict](crate::app::entry::key::set_verdict) and the retention. Replicas
 //!   measure different sizes during a rollout.
-//! - A rejected command has had no effect, and leaves no key.
+//! - A rejected command has had no effect, and leaves no key. Nor does a response that the app
+//!   [exempts](crate::App::uses_key).
 
 use std::collections::{BTreeMap, BTreeSet};
 

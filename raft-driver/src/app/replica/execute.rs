@@ -104,7 +104,7 @@ impl<A: AnyApp + ?Sized> Executor<A> {
         let start = responses.len();
         let call = Call { encoding, command: bytes, unchecked, format, responses };
         let reason = match self.execute_or_roll_back(context, Some(call))? {
-            ExecutionResult::Executed(response) => {
+            ExecutionResult::Executed { response, uses_key } => {
                 match label {
                     Some(label) => group.on_command(label),
                     // It was in flight at the conversion, and needs a snapshot like those before it.
@@ -114,7 +114,7 @@ impl<A: AnyApp + ?Sized> Executor<A> {
                 if let Some(label) = unchecked.filter(|_| self.complete_shapes.len() < SHAPES_MAX) {
                     self.complete_shapes.insert((label.version, label.shape));
                 }
-                if let Some(key) = key {
+                if let Some(key) = key.filter(|_| uses_key) {
                     group.keys.insert(key, clock_ms(), hash(&self.state), &responses[start..]);
                 }
                 self.record(Step::Command(encoding, response), context, bytes);
@@ -156,7 +156,9 @@ impl<A: AnyApp + ?Sized> Executor<A> {
         if first_ms.is_none_or(|at_ms| u128::from(at_ms) > context.time.as_millis()) {
             return Ok(None);
         }
-        if let ExecutionResult::Executed(response) = self.execute_or_roll_back(context, None)? {
+        if let ExecutionResult::Executed { response, .. } =
+            self.execute_or_roll_back(context, None)?
+        {
             self.record(Step::Timer(response), context, &[]);
             return Ok(None);
         }
@@ -201,14 +203,14 @@ impl<A: AnyApp + ?Sized> Executor<A> {
                 &mut self.response_stability,
             );
             let run = panic::catch_unwind(AssertUnwindSafe(|| self.state.execute(&mut execution)));
-            let Execution { is_responding, response_hash, .. } = execution;
+            let Execution { is_responding, response_hash: response, uses_key, .. } = execution;
             if let Some(poison_watch) = &mut self.poison_watch {
                 poison_watch.on_returned();
             }
             // A failure of the tables is one of this node, and says nothing about the command.
             self.rows.as_deref().map_or(Ok(()), Rows::check)?;
             match run {
-                Ok(Ok(())) => return Ok(ExecutionResult::Executed(response_hash)),
+                Ok(Ok(())) => return Ok(ExecutionResult::Executed { response, uses_key }),
                 Ok(Err(error)) => return Ok(ExecutionResult::Undecodable(error)),
                 Err(panic) => {
                     let reason = describe(&*panic);
@@ -275,7 +277,7 @@ impl<A: AnyApp + ?Sized> Executor<A> {
 
 /// The result of executing one command.
 enum ExecutionResult {
-    Executed(ResponseHash),
+    Executed { response: ResponseHash, uses_key: bool },
     Panicked,
     Undecodable(CodecError),
 }
