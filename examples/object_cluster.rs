@@ -3,14 +3,11 @@
 //! The object store of `objects.rs` on several processes, with a client that is no member. While the client
 //! writes, one host joins, one is killed for good and one leaves. Then all is restored from a backup.
 
-#[path = "outbox/feed.rs"]
-mod feed;
-
 use std::path::Path;
 use std::process::Stdio;
 use std::time::Duration;
 
-use feed::{Feed, Page, Position};
+use kontiki::outbox::{Gap, Outbox, Page, Position};
 use kontiki::{
     App, Caller, CallerLimits, Context, GroupId, JoinAs, Node, Placement, Queries, Query, Secret,
     Table, Tables,
@@ -20,14 +17,12 @@ use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::process::{Child, Command};
 
 type Result<T> = std::result::Result<T, Box<dyn std::error::Error>>;
+type Changes = std::result::Result<Page<Change>, Gap>;
 
 const SHARDS: u64 = 10;
 
 /// Make your own with `openssl rand -hex 32`, and read it from a file.
 const SECRET: &str = "example-7c1e9b04d2a85f36e0b7c4a91d";
-
-/// The number of changes that a shard remembers.
-const FEED_MAX: u64 = 100_000;
 
 /// The objects by bucket and name.
 const OBJECTS: Table<(String, String), Object> = Table::new("objects");
@@ -35,15 +30,16 @@ const OBJECTS: Table<(String, String), Object> = Table::new("objects");
 #[derive(Default, Serialize, Deserialize)]
 struct Shard {
     tables: Tables,
-    feed: Feed,
+    /// The newest changes.
+    feed: Outbox<Change>,
 }
 
 const LIST: Query<Shard, (String, String), Vec<String>> =
     Query::new("list", |shard, (bucket, prefix)| shard.list(&bucket, &prefix));
 
 /// Waits for the changes after a position.
-const CHANGES: Query<Shard, Position, Page<Change>> = Query::waiting("changes", |shard, seen| {
-    (shard.feed.last != seen).then(|| shard.feed.page(&shard.tables, seen))
+const CHANGES: Query<Shard, Position, Changes> = Query::waiting("changes", |shard, seen| {
+    (shard.feed.last() != seen).then(|| shard.feed.page(seen, 1000))
 });
 
 impl App for Shard {
@@ -52,10 +48,7 @@ impl App for Shard {
     type Response = Option<Object>;
 
     fn apply(&mut self, context: &Context, change: Change) -> Option<Object> {
-        self.feed.push(&mut self.tables, context, &change);
-        if self.feed.count() > FEED_MAX {
-            self.feed.remove::<Change>(&mut self.tables, self.feed.last.1 - FEED_MAX);
-        }
+        self.feed.force_push(context, change.clone());
         let key = (&change.bucket, &change.name);
         match &change.object {
             Some(object) => self.tables.insert(OBJECTS, key, object),
@@ -68,13 +61,13 @@ impl App for Shard {
     }
 }
 
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 struct Object {
     size: u64,
 }
 
 /// Puts an object, or deletes it.
-#[derive(Serialize, Deserialize)]
+#[derive(Clone, Serialize, Deserialize)]
 struct Change {
     bucket: String,
     name: String,
@@ -207,7 +200,7 @@ async fn main() -> Result<()> {
     for bucket in buckets() {
         let shard = caller.remote::<Shard>(shard_of(&bucket));
         assert_eq!(shard.query(LIST, (bucket, String::new())).await?, names);
-        assert_eq!(shard.query(CHANGES, (0, 0)).await?.events.len(), names.len());
+        assert_eq!(shard.query(CHANGES, Position::default()).await??.events.len(), names.len());
     }
     println!("three new hosts have restored the backup, with every write exactly once");
     for mut host in hosts {

@@ -5,32 +5,19 @@
 //!
 //! - **Bounded.** A change stays in the outbox until it is delivered, and a full outbox refuses new ones.
 //! - **After a failover**, the new leader asks the consumer where to continue, and fences the old leader.
-//! - **After a restore**, the consumer learns which changes were undone, and misses no new one.
-
-#[path = "outbox/consumer.rs"]
-mod consumer;
-#[path = "outbox/feed.rs"]
-mod feed;
-#[cfg(test)]
-#[path = "outbox/tests.rs"]
-mod tests;
+//! - **After a restore**, the consumer takes back the changes that were undone, and misses no new one.
 
 use std::path::Path;
-use std::sync::Arc;
-use std::time::Duration;
+use std::sync::{Arc, Mutex, MutexGuard};
 
-use consumer::Consumer;
-use feed::Feed;
+use kontiki::outbox::{Consumer, ConsumerError, Outbox, OutboxFull, Page, Position, relay};
+use kontiki::status::FencingToken;
 use kontiki::{App, Context, GroupId, Host, Node, Table, Tables};
 use serde::{Deserialize, Serialize};
-use tokio::sync::Mutex;
 
 type Error = Box<dyn std::error::Error + Send + Sync>;
-type SharedConsumer = Arc<Mutex<Consumer<Change>>>;
 
 const SHARDS: u64 = 4;
-/// The most changes that wait for their delivery. Like all rules of `apply`, it changes only with a version.
-const OUTBOX_MAX: u64 = if cfg!(test) { 20 } else { 100_000 };
 
 /// The objects by bucket and name.
 const OBJECTS: Table<(String, String), Object> = Table::new("objects");
@@ -38,7 +25,7 @@ const OBJECTS: Table<(String, String), Object> = Table::new("objects");
 #[derive(Default, Serialize, Deserialize)]
 struct Shard {
     tables: Tables,
-    outbox: Feed,
+    outbox: Outbox<Change>,
 }
 
 impl App for Shard {
@@ -47,16 +34,15 @@ impl App for Shard {
 
     fn apply(&mut self, context: &Context, command: Command) -> Self::Response {
         match command {
-            Command::Change(_) if self.outbox.count() >= OUTBOX_MAX => return Err(OutboxFull),
             Command::Change(change) => {
-                self.outbox.push(&mut self.tables, context, &change);
+                self.outbox.push(context, change.clone())?;
                 let key = (&change.bucket, &change.name);
                 match &change.object {
                     Some(object) => self.tables.insert(OBJECTS, key, object),
                     None => self.tables.remove(OBJECTS, key),
                 };
             }
-            Command::Delivered(number) => self.outbox.remove::<Change>(&mut self.tables, number),
+            Command::Delivered(position) => self.outbox.acknowledge(position),
         }
         Ok(())
     }
@@ -69,20 +55,17 @@ impl App for Shard {
 #[derive(Serialize, Deserialize)]
 enum Command {
     Change(Change),
-    /// The consumer has all changes up to this number.
-    Delivered(u64),
+    /// The consumer has all changes up to this position.
+    Delivered(Position),
 }
 
-#[derive(Debug, PartialEq, Serialize, Deserialize)]
-struct OutboxFull;
-
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 struct Object {
     size: u64,
 }
 
 /// Puts an object, or deletes it.
-#[derive(Serialize, Deserialize)]
+#[derive(Clone, Serialize, Deserialize)]
 struct Change {
     bucket: String,
     name: String,
@@ -98,40 +81,83 @@ impl Shard {
     }
 }
 
-/// Delivers the outbox whenever this replica leads, until it stops.
-async fn relay(node: Node<Shard>, consumer: SharedConsumer) {
-    let task = |token: kontiki::FencingToken| {
-        let node = node.clone();
-        let consumer = Arc::clone(&consumer);
-        async move {
-            loop {
-                if let Err(error) = deliver_page(&node, &consumer, token.0).await {
-                    eprintln!("cannot deliver: {error}");
-                    tokio::time::sleep(Duration::from_millis(500)).await;
-                }
-            }
-        }
-    };
-    node.while_leader(task).await;
-}
+/// Stands for the system that receives the changes of one shard, such as a database.
+#[derive(Clone, Default)]
+struct Journal(Arc<Mutex<Records>>);
 
-async fn deliver_page(
-    node: &Node<Shard>,
-    consumer: &SharedConsumer,
+#[derive(Default)]
+struct Records {
     token: u64,
-) -> Result<(), Error> {
-    let seen = consumer.lock().await.resume(token)?;
-    node.wait_for(|shard| shard.outbox.count() > 0 || shard.outbox.last != seen).await?;
-    let page = node.read(|shard| shard.outbox.page(&shard.tables, seen)).await?;
-    let delivered = consumer.lock().await.receive(token, page)?;
-    if let Some((_, number)) = delivered {
-        execute(node, Command::Delivered(number)).await?;
-    }
-    Ok(())
+    /// The position of the last rebuild, and the objects at that time.
+    base: Option<(Position, Vec<(String, String)>)>,
+    changes: Vec<(Position, Change)>,
+    undone: Vec<(Position, Change)>,
 }
 
-async fn execute(node: &Node<Shard>, command: Command) -> Result<(), Error> {
-    Ok(node.execute(command).await?.map_err(|OutboxFull| "the outbox is full; retry later")?)
+impl Journal {
+    /// Begins a transaction, unless a later leader has begun one.
+    fn begin(&self, token: FencingToken) -> Result<MutexGuard<'_, Records>, ConsumerError> {
+        let mut records = self.0.lock().expect("not poisoned");
+        if token.0 < records.token {
+            return Err("a later leader delivers the changes".into());
+        }
+        records.token = token.0;
+        Ok(records)
+    }
+}
+
+impl Records {
+    fn position(&self) -> Option<Position> {
+        Some(self.changes.last().map_or(self.base.as_ref()?.0, |(position, _)| *position))
+    }
+}
+
+impl Consumer<Shard> for Journal {
+    type Event = Change;
+    type Contents = Vec<(String, String)>;
+
+    fn outbox(shard: &Shard) -> &Outbox<Change> {
+        &shard.outbox
+    }
+
+    fn acknowledgement(position: Position) -> Command {
+        Command::Delivered(position)
+    }
+
+    fn contents(shard: &Shard) -> Self::Contents {
+        shard.tables.range(OBJECTS, ..).map(|(key, _)| key).collect()
+    }
+
+    async fn resume(&self, token: FencingToken) -> Result<Option<Position>, ConsumerError> {
+        Ok(self.begin(token)?.position())
+    }
+
+    async fn receive(&self, token: FencingToken, page: Page<Change>) -> Result<(), ConsumerError> {
+        let mut records = self.begin(token)?;
+        if records.position() != Some(page.after) {
+            return Err("the page does not continue the journal".into());
+        }
+        records.changes.extend(page.events);
+        Ok(())
+    }
+
+    async fn rebuild(
+        &self,
+        token: FencingToken,
+        position: Position,
+        objects: Self::Contents,
+    ) -> Result<(), ConsumerError> {
+        let mut records = self.begin(token)?;
+        records.base = Some((position, objects));
+        records.changes.clear();
+        Ok(())
+    }
+
+    async fn rewind(&self, token: FencingToken, to: Position) -> Result<(), ConsumerError> {
+        let Records { changes, undone, .. } = &mut *self.begin(token)?;
+        undone.extend(changes.extract_if(.., |(position, _)| *position > to));
+        Ok(())
+    }
 }
 
 fn shard_of(bucket: &str) -> GroupId {
@@ -143,7 +169,7 @@ async fn start(
     id: u64,
     data: &Path,
     backup: &Path,
-    consumers: &[SharedConsumer],
+    consumers: &[Journal],
 ) -> Result<Host<()>, Error> {
     let mut builder = Node::builder(id)
         .members([1, 2, 3].map(|id| (id, format!("127.0.0.1:748{id}"))))
@@ -154,7 +180,7 @@ async fn start(
     let host = builder.start_host((), |group| group.start(Shard::default())).await?;
     for (shard, consumer) in (1..).map(GroupId).zip(consumers) {
         host.ensure(shard, [1, 2, 3], "shard").await?;
-        tokio::spawn(relay(host.open(shard).await?, Arc::clone(consumer)));
+        tokio::spawn(relay(host.open(shard).await?, consumer.clone()));
     }
     Ok(host)
 }
@@ -169,13 +195,13 @@ fn photo(name: &str, size: u64) -> Command {
 
 /// Puts a photo, and waits until its change is delivered.
 async fn put(host: &Host<()>, name: &str) -> Result<Node<Shard>, Error> {
-    let node = host.open(shard_of("photos")).await?;
-    execute(&node, photo(name, 4000)).await?;
-    node.wait_for(|shard| shard.outbox.count() == 0).await?;
+    let node = host.open::<Shard>(shard_of("photos")).await?;
+    node.execute(photo(name, 4000)).await??;
+    node.wait_for(|shard| shard.outbox.is_empty()).await?;
     Ok(node)
 }
 
-fn names(events: &[(feed::Position, Change)]) -> Vec<String> {
+fn names(events: &[(Position, Change)]) -> Vec<String> {
     events.iter().map(|(_, change)| change.name.clone()).collect()
 }
 
@@ -183,10 +209,15 @@ fn names(events: &[(feed::Position, Change)]) -> Vec<String> {
 async fn main() -> Result<(), Error> {
     let dir = tempfile::tempdir()?;
     let [old, new, backup] = ["old", "new", "backup"].map(|name| dir.path().join(name));
-    let consumers: [SharedConsumer; SHARDS as usize] = Default::default();
+    let consumers: [Journal; SHARDS as usize] = Default::default();
     let start = |id, data| start(id, data, &backup, &consumers);
 
     let (one, two, three) = tokio::try_join!(start(1, &old), start(2, &old), start(3, &old))?;
+    // A new consumer begins with a copy of the state. Wait for that, so that it gets each photo as a change.
+    let journal = &consumers[shard_of("photos").0 as usize - 1];
+    while journal.0.lock().expect("not poisoned").base.is_none() {
+        tokio::time::sleep(std::time::Duration::from_millis(10)).await;
+    }
     put(&one, "raft.jpg").await?;
     one.backup(&backup).await?;
     one.shutdown().await;
@@ -197,7 +228,7 @@ async fn main() -> Result<(), Error> {
     let node = put(&three, "sail.jpg").await?;
     println!("restored shard: {:?}", node.read(|shard| shard.list("photos", "")).await?);
     tokio::join!(one.shutdown(), two.shutdown(), three.shutdown());
-    let consumer = consumers[shard_of("photos").0 as usize - 1].lock().await;
-    println!("consumer: {:?}, undone: {:?}", names(&consumer.events), names(&consumer.undone));
+    let records = journal.0.lock().expect("not poisoned");
+    println!("consumer: {:?}, undone: {:?}", names(&records.changes), names(&records.undone));
     Ok(())
 }

@@ -117,7 +117,8 @@
 //! - **Run a task on the leader only**, such as a periodic job: use
 //!   [`while_leader`](machine::Handle::while_leader). Send its fencing token with every write to
 //!   another system, so that the other system can reject a former leader.
-//! - **React to the state**: [`Node::wait_for`] returns when the state satisfies a condition.
+//! - **React to the state**: [`Node::wait_for`] returns when the state satisfies a condition. An
+//!   [`outbox`] delivers every change to another system.
 //! - **Observe**: [`status`](machine::Handle::status) shows the role, the log and the peers, and
 //!   [`metrics`](machine::Handle::metrics) returns text for Prometheus. Events go to `tracing`.
 //! - **Back up**: call [`backup`](machine::Handle::backup), and restore with
@@ -199,6 +200,7 @@ mod handle;
 #[cfg(all(feature = "wal", feature = "grpc-plaintext"))]
 pub mod host;
 pub mod machine;
+pub mod outbox;
 mod peers;
 #[cfg(feature = "wal")]
 pub mod replay;
@@ -227,6 +229,7 @@ pub use kontiki_core::{GroupId, Index, NodeId, Term};
 pub use kontiki_driver::sessions::Context;
 pub use kontiki_driver::tables::{Table, Tables};
 pub use kontiki_driver::{App, Queries, Query, Rejected, TimerId, Timers, codec, trace};
+pub use outbox::Outbox;
 #[cfg(feature = "wal")]
 pub use start::{Builder, JoinAs};
 // Former names too. They stay here, because `tests/releases/check-api` does not follow globs.

@@ -24,6 +24,7 @@ const ENGINE: Layers = Layers {
         "former_names",
         "machine",
         "tables",
+        "outbox",
         "replay",
         "start",
         "admin",

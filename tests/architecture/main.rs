@@ -168,7 +168,7 @@ fn the_general_error_takes_every_public_error_of_the_engine() {
     let converted: BTreeSet<&str> = lists.flat_map(|list| list.split(',')).map(str::trim).collect();
     let public = code.split("thiserror::Error)]").skip(1).filter_map(|rest| {
         let item = rest.lines().find(|line| line.contains("enum ") || line.contains("struct "))?;
-        item.strip_prefix("pub ")?.split([' ', '(']).nth(1)
+        item.strip_prefix("pub ")?.split([' ', '(', ';']).nth(1)
     });
     let public: Vec<&str> = public.collect();
     assert!(public.contains(&"SnapshotError"), "the search finds no errors: {public:?}");

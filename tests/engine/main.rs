@@ -28,6 +28,7 @@ mod members;
 mod metrics;
 mod mounted;
 mod node;
+mod outbox;
 mod overload;
 mod own_parts;
 mod past;

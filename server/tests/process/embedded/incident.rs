@@ -1,10 +1,6 @@
 //! The worst day of a service, on three processes: a backup, an upgrade, a purge, a second backup, the search
 //! for the command, a repair and a restore. A watcher follows the feed all day.
 
-#[path = "../../../../examples/outbox/consumer.rs"]
-mod consumer;
-#[path = "../../../../examples/outbox/feed.rs"]
-mod feed;
 mod service;
 #[path = "../../../../examples/undo/shop.rs"]
 mod shop;
@@ -13,13 +9,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use kontiki::host::Remote;
+use kontiki::outbox::{Gap, Position};
 use kontiki::replay::{Replay, Source};
 use kontiki::{Caller, GroupId};
 use kontiki_harness::Process;
 use tokio::sync::Mutex;
 use tokio::task::JoinHandle;
 
-use self::consumer::Consumer;
 use self::service::Service;
 use self::shop::{Command, Orders};
 use super::group::{Group, kontiki};
@@ -29,9 +25,15 @@ struct Day {
     processes: Vec<Process>,
     group: Group,
     shop: Remote<Service>,
-    consumer: Arc<Mutex<Consumer<Command>>>,
+    consumer: Arc<Mutex<Watcher>>,
     /// The commands that the watcher must have.
     history: Vec<Command>,
+}
+
+#[derive(Default)]
+struct Watcher {
+    events: Vec<(Position, Command)>,
+    undone: Vec<(Position, Command)>,
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -121,10 +123,16 @@ impl Day {
         let consumer = Arc::clone(&self.consumer);
         tokio::spawn(async move {
             loop {
-                let seen = consumer.lock().await.resume(0).expect("the only sender");
-                let page =
-                    shop.query(Service::EVENTS, seen).await.expect("waits through failovers");
-                consumer.lock().await.receive(0, page).expect("no gap");
+                let seen = consumer.lock().await.events.last().map(|(position, _)| *position);
+                let page = shop.query(Service::EVENTS, seen.unwrap_or_default()).await;
+                let Watcher { events, undone } = &mut *consumer.lock().await;
+                match page.expect("waits through failovers") {
+                    Ok(page) => events.extend(page.events),
+                    Err(Gap::Undone(to)) => {
+                        undone.extend(events.extract_if(.., |(position, _)| *position > to));
+                    }
+                    Err(gap) => panic!("{gap}"),
+                }
             }
         })
     }

@@ -5,32 +5,31 @@ use std::io::Write;
 use std::path::Path;
 use std::time::Duration;
 
+use kontiki::outbox::{Gap, Outbox, Page, Position};
 use kontiki::{App, CallerLimits, Context, Node, Queries, Query, Tables, Timers};
 use kontiki_harness::Process;
 use serde::{Deserialize, Serialize};
 
-use super::feed::{Feed, Page, Position};
 use super::shop::{Command, Orders, Shop};
 
 /// The backup from which the nodes found their group, if it exists.
 pub(super) const RESTORE: &str = "restore.backup";
 const SETTINGS: &str = "SHOP_NODE";
-const FEED_MAX: u64 = 1000;
 
 /// Each command is an event of the feed. Release 2 adds the command that puts orders back.
 #[derive(Default, Serialize, Deserialize)]
 pub(super) struct Service<const RELEASE: u32 = 2> {
     pub(super) shop: Shop,
-    feed: Feed,
+    feed: Outbox<Command>,
     tables: Tables,
 }
 
 impl<const RELEASE: u32> Service<RELEASE> {
     pub(super) const ORDERS: Query<Self, (), Orders> =
         Query::new("orders", |service, ()| service.shop.orders.clone());
-    pub(super) const EVENTS: Query<Self, Position, Page<Command>> =
+    pub(super) const EVENTS: Query<Self, Position, Result<Page<Command>, Gap>> =
         Query::waiting("events", |service, seen| {
-            (service.feed.last != seen).then(|| service.feed.page(&service.tables, seen))
+            (service.feed.last() != seen).then(|| service.feed.page(seen, 1000))
         });
 }
 
@@ -41,10 +40,7 @@ impl<const RELEASE: u32> App for Service<RELEASE> {
     type Response = Option<u64>;
 
     fn apply(&mut self, context: &Context, command: Command) -> Option<u64> {
-        self.feed.push(&mut self.tables, context, &command);
-        if self.feed.count() > FEED_MAX {
-            self.feed.remove::<Command>(&mut self.tables, self.feed.last.1 - FEED_MAX);
-        }
+        self.feed.force_push(context, command.clone());
         self.shop.apply(context, command)
     }
 
