@@ -9,6 +9,7 @@
 //! | `rows` | the rows of one replica, and the undoing of a command |
 //! | `prefetch` | reads the rows of a batch in parallel |
 //! | `scan` | merges recent and stored rows |
+//! | `vacant` | the ranges without rows, over which scans jump |
 //! | `stream` | the rows in a snapshot |
 //! | `snapshots` | receives a snapshot into the database |
 //! | `database` | saves, loads and deletes the states of a process |
@@ -23,6 +24,7 @@ pub(crate) mod rows;
 mod scan;
 mod snapshots;
 pub(crate) mod stream;
+mod vacant;
 
 use std::collections::BTreeMap;
 use std::fmt;

@@ -23,6 +23,7 @@ use xxhash_rust::xxh3::xxh3_64;
 use super::COMMAND_BYTES_MAX;
 use super::database::{Pin, RowsView, Space};
 use super::scan::Scan;
+use super::vacant::Vacant;
 use crate::codec::CodecError;
 use crate::outcome::Rejected;
 use crate::values::stability::RowStability;
@@ -52,6 +53,7 @@ struct State {
     /// The hashes of the keys that were written since the last checkpoint, if that is known. Most
     /// reads are for other keys, and need not search the writes.
     unsaved: Option<FxHashSet<u64>>,
+    vacant: Vacant,
     /// `None` unless a replica executes commands on these rows.
     undo: Option<Undo>,
     /// The weight of the work that was not reported to the database yet.
@@ -152,6 +154,10 @@ impl Rows {
         self.state().unreported += WRITE_WEIGHT / 8;
     }
 
+    pub(super) fn with_vacant<T>(&self, call: impl FnOnce(&mut Vacant) -> T) -> T {
+        call(&mut self.state().vacant)
+    }
+
     pub(crate) fn size(&self) -> Size {
         self.state().contents.size
     }
@@ -166,6 +172,7 @@ impl Rows {
         let mut state = self.state();
         state.contents = contents;
         state.unsaved = None;
+        state.vacant = Vacant::default();
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
@@ -224,7 +231,7 @@ impl Rows {
     /// Forgets the frozen writes. Contents that have replaced them meanwhile have none.
     pub(crate) fn on_saved(&self) {
         let mut state = self.state();
-        let saved = mem::take(&mut state.contents.frozen);
+        let saved = (mem::take(&mut state.contents.frozen), mem::take(&mut state.vacant));
         state.unsaved = Some(state.contents.recent.keys().map(|key| xxh3_64(key)).collect());
         drop(state);
         drop(saved); // Freeing them takes long, and commands would wait for the lock.
@@ -271,6 +278,9 @@ impl State {
     fn set(&mut self, key: Blob, row: Option<Blob>) {
         if let Some(unsaved) = &mut self.unsaved {
             unsaved.insert(xxh3_64(&key));
+        }
+        if row.is_some() {
+            self.vacant.on_written(&key);
         }
         self.contents.set(key, row);
     }
