@@ -39,7 +39,7 @@ use crate::codec::{Encoding, OWN_VALUE_ADVICE};
 use crate::outcome::Rejected;
 pub use key::{AsKey, Key, KeyRange};
 pub use prefetch::Prefetch;
-use rows::{HASH_BYTES, Rows};
+use rows::{Blob, HASH_BYTES, Rows};
 
 /// The largest encoded key.
 pub const KEY_BYTES_MAX: usize = 4 << 10;
@@ -48,6 +48,8 @@ pub const VALUE_BYTES_MAX: usize = 8 << 20;
 /// The most that one command may write. Each write counts with its key, its new value, its old
 /// value, and 512 bytes.
 pub const COMMAND_BYTES_MAX: usize = 64 << 20;
+/// The number of keys that the removal of a range reads at a time.
+const REMOVAL_ROWS: u64 = 256;
 
 /// The name of a table, with the types of its keys and values. A table exists while it has rows.
 #[doc(alias("column family", "bucket", "keyspace"))]
@@ -177,6 +179,36 @@ impl Tables {
         self.write(table, &key.after(self.prefix(table)), None)
     }
 
+    /// Removes the first rows in a range of keys, at most `count_max`, and returns their number. To
+    /// empty a large range, repeat that in later commands until the result is below `count_max`.
+    ///
+    /// # Panics
+    /// The [command](COMMAND_BYTES_MAX) is too large. Each removed row counts as a write.
+    #[doc(alias("delete_range", "clear", "truncate"))]
+    pub fn remove_range<K: Key, V>(
+        &mut self,
+        table: Table<K, V>,
+        range: impl KeyRange<K>,
+        count_max: u64,
+    ) -> u64 {
+        let mut keys = range.within(&self.prefix(table));
+        let mut count = 0;
+        while count < count_max {
+            // Rows must not be written during a scan.
+            let rows = self.rows();
+            let found =
+                rows.scan(keys.clone()).take((count_max - count).min(REMOVAL_ROWS) as usize);
+            let batch: Vec<_> = found.map(|next| rows.or_unwind(next).0).collect();
+            let Some(last) = batch.last() else { break };
+            keys.start = vacant::after(last);
+            for key in &batch {
+                self.write_row(table, key, None);
+            }
+            count += batch.len() as u64;
+        }
+        count
+    }
+
     /// Returns the rows in a range of keys, in ascending order. They are read as the iterator
     /// advances, from either end. A range that ends before its start is empty.
     #[doc(alias("scan", "cursor"))]
@@ -252,6 +284,17 @@ impl Tables {
         key: &[u8],
         row: Option<&[u8]>,
     ) -> Option<V> {
+        let old = self.write_row(table, key, row)?;
+        Some(self.decode(table, &old))
+    }
+
+    /// Writes or removes a row, and returns the previous one.
+    fn write_row<K: Key, V>(
+        &mut self,
+        table: Table<K, V>,
+        key: &[u8],
+        row: Option<&[u8]>,
+    ) -> Option<Blob> {
         let old = self.rows().write(key, row);
         self.totals.contents = self.rows().size().sum;
         if row.is_some() != old.is_some() {
@@ -264,7 +307,7 @@ impl Tables {
                     .insert(table.name.to_owned(), Total { rows, key_type: K::TYPE }),
             };
         }
-        Some(self.decode(table, &old?))
+        old
     }
 
     fn decode<K, V: DeserializeOwned>(&self, Table { name, .. }: Table<K, V>, row: &[u8]) -> V {
