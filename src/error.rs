@@ -3,10 +3,11 @@
 //! Each variant says what to do next, and whether the call has taken effect. A command has one of
 //! three outcomes: it was executed, it was certainly not executed, or the outcome is unknown. After
 //! an unknown outcome, a retry may execute the command twice, unless it has an idempotency key. A
-//! read changes nothing, so it can always be retried.
+//! read changes nothing, so it can always be retried. The method `retry` of an error sums that up.
 
 mod down;
 mod hosted;
+mod retry;
 mod start;
 
 use std::fmt;
@@ -20,6 +21,7 @@ pub(crate) use down::RESTART;
 pub use down::ReplicaDown;
 pub(crate) use down::Symptom;
 pub(crate) use hosted::{InGroup, NamesMember};
+pub use retry::Retry;
 pub use start::*;
 
 /// Any error of this crate, for functions that pass errors on. `Debug` prints a sentence with all

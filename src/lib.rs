@@ -66,7 +66,7 @@
 //!   of two. Without a majority, calls fail, but no acknowledged command is lost.
 //! - **Three outcomes.** [`Node::execute`] returns within the [call timeout](Builder::call_timeout).
 //!   If it fails, [`ExecuteError`] says whether the command was executed, was not executed, or has
-//!   an unknown outcome.
+//!   an unknown outcome. Its method [`retry`](ExecuteError::retry) says whether to repeat the call.
 //!
 //! Kontiki also checks your service. The nodes compare digests of their states, and a node that
 //! differs from the group stops serving and reports where it differs. A node also stops at a command
@@ -217,7 +217,7 @@ pub mod tables;
 pub use app::{Changes, Node};
 pub use engine::reads::Consistency;
 pub use error::{
-    ActivateError, Error, ExecuteError, NotExecuted, ReadError, ReplicaDown, StartError,
+    ActivateError, Error, ExecuteError, NotExecuted, ReadError, ReplicaDown, Retry, StartError,
     StartErrorKind, StopReason,
 };
 pub use former_names::*;

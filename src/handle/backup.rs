@@ -17,7 +17,7 @@ use tokio::time::{Instant, sleep};
 
 use crate::engine::link::{Link, Request};
 use crate::engine::reads::Consistency;
-use crate::error::{ReadError, SnapshotError, error_from};
+use crate::error::{ReadError, Retry, SnapshotError, error_from};
 use crate::sync::lock;
 
 /// The pause after the first failed snapshot. It doubles after each further one.
@@ -40,6 +40,18 @@ pub enum BackupError {
 }
 
 error_from!(BackupError);
+
+impl BackupError {
+    /// Returns whether a retry is useful. It is always safe.
+    pub fn retry(&self) -> Retry {
+        match self {
+            Self::Read(error) => error.retry(),
+            Self::Snapshot(error) => error.retry(),
+            #[cfg(feature = "wal")]
+            Self::File(_) => Retry::Never,
+        }
+    }
+}
 
 #[cfg(feature = "wal")]
 impl<R: Send + 'static> crate::handle::Handle<R> {

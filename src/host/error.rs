@@ -10,7 +10,7 @@ use kontiki_driver::protocol::Registry;
 use kontiki_driver::sessions::Answer;
 
 use crate::engine::link::Link;
-use crate::error::{ChangeMembershipError, RESTART, ReplicaDown, error_from};
+use crate::error::{ChangeMembershipError, RESTART, ReplicaDown, Retry, error_from};
 
 /// The reason why a call of a [`Host`](crate::Host) has failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -226,6 +226,42 @@ pub enum HostError {
 error_from!(HostError);
 
 impl HostError {
+    /// Returns whether a retry is safe and useful. An error of another host has only its text, and
+    /// counts as [`Retry::Never`].
+    pub fn retry(&self) -> Retry {
+        match self {
+            Self::Members(error) => error.retry(),
+            // The calls of a host are idempotent.
+            Self::TimedOut(_) => Retry::Later,
+            Self::Stopped | Self::Failed { .. } | Self::ReplicaDown(_) => Retry::Elsewhere,
+            Self::Root
+            | Self::InvalidGroup(_)
+            | Self::UnknownHost(_)
+            | Self::Conflict { .. }
+            | Self::OtherOrigin(_)
+            | Self::NotAmongHosts { .. }
+            | Self::Backup { .. }
+            | Self::UnfitBackup { .. }
+            | Self::Unsalvageable { .. }
+            | Self::Lost(_)
+            | Self::TooManyIds(_)
+            | Self::EarlierRelease
+            | Self::Removed { .. }
+            | Self::TooManyGroups { .. }
+            | Self::NoReplica { .. }
+            | Self::HasReplica { .. }
+            | Self::OtherApp { .. }
+            | Self::Leaving(_)
+            | Self::MoveCancelled { .. }
+            | Self::OnHost { .. }
+            | Self::NoPlacement(_)
+            | Self::NotUpgraded
+            | Self::NoGroup(_)
+            | Self::CannotDrain { .. }
+            | Self::NoBackup(_) => Retry::Never,
+        }
+    }
+
     /// Maps the host ids in this error.
     pub(super) fn with_hosts(mut self, rename: impl Fn(u64) -> u64) -> Self {
         let hosts = match &mut self {

@@ -31,7 +31,7 @@ use super::Peers;
 use super::reports::ReportReceiver;
 use super::wire::{Refusal, ReplicaRpc, Reply, Rpc};
 use crate::clock::Clock;
-use crate::error::error_from;
+use crate::error::{Retry, error_from};
 use crate::status::LeadershipWatch;
 use crate::sync::lock;
 
@@ -83,6 +83,19 @@ pub enum AskError {
 }
 
 error_from!(AskError);
+
+impl AskError {
+    /// Returns whether a retry is safe and useful.
+    pub fn retry(&self) -> Retry {
+        match self {
+            Self::NoLeader | Self::NotAnswering(_) | Self::Busy(_) => Retry::Later,
+            Self::Unreachable { .. } | Self::LeaderChanged | Self::TimedOut(_) | Self::Stopped => {
+                Retry::IfIdempotent
+            }
+            Self::TooLarge | Self::Unsupported(_) => Retry::Never,
+        }
+    }
+}
 
 /// The reply to a request that [`Peers::ask`] has sent.
 pub type Asking = Pin<Box<dyn Future<Output = Result<Bytes, AskError>> + Send>>;

@@ -147,8 +147,9 @@ impl<'a> Requester<'a> {
                 advice::NOT_REPLACED
             )),
             Need::Return => Kind::Removed.error(format!(
-                "the group has not added node {id:#}; {cause}; its last generation was removed, {}",
-                advice::REMOVED
+                "the group has not added node {id:#}; {cause}; its last generation was removed, {}, {}",
+                advice::REMOVED,
+                advice::NOT_RETURNED
             )),
             Need::Membership => Kind::NotMember.error(format!(
                 "the group has not added node {id:#}; {cause}; {}",

@@ -79,3 +79,34 @@ async fn a_node_starts_from_its_newest_snapshot_or_else_from_its_whole_log() {
     std::fs::remove_file(&file).expect("removed");
     assert_eq!(restores_at_start().await, 0);
 }
+
+#[test]
+fn a_failed_start_says_whether_to_repeat_it() {
+    use kontiki::{Builder, JoinAs, Retry, StartErrorKind as Kind};
+
+    use crate::kit::simulate;
+    use crate::kit::site::{Site, stop};
+
+    simulate(async {
+        let site = Site::new(3);
+        let failure = async |builder: Builder| {
+            let error = builder.open().await.expect_err("refused");
+            (error.kind(), error.retry())
+        };
+        let applicant = || site.founder(4).address(site.new_address(4));
+        assert_eq!(failure(site.founder(1).never_found()).await, (Kind::Unreachable, Retry::Later));
+        assert_eq!(failure(site.node(1).never_found()).await, (Kind::NoLog, Retry::Never));
+
+        let admitting = |builder: Builder| builder.auto_join(JoinAs::Voter).rejoin();
+        let mut nodes = site.establish("a", admitting).await;
+        let stranger = site.node(4).join(&site.addresses);
+        assert_eq!(failure(stranger).await, (Kind::NotMember, Retry::Never));
+
+        // Without a majority, no request is granted in time.
+        stop(nodes.split_off(1)).await;
+        assert_eq!(failure(admitting(applicant())).await, (Kind::NotMember, Retry::Later));
+        site.lose_disk(3);
+        assert_eq!(failure(site.founder(3)).await, (Kind::DiskLost, Retry::Never));
+        assert_eq!(failure(admitting(site.founder(3))).await, (Kind::DiskLost, Retry::Later));
+    });
+}

@@ -6,6 +6,7 @@
 //! default.
 
 use super::{StartError, textual};
+use crate::error::Retry;
 
 /// The cause of a [`StartError`]. Each kind calls for another reaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -61,6 +62,20 @@ impl StartErrorKind {
 }
 
 impl StartError {
+    /// Returns whether another start with the same settings may succeed: [`Retry::Later`] or
+    /// [`Retry::Never`]. It may if the directory or the address is still in use, if no member has
+    /// answered, or if this node has asked to join and was not admitted in time.
+    pub fn retry(&self) -> Retry {
+        use StartErrorKind::*;
+        match self.kind() {
+            Locked | AddressInUse | Unreachable => Retry::Later,
+            NotMember | Removed | DiskLost if textual::has_asked(&self.to_string()) => Retry::Later,
+            NotMember | Removed | DiskLost | Settings | NoLog | WrongOwner | NewerFormat
+            | VoteLost | Damaged | StateLost | Contradiction | Backup | Storage | Transport
+            | WrongCluster | Thread | State => Retry::Never,
+        }
+    }
+
     /// Returns the cause of this error. It is more precise than the variant.
     pub fn kind(&self) -> StartErrorKind {
         use StartErrorKind as Kind;

@@ -17,6 +17,7 @@ pub(crate) mod advice {
     pub(crate) const NOT_MEMBER: &str = "add it first";
     pub(crate) const NOT_ADDED: &str = "then let this node ask again";
     pub(crate) const NOT_REPLACED: &str = "then start this node again with its empty directory";
+    pub(crate) const NOT_RETURNED: &str = "or let this node ask again for its next generation";
     pub(crate) const REMOVED: &str = "and removed ids cannot be used again; add this node with \
         another id and an empty directory";
     pub(crate) const DISK_LOST: &str = "If its vote and its log are lost, replace it with a new \
@@ -36,6 +37,7 @@ const ENDINGS: &[(&str, StartErrorKind)] = {
         (advice::NOT_MEMBER, Kind::NotMember),
         (advice::NOT_ADDED, Kind::NotMember),
         (advice::NOT_REPLACED, Kind::DiskLost),
+        (advice::NOT_RETURNED, Kind::Removed),
         (advice::REMOVED, Kind::Removed),
         (advice::DISK_LOST, Kind::DiskLost),
         ("stop it, or use a different directory", Kind::Locked),
@@ -53,6 +55,13 @@ const ENDINGS: &[(&str, StartErrorKind)] = {
 
 pub(super) fn kind_of(message: &str) -> Option<StartErrorKind> {
     ENDINGS.iter().find(|(end, _)| message.ends_with(end)).map(|(_, kind)| *kind)
+}
+
+/// Returns whether the message is that of a request for a place in the group, which has timed out.
+pub(super) fn has_asked(message: &str) -> bool {
+    [advice::NOT_ADDED, advice::NOT_REPLACED, advice::NOT_RETURNED]
+        .iter()
+        .any(|end| message.ends_with(end))
 }
 
 impl StartError {

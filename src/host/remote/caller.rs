@@ -17,7 +17,7 @@ use super::origin::{Origin, POLL_PAUSE};
 use super::{Remote, RemoteMachine};
 use crate::app::identity::AppId;
 use crate::engine::link::FOREVER;
-use crate::error::error_from;
+use crate::error::{Retry, error_from};
 use crate::handle::sessions::Home;
 use crate::host::replicas::machine::HostedMachine;
 use crate::sync::lock;
@@ -76,6 +76,16 @@ pub enum ConnectError {
 }
 
 error_from!(ConnectError);
+
+impl ConnectError {
+    /// Returns whether a retry is useful. It is always safe.
+    pub fn retry(&self) -> Retry {
+        match self {
+            Self::Unreachable(_) => Retry::Later,
+            Self::Settings(_) | Self::Refused(_) => Retry::Never,
+        }
+    }
+}
 
 impl Caller {
     /// Connects with the default settings to the peer addresses, `host:port`, of some members.

@@ -20,7 +20,7 @@ use super::origin::PAUSE_DIVISOR;
 use super::{Remote, RemoteCaller};
 use crate::app::querying::{CAUSE_OF_PANIC, Queried, QueryCall, WAIT_MAX};
 use crate::engine::reads::Consistency;
-use crate::error::{NotExecuted, error_from, lost, no_group};
+use crate::error::{NotExecuted, Retry, error_from, lost, no_group};
 use crate::host::messages::{Absence, Reply, Request};
 use crate::sync::lock;
 
@@ -64,6 +64,21 @@ pub enum QueryError {
 }
 
 error_from!(QueryError);
+
+impl QueryError {
+    /// Returns whether a retry is useful. It is always safe.
+    pub fn retry(&self) -> Retry {
+        match self {
+            Self::Unavailable(_) => Retry::Later,
+            Self::Stopped => Retry::Elsewhere,
+            Self::Refused { .. }
+            | Self::Codec(_)
+            | Self::NoGroup(_)
+            | Self::Lost(_)
+            | Self::OtherApp { .. } => Retry::Never,
+        }
+    }
+}
 
 impl<A: App> Remote<A> {
     /// Asks a query, which sees every command that was executed anywhere before this call.
