@@ -17,20 +17,19 @@ mod shop;
 use std::path::Path;
 use std::time::Duration;
 
-use kontiki::replay::Replay;
+use kontiki::replay::{Replay, Source};
 use kontiki::{Index, Node};
-use shop::{Command, Orders, Shop};
+use shop::{Command, ORDERS, Orders, Shop};
 
 type Failure = Box<dyn std::error::Error + Send + Sync>;
 
 /// Returns the entry that has removed an order, and all orders that it has removed.
-fn find_loss(dir: &Path, missing: u64) -> Result<(Index, Orders), Failure> {
-    let mut replay = Replay::open(dir, Shop::default)?;
-    replay.seek(*replay.range().start())?; // after a divergence, it opens later
-    let harm = replay.find(|shop| !shop.orders.contains_key(&missing))?.ok_or("not lost")?;
-    let after = replay.read(|shop| shop.orders.clone())?;
+fn find_loss(dir: &Path, backup: &Path, missing: u64) -> Result<(Index, Orders), Failure> {
+    let mut replay = Replay::open(Source::new(dir).start_from(backup), Shop::default)?;
+    let harm = replay.find(|shop| shop.tables.get(ORDERS, missing).is_none())?.ok_or("not lost")?;
+    let after = replay.read(Shop::orders)?;
     replay.seek(harm.index.prev())?;
-    let mut lost = replay.read(|shop| shop.orders.clone())?;
+    let mut lost = replay.read(Shop::orders)?;
     lost.retain(|id, _| !after.contains_key(id));
     println!("{:?} has removed the orders {:?}", harm.command, lost.keys());
     Ok((harm.index, lost))
@@ -44,12 +43,15 @@ async fn place(node: &Node<Shop>, customer: &str) -> Result<u64, Failure> {
 #[tokio::main]
 async fn main() -> Result<(), Failure> {
     let dir = tempfile::tempdir()?;
-    let data = dir.path().to_owned();
-    let node = Node::builder(1).data_dir(&data).start(Shop::default()).await?;
+    let [data, backup] = ["data", "backup"].map(|name| dir.path().join(name));
+    // The log must reach back to the last backup.
+    let builder = Node::builder(1).data_dir(&data).log_retention(Duration::from_secs(25 * 3600));
+    let node = builder.start(Shop::default()).await?;
     // The history of a new group begins with its first snapshot.
     while node.status().base == Index::ZERO {
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
+    node.backup(&backup).await?;
     let anna = place(&node, "anna").await?;
     node.execute(Command::Pay(anna)).await?;
     place(&node, "ben").await?;
@@ -57,11 +59,12 @@ async fn main() -> Result<(), Failure> {
     let cleo = place(&node, "cleo").await?;
     node.execute(Command::Pay(cleo)).await?;
 
-    let (harm, lost) = tokio::task::spawn_blocking(move || find_loss(&data, anna)).await??;
+    let (harm, lost) =
+        tokio::task::spawn_blocking(move || find_loss(&data, &backup, anna)).await??;
     node.execute_with_key(format!("undo {harm}"), Command::PutBack(lost)).await?;
 
     assert_eq!(place(&node, "cleo").await?, cleo, "a retry orders nothing");
-    for (id, order) in node.read(|shop| shop.orders.clone()).await? {
+    for (id, order) in node.read(Shop::orders).await? {
         println!("{id} {} {}", order.customer, order.expiry.map_or("paid", |_| "open"));
     }
     node.shutdown().await;

@@ -3,14 +3,16 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use kontiki::{App, Context, TimerId, Timers};
+use kontiki::{App, Context, Table, Tables, TimerId, Timers};
 use serde::{Deserialize, Serialize};
 
 pub type Orders = BTreeMap<u64, Order>;
 
+pub const ORDERS: Table<u64, Order> = Table::new("orders");
+
 #[derive(Default, Serialize, Deserialize)]
 pub struct Shop {
-    pub orders: Orders,
+    pub tables: Tables,
     last_id: u64,
     timers: Timers<Command>,
 }
@@ -48,19 +50,23 @@ impl App for Shop {
                 self.last_id += 1;
                 let id = self.last_id;
                 let expiry = self.timers.schedule(context.time + time_to_pay, Command::Expire(id));
-                self.orders.insert(id, Order { customer, time_to_pay, expiry: Some(expiry) });
+                let order = Order { customer, time_to_pay, expiry: Some(expiry) };
+                self.tables.insert(ORDERS, id, &order);
                 return Some(id);
             }
             Command::Pay(id) => {
-                self.timers.cancel(self.orders.get_mut(&id)?.expiry.take()?);
+                let mut order = self.tables.get(ORDERS, id)?;
+                self.timers.cancel(order.expiry.take()?);
+                self.tables.insert(ORDERS, id, &order);
                 return Some(id);
             }
-            Command::Expire(id) => drop(self.orders.remove(&id)),
+            Command::Expire(id) => drop(self.tables.remove(ORDERS, id)),
             Command::Purge(prefix) => {
-                let purged =
-                    self.orders.extract_if(.., |_, order| order.customer.starts_with(&prefix));
-                for timer in purged.filter_map(|(_, order)| order.expiry) {
-                    self.timers.cancel(timer);
+                for (id, order) in self.orders() {
+                    if order.customer.starts_with(&prefix) {
+                        self.tables.remove(ORDERS, id);
+                        order.expiry.and_then(|timer| self.timers.cancel(timer));
+                    }
                 }
             }
             Command::PutBack(orders) => self.put_back(context, orders),
@@ -71,18 +77,27 @@ impl App for Shop {
     fn timers(&mut self) -> Option<&mut Timers<Command>> {
         Some(&mut self.timers)
     }
+
+    fn disk_tables(&mut self) -> Option<&mut Tables> {
+        Some(&mut self.tables)
+    }
 }
 
 impl Shop {
+    /// Copies the rows. A clone of the tables would have none.
+    pub fn orders(&self) -> Orders {
+        self.tables.range(ORDERS, ..).collect()
+    }
+
     fn put_back(&mut self, context: &Context, orders: Orders) {
         for (id, order) in orders {
             // An order that exists is newer than the lost one.
-            self.orders.entry(id).or_insert_with(|| {
+            if self.tables.get(ORDERS, id).is_none() {
                 // The old timer is gone, and the customer could not pay meanwhile.
                 let due = context.time + order.time_to_pay;
                 let expiry = order.expiry.map(|_| self.timers.schedule(due, Command::Expire(id)));
-                Order { expiry, ..order }
-            });
+                self.tables.insert(ORDERS, id, &Order { expiry, ..order });
+            }
         }
     }
 }

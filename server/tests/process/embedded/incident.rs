@@ -92,11 +92,11 @@ fn place(customer: &str, seconds: u64) -> Command {
 /// Returns the orders before the purge.
 fn find_loss(source: Source) -> Orders {
     let mut replay = Replay::open(source, Service::<2>::default).expect("opens");
-    let harm = replay.find(|service| !service.shop.orders.contains_key(&1));
+    let harm = replay.find(|service| !service.shop.orders().contains_key(&1));
     let harm = harm.expect("replayed").expect("found");
     assert_eq!(harm.command, Command::Purge(String::new()));
     replay.seek(harm.index.prev()).expect("retained");
-    replay.read(|service| service.shop.orders.clone()).expect("read")
+    replay.read(|service| service.shop.orders()).expect("read")
 }
 
 async fn healthy(group: &Group) {

@@ -21,12 +21,11 @@ const SETTINGS: &str = "SHOP_NODE";
 pub(super) struct Service<const RELEASE: u32 = 2> {
     pub(super) shop: Shop,
     feed: Outbox<Command>,
-    tables: Tables,
 }
 
 impl<const RELEASE: u32> Service<RELEASE> {
     pub(super) const ORDERS: Query<Self, (), Orders> =
-        Query::new("orders", |service, ()| service.shop.orders.clone());
+        Query::new("orders", |service, ()| service.shop.orders());
     pub(super) const EVENTS: Query<Self, Position, Result<Page<Command>, Gap>> =
         Query::waiting("events", |service, seen| {
             (service.feed.last() != seen).then(|| service.feed.page(seen, 1000))
@@ -53,7 +52,7 @@ impl<const RELEASE: u32> App for Service<RELEASE> {
     }
 
     fn disk_tables(&mut self) -> Option<&mut Tables> {
-        Some(&mut self.tables)
+        self.shop.disk_tables()
     }
 }
 
