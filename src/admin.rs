@@ -235,6 +235,7 @@ pub fn describe(cluster: u64, status: &Status) -> NodeState {
         refusals: status.refusals.clone(),
         removed: status.members.membership.removed().iter().map(|id| id.get()).collect(),
         plaintext: status.plaintext.clone(),
+        ignored_backup: status.ignored_backup.as_ref().map(|file| file.display().to_string()),
         replay_target: status.replay_target.map(|index| index.0),
     }
 }

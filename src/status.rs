@@ -9,6 +9,7 @@ pub(crate) mod ids;
 mod serialize;
 pub(crate) mod transfers;
 
+use std::path::PathBuf;
 use std::sync::Arc;
 
 pub use kontiki_core::RoleKind;
@@ -202,6 +203,9 @@ pub struct Status {
     /// The `http://` addresses with which the settings allow plaintext, although the node has a secret or
     /// certificates. Empty if the node uses only TLS, or has no TLS at all.
     pub plaintext: Vec<String>,
+    /// The file of [`found_from_backup`](crate::Builder::found_from_backup), if this node has started in a group
+    /// that does not descend from it. To restore it, stop all nodes, and start them with empty directories.
+    pub ignored_backup: Option<PathBuf>,
     /// The members of the root, if this is the status of another group of a host.
     pub(crate) hosts: Option<Arc<Membership>>,
     /// The commit index that the leader has confirmed for a read, while this node's log ends before it.
@@ -336,6 +340,7 @@ impl Status {
             conflicts: Vec::new(),
             refusals: Vec::new(),
             plaintext: Vec::new(),
+            ignored_backup: None,
             hosts: None,
             missing: None,
             oldest_entry_at: None,

@@ -3,7 +3,7 @@
 pub mod formats;
 
 pub use crate::backup::archive::{Archive, ArchiveWriter};
-pub use crate::backup::restore::restore_snapshot;
+pub use crate::backup::restore::{is_unrelated_backup, restore_snapshot};
 pub use crate::backup::restore_groups::copy_snapshot;
 pub use crate::disk::{OnDevice, list_or_empty, read_full, read_stored, write_full};
 pub use crate::files::outage::with_control_reads;

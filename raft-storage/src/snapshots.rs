@@ -70,6 +70,11 @@ impl Snapshots {
         Self { directory: Arc::new(Directory::new(disk, dir, first_cluster_id)) }
     }
 
+    /// Returns the cluster id with which the log was created.
+    pub(crate) fn first_cluster_id(&self) -> u64 {
+        self.directory.first_cluster_id
+    }
+
     /// Opens the snapshot whose last entry is `last`. Verifies its header and trailer, but not its
     /// blocks.
     ///

@@ -11,9 +11,10 @@ use std::time::Duration;
 use kontiki_core::{Membership, NodeId, Saved};
 use kontiki_driver::life::Recovery;
 use kontiki_platform::{Platform, spawn_blocking};
-use kontiki_storage::internal::restore_snapshot;
+use kontiki_storage::internal::{is_unrelated_backup, restore_snapshot};
 use kontiki_storage::{
-    Identity, OpenError, Owner, RecoverError, Recovered, Restore, Wal, is_successor, recover_once,
+    Identity, OpenError, Owner, RecoverError, Recovered, Restore, Snapshots, Wal, is_successor,
+    recover_once,
 };
 use tokio::time::sleep;
 
@@ -67,6 +68,24 @@ pub(super) async fn restore_beside_own_log(
     tracing::info!(backup = %backup.display(), %identity, last = ?saved.snapshot,
         term = %saved.hard_state.term, "restored a backup");
     Ok((identity, saved))
+}
+
+/// Returns the backup in the settings, and warns, if the group of this log does not descend from it.
+/// The start continues, because the setting may stay while later backups replace the file.
+pub(super) fn ignored_backup(
+    plan: &Plan,
+    recovered: &Recovered,
+    snapshots: &Snapshots,
+) -> Option<PathBuf> {
+    let backup = plan.settings.backup.as_ref()?;
+    let given_id = plan.intent.cluster_id.unwrap_or_default();
+    if !is_unrelated_backup(&*plan.options.disk, backup, recovered, snapshots, given_id) {
+        return None;
+    }
+    tracing::warn!(backup = %backup.display(), dir = %plan.settings.data_dir.display(),
+        "the backup was not restored, because this node has a group that does not descend from it; to \
+         restore it, stop all nodes, and start them with empty directories");
+    Some(backup.clone())
 }
 
 /// Performs the recovery that the settings ask for, unless it is done. `cluster_id` is the id in

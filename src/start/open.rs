@@ -269,6 +269,7 @@ impl Start<'_> {
 fn finish(plan: &Plan, intent: Intent, entered: Entered) -> Result<Opened, StartError> {
     let settings = &plan.settings;
     let (mut log, recovered) = entered.log;
+    let ignored_backup = disaster::ignored_backup(plan, &recovered, &log.snapshots());
     archive::remove_restore_files(plan, log.dir())?;
     // Refuse before the state machine is opened, so that nothing on this disk changes.
     if let Some(contradiction) = log.knowledge().contradiction {
@@ -292,6 +293,7 @@ fn finish(plan: &Plan, intent: Intent, entered: Entered) -> Result<Opened, Start
         config,
         incarnation,
         first_id: intent.id,
+        ignored_backup,
         #[cfg(feature = "grpc-plaintext")]
         grpc: Grpc::new(
             plan,

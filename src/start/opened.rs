@@ -41,6 +41,7 @@ use crate::handle::launch::Launch;
 #[cfg(feature = "grpc-plaintext")]
 use crate::host::{HostService, Hosting};
 use crate::scrub;
+use crate::sync::lock;
 
 /// The choice of whether the peer port serves `kontiki status`, `member` and `snapshot`.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -71,6 +72,7 @@ pub struct Opened {
     pub(super) own_transport: Option<StartOwnTransport>,
     /// The id in the settings.
     pub(super) first_id: NodeId,
+    pub(super) ignored_backup: Option<PathBuf>,
     /// The metadata in the settings of a node that has joined.
     pub(super) metadata: Option<String>,
     pub(super) report: Report,
@@ -245,7 +247,8 @@ impl Opened {
             connected;
         let scrubber = opened.log.built_in().map(Wal::scrubber);
         let scrubbing = scrubber.map(|scrubber| scrub::run(scrubber, notices, on_snapshot_damaged));
-        let Self { config, log, recovered, database, first_id, metadata, .. } = opened;
+        let Self { config, log, recovered, database, first_id, ignored_backup, metadata, .. } =
+            opened;
         let maintaining = database.as_ref().map(OpenDatabase::maintain);
         let close = async move {
             closing.await;
@@ -269,6 +272,7 @@ impl Opened {
         node.link().metrics.meters.get_or_init(|| meters.clone());
         node.link().first_id.get_or_init(|| first_id);
         node.link().origin.get_or_init(|| cluster_id);
+        lock(&node.link().status).ignored_backup = ignored_backup;
         let serving = attach(&node);
         let link = node.link();
         let duties = async move {

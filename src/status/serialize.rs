@@ -38,6 +38,7 @@ struct Node<'a> {
     conflicts: &'a [String],
     refusals: &'a [String],
     plaintext: &'a [String],
+    ignored_backup: Option<String>,
 }
 
 #[derive(Serialize)]
@@ -101,6 +102,7 @@ impl Serialize for Status {
             conflicts: &self.conflicts,
             refusals: &self.refusals,
             plaintext: &self.plaintext,
+            ignored_backup: self.ignored_backup.as_ref().map(|file| file.display().to_string()),
         };
         node.serialize(serializer)
     }

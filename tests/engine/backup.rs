@@ -10,7 +10,7 @@ use tokio::time::timeout;
 
 use crate::kit::journals::{Journal, note};
 use crate::kit::site::{Running, Site, stop};
-use crate::kit::{HEARTBEAT, LIMIT, List, free_address, id, simulate};
+use crate::kit::{HEARTBEAT, LIMIT, List, free_address, id, simulate, world};
 
 /// Writes a backup of a single node that has applied `texts`.
 async fn backup_of(texts: &[&'static str], file: &Path) {
@@ -177,5 +177,63 @@ fn one_survivor_recovers_its_group_once() {
         let one = Running::start(site.founder(1).recover(1, 0)).await;
         assert_eq!(one.node.status().members.membership.voters().len(), 2, "recovered again");
         assert_eq!(four.read().await, ["a"]);
+    });
+}
+
+#[test]
+fn a_backup_from_which_the_group_does_not_descend_is_reported() {
+    simulate(async {
+        let site = Site::new(2);
+        let [early, late, newest] = ["early", "late", "newest"].map(|name| site.path(name));
+        let warnings =
+            || world().timeline().iter().filter(|line| line.contains("was not restored")).count();
+        let reports = async |file: &Path| {
+            let before = warnings();
+            let nodes = site.found(|builder| builder.cluster_id(7).found_from_backup(file)).await;
+            nodes[0].add("next").await;
+            let reported = nodes.iter().filter_map(|running| running.node.status().ignored_backup);
+            let count = reported.inspect(|reported| assert_eq!(reported, file)).count();
+            assert_eq!(warnings() - before, count);
+            (count, nodes)
+        };
+        let back_up = async |nodes: &[Running], file: &Path| {
+            nodes[0].add("next").await;
+            nodes[0].node.backup(file).await.expect("written");
+            site.share(1, file);
+        };
+        let nodes = site.establish("a", |builder| builder.cluster_id(7)).await;
+        back_up(&nodes, &early).await;
+        back_up(&nodes, &late).await;
+        stop(nodes).await;
+        let (count, nodes) = reports(&early).await;
+        assert_eq!(count, 2, "the group was never restored");
+        stop(nodes).await;
+
+        (1..=2).for_each(|number| site.lose_disk(number));
+        let (count, nodes) = reports(&early).await;
+        assert_eq!(count, 0);
+        back_up(&nodes, &newest).await;
+        let member = NewMember { id: id(3), address: site.new_address(3) };
+        nodes[0].node.change_membership(Change::AddLearner(member).into()).await.expect("added");
+        let disk = |number| site.machine(number).expect("simulated").disk();
+        for (file, bytes) in
+            disk(1).files().iter().filter(|file| [&early, &newest].contains(&&file.0))
+        {
+            disk(3).put_file(file, bytes);
+        }
+        for (file, is_reported) in [(&early, false), (&early, false), (&newest, true)] {
+            let joining = site.node(3).cluster_id(7).join(&site.addresses).found_from_backup(file);
+            let learner = Running::start(joining).await;
+            learner.read().await;
+            assert_eq!(learner.node.status().ignored_backup.is_some(), is_reported, "{file:?}");
+            stop(vec![learner]).await;
+        }
+        stop(nodes).await;
+        for (file, expected) in [(&early, 0), (&late, 2), (&newest, 2), (&site.path("deleted"), 0)]
+        {
+            let (count, nodes) = reports(file).await;
+            assert_eq!(count, expected, "{file:?}");
+            stop(nodes).await;
+        }
     });
 }

@@ -2270,6 +2270,9 @@ pub struct NodeState {
     /// The addresses with which the settings allow plaintext, although the node has a secret or certificates.
     #[prost(string, repeated, tag = "25")]
     pub plaintext: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The backup in the settings, if the group does not descend from it.
+    #[prost(string, optional, tag = "26")]
+    pub ignored_backup: ::core::option::Option<::prost::alloc::string::String>,
 }
 /// The numbers of the replicas of a host.
 #[derive(Clone, PartialEq, ::prost::Message)]

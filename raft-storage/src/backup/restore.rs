@@ -17,9 +17,9 @@ use std::time::Duration;
 use kontiki_core::{HardState, Index, Membership, Saved, Snapshot, SnapshotSource, Term, TermRuns};
 
 use crate::backup::archive::Archive;
-use crate::backup::successor::{first_term, successor_id};
+use crate::backup::successor::{TERM_JUMP_MIN, first_term, is_successor, successor_id};
 use crate::backup::{Backup, BackupError, BackupWriter, open_verified};
-use crate::disk::DiskError;
+use crate::disk::{Disk, DiskError};
 use crate::format::checksum::Crc32c;
 use crate::format::state::State;
 use crate::options::{Identity, Options};
@@ -129,6 +129,36 @@ pub fn restore_snapshot(
     options.disk.create_dir(dir).map_err(|error| DiskError::new("create", dir, 0, error))?;
     write_snapshot(&source, dir, cluster_id, Arc::new(founders.clone()), options)?;
     Ok((Identity { cluster_id, ..identity }, saved))
+}
+
+/// Returns true if the group of an open log certainly does not descend from the backup at `file`.
+/// `given_id` is the cluster id in the settings, or zero. Reads only the ends of the file.
+///
+/// Only a founder's log identifies its backup. That of a node which has joined later shows whether
+/// the group was restored at all, and whether it is older than the backup. The result is false if the
+/// file cannot be read, because a backup may be deleted after its restore.
+pub fn is_unrelated_backup(
+    disk: &dyn Disk,
+    file: &Path,
+    log: &Recovered,
+    snapshots: &Snapshots,
+    given_id: u64,
+) -> bool {
+    let Ok(source) = SnapshotFile::open_on(disk, file) else { return false };
+    let backup = Backup::of(&source);
+    // A recovery changes the cluster id of the log, but not the first one.
+    let first_id = snapshots.first_cluster_id();
+    if !is_successor(first_id, first_id) {
+        return true;
+    }
+    // The settings may have another id by now than at the restore.
+    let has_given_id = is_successor(first_id, given_id)
+        && ![first_id, log.identity.cluster_id].contains(&given_id);
+    if has_given_id && !log.founders.members().is_empty() {
+        return first_id != successor_id(given_id, fingerprint(&backup, &log.founders, given_id));
+    }
+    let term_min = backup.snapshot.last.term.0.saturating_add(TERM_JUMP_MIN);
+    log.log.last_index() > Index::ZERO && log.hard_state.term.0 < term_min
 }
 
 /// Creates a log that begins in `term` with `source`, which is all or a part of `backup`.

@@ -19,7 +19,7 @@ use crate::snapshots::source::SnapshotFile;
 pub(super) struct Directory {
     pub(super) disk: Arc<dyn Disk>,
     pub(super) dir: PathBuf,
-    first_cluster_id: u64,
+    pub(super) first_cluster_id: u64,
     /// The snapshots being built. They must not be removed.
     busy: Mutex<BTreeSet<PathBuf>>,
     /// The generation of the newest incoming transfer. Older transfers are aborted.

@@ -266,6 +266,7 @@ fn answer_json(answer: &Answer) -> serde_json::Value {
         fields.retain(|name, _| !STORE_FIELDS.contains(&name.as_str()));
         fields.insert("app".to_owned(), node.app.as_ref().map(embedded::app_json).into());
         fields.insert("plaintext".to_owned(), json!(node.plaintext));
+        fields.insert("ignored_backup".to_owned(), json!(node.ignored_backup));
         fields.extend(node.host.as_ref().map(|host| ("host".to_owned(), groups::host_json(host))));
     }
     json

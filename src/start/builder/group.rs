@@ -196,7 +196,8 @@ impl Builder {
     /// Founds the group from a [backup](crate::machine::Handle::backup) instead of an empty state.
     /// Give all founders the same file and the same [`members`](Self::members). The setting is
     /// ignored if the directory contains a log, or if the node [joins](Self::join). It may stay: a node
-    /// that loses its disk later is [replaced](Self::rejoin) like any other.
+    /// that loses its disk later is [replaced](Self::rejoin) like any other. If the group does not descend
+    /// from the backup, the node warns, and sets [`Status::ignored_backup`](crate::status::Status::ignored_backup).
     ///
     /// The new group gets a cluster id of its own, which depends on the backup, the ids of the
     /// founders and the [given id](Self::cluster_id). It refuses the nodes of the old group. A

@@ -63,6 +63,7 @@ pub(super) fn table(answers: &[Answer]) -> Table {
         ("STATE SIZE", Align::Right),
         ("DIVERGED", Align::Left),
         ("PLAINTEXT", Align::Left),
+        ("IGNORED BACKUP", Align::Left),
         ("KONTIKI", Align::Left),
     ]);
     for Answer { endpoint, embedded, .. } in answers {
@@ -81,6 +82,7 @@ pub(super) fn table(answers: &[Answer]) -> Table {
             cell(|app| size(app.state_bytes.try_into().unwrap_or(i64::MAX))),
             cell(|app| app.divergence.is_some().to_string()),
             node.plaintext.join(","),
+            node.ignored_backup.clone().unwrap_or_default(),
             node.release.clone(),
         ]);
     }
@@ -129,6 +131,17 @@ mod tests {
         assert!(text.contains("|PLAINTEXT|\n"), "{text}");
         assert!(text.ends_with("|http://a:1,http://b:1|\n"), "{text}");
         assert_eq!(answer_json(&answers[0])["plaintext"], json!(plaintext));
+    }
+
+    #[test]
+    fn shows_an_ignored_backup_of_a_healthy_node() {
+        let ignored_backup = Some("/monday".to_owned());
+        let node = NodeState { leader: 1, ignored_backup, ..Default::default() };
+        let answers = [answer("a:1".parse().expect("an endpoint"), node)];
+        let text = table(&answers).markdown().replace(' ', "");
+        assert!(text.contains("|IGNOREDBACKUP|\n") && text.ends_with("|/monday|\n"), "{text}");
+        assert_eq!(answer_json(&answers[0])["ignored_backup"], "/monday");
+        assert_eq!(problems_of(&answers), [""; 0]);
     }
 
     #[test]
