@@ -191,6 +191,10 @@ impl<R: Send + 'static> Handle<R> {
     /// transfers its leadership. The node can return only as its next
     /// [generation](crate::status::GivenId). For a host, call [`Host::leave`](crate::Host::leave).
     ///
+    /// The commands of this node that are in flight get an election timeout to end. New ones wait, and
+    /// fail as not executed once the node is removed. They continue if the removal fails, or takes
+    /// more than three election timeouts.
+    ///
     /// # Errors
     /// See [`change_membership`](Self::change_membership). The call can be repeated.
     #[doc(alias = "decommission")]

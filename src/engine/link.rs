@@ -28,6 +28,7 @@ use crate::clock::Clock;
 use crate::engine::blocking::Blocking;
 use crate::engine::mailbox::Mailbox;
 use crate::engine::pacer::Pacer;
+use crate::engine::proposing::ProposalGate;
 use crate::engine::proposing::Run;
 use crate::engine::reads::{Consistency, ReadPermit};
 use crate::engine::removal;
@@ -60,6 +61,7 @@ pub(crate) struct LinkState<R> {
     pub(crate) budget: Arc<Semaphore>,
     /// The number of all those permits.
     pub(crate) budget_bytes: usize,
+    pub(crate) proposals: ProposalGate,
     pub(crate) callers: Callers,
     pub(crate) host_load: HostLoad,
     /// A permit for each state that may still be fetched from another replica.

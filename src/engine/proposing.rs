@@ -6,13 +6,14 @@
 //! alone. If the deadline passes before the run is sent, its commands are refused as overloaded. If
 //! it passes afterwards, their outcomes are unknown.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use kontiki_driver::Applied;
 use kontiki_driver::sessions::queue::{ApplyTimes, CommandTime, Proposal};
 use slab::Slab;
-use tokio::sync::{OwnedSemaphorePermit, oneshot};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, SemaphorePermit, oneshot};
 use tokio::time::{Instant, timeout_at};
 
 use crate::engine::link::{Link, NoAnswer, Request, answer_of};
@@ -24,8 +25,12 @@ pub(crate) type Proposed<R> = Result<Applied<R>, ProposeError>;
 pub(crate) struct Run<R> {
     pub(super) proposal: Proposal,
     answer: oneshot::Sender<RunResults<R>>,
-    _permits: OwnedSemaphorePermit,
+    _permits: [OwnedSemaphorePermit; 2],
 }
+
+/// Lets a node that leaves wait for its runs in flight, and hold new ones back. Each run has one
+/// permit. The budget of bytes cannot serve, because the groups of a host share it.
+pub(crate) struct ProposalGate(Arc<Semaphore>);
 
 pub(crate) struct RunResults<R> {
     pub(crate) results: Vec<Proposed<R>>,
@@ -72,7 +77,8 @@ impl<R: Send + 'static> Link<R> {
     pub(crate) async fn propose_run(&self, proposal: Proposal, deadline: Instant) -> RunResults<R> {
         let len = proposal.entries.len();
         let proposing = async {
-            let _permits = self.reserve_bytes(&proposal.entries, deadline).await?;
+            let passage = acquire(&self.proposals.0, 1, deadline).await?;
+            let _permits = [passage, self.reserve_bytes(&proposal.entries, deadline).await?];
             let request = |answer| Request::Propose(Run { proposal, answer, _permits });
             answer_of(self.submit(request, deadline).await?, deadline).await
         };
@@ -101,11 +107,38 @@ impl<R: Send + 'static> Link<R> {
     ) -> Result<OwnedSemaphorePermit, NoAnswer> {
         let sizes = commands.iter().map(Bytes::len).filter(|len| *len <= self.entry_bytes_max);
         let bytes = u32::try_from(sizes.sum::<usize>().min(self.budget_bytes)).unwrap_or(u32::MAX);
-        if let Ok(permits) = self.budget.clone().try_acquire_many_owned(bytes) {
-            return Ok(permits);
-        }
-        let permits = timeout_at(deadline, self.budget.clone().acquire_many_owned(bytes)).await;
-        permits.map_err(|_| NoAnswer::NotSent)?.map_err(|_| NoAnswer::Stopped)
+        acquire(&self.budget, bytes, deadline).await
+    }
+}
+
+async fn acquire(
+    semaphore: &Arc<Semaphore>,
+    count: u32,
+    deadline: Instant,
+) -> Result<OwnedSemaphorePermit, NoAnswer> {
+    if let Ok(permits) = semaphore.clone().try_acquire_many_owned(count) {
+        return Ok(permits);
+    }
+    let permits = timeout_at(deadline, semaphore.clone().acquire_many_owned(count)).await;
+    permits.map_err(|_| NoAnswer::NotSent)?.map_err(|_| NoAnswer::Stopped)
+}
+
+impl ProposalGate {
+    const PERMITS: u32 = 1 << 28;
+
+    pub(super) fn new() -> Self {
+        Self(Arc::new(Semaphore::new(Self::PERMITS as usize)))
+    }
+
+    /// Waits until no run is in flight. New runs wait from the first poll until the future and its
+    /// result are dropped.
+    pub(super) async fn drain(&self) -> Option<SemaphorePermit<'_>> {
+        self.0.acquire_many(Self::PERMITS).await.ok()
+    }
+
+    /// Refuses the runs that wait, and all later ones, as those of a stopped node.
+    pub(super) fn close(&self) {
+        self.0.close();
     }
 }
 

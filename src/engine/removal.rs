@@ -4,25 +4,53 @@
 //! leader's reply may never arrive. The node still learns of its removal, from its log or from a
 //! refused connection, and takes that as the reply. If the request was lost with its leader, the
 //! node learns nothing, so it retries. That is safe, because a member is removed only once.
+//!
+//! For the same reason, a command that is in flight at the removal would end as unknown. So a node
+//! that leaves lets those end first, and holds new ones back. It refuses them only once it is removed.
 
+use std::pin::pin;
 use std::sync::atomic::Ordering;
 
 use kontiki_core::{Change, ChangeError, ChangeSet, Index, MemberState, Membership, NodeId};
 use kontiki_driver::life::{ID_STEP, successor};
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout};
 
 use crate::engine::link::Link;
 use crate::error::ChangeMembershipError::{self, Refused, Unknown};
 use crate::sync::lock;
 
-/// Removes this node together with the voter that it is about to replace, which would otherwise
-/// stay as a dead voter.
+/// The number of election timeouts for which a removal holds commands back. One that takes longer
+/// may wait for another change, or fail, while the group could execute them.
+const HOLD_TIMEOUTS: u32 = 3;
+
+/// Removes this node once its commands in flight have ended, or have had an election timeout for that.
 pub(crate) async fn leave<R: Send + 'static>(
     link: &Link<R>,
     own: NodeId,
 ) -> Result<(), ChangeMembershipError> {
     let alone = link.check_change(Change::Remove(own).into()).await?;
     let deadline = link.deadline();
+    let mut removing = pin!(async {
+        remove(link, own, alone, deadline).await.inspect(|()| link.proposals.close())
+    });
+    {
+        let mut draining = pin!(link.proposals.drain());
+        let _held = timeout(link.election_timeout.min(link.call_timeout / 4), &mut draining).await;
+        if let Ok(result) = timeout(HOLD_TIMEOUTS * link.election_timeout, &mut removing).await {
+            return result;
+        }
+    }
+    removing.await
+}
+
+/// Removes this node together with the voter that it is about to replace, which would otherwise
+/// stay as a dead voter.
+async fn remove<R: Send + 'static>(
+    link: &Link<R>,
+    own: NodeId,
+    alone: ChangeSet,
+    deadline: Instant,
+) -> Result<(), ChangeMembershipError> {
     let group = link.members.borrow().membership.clone();
     let first = link.first_id.get().copied().unwrap_or(own);
     for earlier in predecessors(&group, first, own) {

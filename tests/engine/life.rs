@@ -193,3 +193,36 @@ fn a_member_that_returns_after_its_removal_keeps_its_last_log_aside() {
         assert!(!Wal::exists(&aside(3), &options).expect("read"));
     });
 }
+
+#[test]
+fn a_node_that_leaves_under_load_knows_the_outcome_of_each_call() {
+    use kontiki::{NotExecuted, Retry};
+
+    use crate::kit::journals::{Journal, note};
+
+    for is_leader in [true, false] {
+        kontiki_testkit::world::World::run(0, async |world| {
+            let nodes = world.start(3, |builder| builder.start(Journal::default())).await;
+            let leader = nodes.get(1).await.leader().await.expect("running").get();
+            let node = nodes.get(if is_leader { leader } else { leader % 3 + 1 }).await;
+            let callers = (0..20).map(|_| {
+                let node = node.clone();
+                world.spawn(async move {
+                    loop {
+                        if let Err(error) = node.execute(note("x")).await {
+                            return error;
+                        }
+                    }
+                })
+            });
+            let callers: Vec<_> = callers.collect();
+            sleep(ELECTION / 3).await;
+            node.leave().await.expect("removed");
+            for caller in callers {
+                let error = caller.await.expect("ends");
+                assert_eq!(error, NotExecuted::Stopped.into());
+                assert_eq!(error.retry(), Retry::Elsewhere);
+            }
+        });
+    }
+}

@@ -29,7 +29,7 @@ use crate::engine::erased::{AnyMachine, AnyReader};
 use crate::engine::link::{FOREVER, Link, LinkState};
 use crate::engine::mailbox::{Mailbox, Wakeup};
 use crate::engine::pacer::Pacer;
-use crate::engine::proposing::OpenRuns;
+use crate::engine::proposing::{OpenRuns, ProposalGate};
 use crate::engine::slots::Slots;
 use crate::engine::sources::Sources;
 use crate::error::{StartError, StopReason};
@@ -215,6 +215,7 @@ impl<R: Send + 'static> Replica<R> {
             request_permits: Arc::clone(&facilities.request_permits),
             budget: Arc::clone(&facilities.budget),
             budget_bytes: config.proposing_bytes_max,
+            proposals: ProposalGate::new(),
             callers: config.callers,
             host_load: facilities.host_load.clone(),
             fetching: Arc::clone(&facilities.fetching),
