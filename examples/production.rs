@@ -1,16 +1,26 @@
-//! cargo run --example production
+//! cargo run --example production -- ID DIR [--found]
 //!
-//! A node with what production needs: metrics, backups, a state that is followed, an orderly stop.
-//! Its state offers a cheap copy, so that commands never wait for a snapshot.
+//! One of three nodes with what production needs: a secret, metrics, backups, a readiness probe, and an
+//! orderly stop. Its state offers a cheap copy, so that commands never wait for a snapshot.
+//!
+//! The members' secret is in the file `DIR/secret`. Pass `--found` only at the first start of a new group.
 
+use std::path::PathBuf;
 use std::time::Duration;
 
 use axum::Router;
-use axum::routing::get;
-use kontiki::{App, Context, Node, StopReason};
+use axum::extract::Path;
+use axum::http::StatusCode;
+use axum::routing::{get, put};
+use kontiki::{App, Builder, Context, Node, Retry, Secret, StartError, StopReason};
 use rpds::RedBlackTreeMapSync;
 use serde::{Deserialize, Serialize};
 use tokio::net::TcpListener;
+use tokio::time::sleep;
+
+const MEMBERS: [(u64, &str); 3] =
+    [(1, "127.0.0.1:7411"), (2, "127.0.0.1:7412"), (3, "127.0.0.1:7413")];
+const BACKUP_INTERVAL: Duration = Duration::from_secs(3600);
 
 #[derive(Clone, Default, Serialize, Deserialize)]
 struct Catalog {
@@ -31,31 +41,83 @@ impl App for Catalog {
     }
 }
 
+/// Starts the node. After the loss of its disk, it waits until the other members replace it.
+async fn start(builder: Builder) -> Result<Node<Catalog>, StartError> {
+    loop {
+        match builder.clone().start(Catalog::default()).await {
+            Err(error) if error.retry() == Retry::Later => eprintln!("retrying the start: {error}"),
+            result => return result,
+        }
+        sleep(Duration::from_secs(1)).await;
+    }
+}
+
+fn routes(node: &Node<Catalog>) -> Router {
+    let [metered, probed, writer] = [(); 3].map(|()| node.clone());
+    let ready = async move || match probed.read(|_| ()).await {
+        Ok(()) => StatusCode::OK,
+        Err(_) => StatusCode::SERVICE_UNAVAILABLE,
+    };
+    let set_price = async move |Path(price)| match writer.execute(price).await {
+        Ok(()) => StatusCode::OK,
+        Err(error) if error.retry() == Retry::Never => StatusCode::INTERNAL_SERVER_ERROR,
+        // Setting a price twice does no harm.
+        Err(_) => StatusCode::SERVICE_UNAVAILABLE,
+    };
+    Router::new()
+        .route("/metrics", get(async move || metered.metrics()))
+        .route("/ready", get(ready))
+        .route("/prices/{item}/{price}", put(set_price))
+}
+
+/// Writes a backup at intervals. Copy the file to another machine.
+async fn back_up(node: Node<Catalog>, file: PathBuf) {
+    loop {
+        sleep(BACKUP_INTERVAL).await;
+        if let Err(error) = node.backup(&file).await {
+            eprintln!("{error}");
+        }
+    }
+}
+
+/// Waits for the SIGTERM of a service manager.
+async fn stop_requested() -> std::io::Result<()> {
+    #[cfg(unix)]
+    tokio::signal::unix::signal(tokio::signal::unix::SignalKind::terminate())?.recv().await;
+    #[cfg(not(unix))]
+    tokio::signal::ctrl_c().await?;
+    Ok(())
+}
+
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn std::error::Error>> {
-    let dir = tempfile::tempdir()?;
-    let node = Node::builder(1).data_dir(dir.path().join("raft")).start(Catalog::default()).await?;
+    tracing_subscriber::fmt().init();
+    let arguments: Vec<String> = std::env::args().skip(1).collect();
+    let (id, dir, may_found) = match &arguments[..] {
+        [id, dir] => (id.parse()?, PathBuf::from(dir), false),
+        [id, dir, flag] if flag == "--found" => (id.parse()?, PathBuf::from(dir), true),
+        _ => return Err("usage: production ID DIR [--found]".into()),
+    };
+    let secret = std::fs::read_to_string(dir.join("secret"))
+        .map_err(|error| format!("cannot read DIR/secret: {error}; use openssl rand -hex 32"))?;
+    let mut builder = Node::builder(id)
+        .members(MEMBERS)
+        .data_dir(dir.join(id.to_string()))
+        .secret(&Secret::new(secret)?)
+        .log_retention(2 * BACKUP_INTERVAL)
+        .rejoin();
+    if !may_found {
+        builder = builder.never_found();
+    }
+    let node = start(builder).await?;
 
-    let metered = node.clone();
-    let routes = Router::new().route("/metrics", get(async move || metered.metrics()));
-    let listener = TcpListener::bind("127.0.0.1:0").await?;
-    tokio::spawn(axum::serve(listener, routes).into_future());
+    let listener = TcpListener::bind(format!("127.0.0.1:{}", 7400 + id)).await?;
+    println!("node {id} is serving on {}", listener.local_addr()?);
+    tokio::spawn(axum::serve(listener, routes(&node)).into_future());
+    tokio::spawn(back_up(node.clone(), dir.join(format!("{id}.backup"))));
 
-    let mut changes = node.changes();
-    tokio::spawn(async move {
-        while let Ok(items) = changes.next(|catalog| catalog.prices.size()).await {
-            println!("the catalog has {items} items");
-        }
-    });
-
-    node.execute(("tea".into(), 4)).await?;
-    node.wait_for(|catalog| catalog.prices.contains_key("tea")).await?;
-    node.backup(dir.path().join("catalog.backup")).await?;
-
-    // A service waits for SIGTERM here.
-    let terminated = tokio::time::sleep(Duration::from_millis(100));
     let reason = tokio::select! {
-        () = terminated => node.shutdown().await,
+        Ok(()) = stop_requested() => node.shutdown().await,
         reason = node.stopped() => reason,
     };
     if reason != StopReason::Shutdown {

@@ -1,12 +1,12 @@
 //! A replicated key-value store: three processes, each with a gRPC API. Copy this package to begin
 //! a service of your own, and correct the path of `kontiki` in its `Cargo.toml`.
 //!
-//! Start each node in a terminal of its own:
+//! Start each node in a terminal of its own. Pass `--found` only at the first start of a new group:
 //!
 //! ```sh
-//! cargo run -p kv -- serve 1
-//! cargo run -p kv -- serve 2
-//! cargo run -p kv -- serve 3
+//! cargo run -p kv -- serve 1 --found
+//! cargo run -p kv -- serve 2 --found
+//! cargo run -p kv -- serve 3 --found
 //! ```
 //!
 //! Then use it from a fourth one. One node may be down:
@@ -24,7 +24,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::{Parser, Subcommand};
-use kontiki::{App, Context, ExecuteError, Node, ReadError};
+use kontiki::{App, Builder, Context, Node, ReadError, Retry, StartErrorKind};
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
 use tonic::transport::server::TcpIncoming;
@@ -87,9 +87,8 @@ impl Kv for Api {
     async fn set(&self, request: Request<SetRequest>) -> Result<Response<SetResponse>, Status> {
         let SetRequest { key, value } = request.into_inner();
         let previous = self.node.execute(Command::Set { key, value }).await;
-        let previous = previous.map_err(|error| match error {
-            // Nothing has changed, so the client may try again.
-            ExecuteError::NotExecuted(_) => Status::unavailable(error.to_string()),
+        let previous = previous.map_err(|error| match error.retry() {
+            Retry::Later | Retry::Elsewhere => Status::unavailable(error.to_string()),
             _ => Status::unknown(error.to_string()),
         })?;
         Ok(Response::new(SetResponse { previous }))
@@ -120,6 +119,9 @@ enum Action {
         /// The directory in which each node has a directory of its own
         #[arg(long, default_value = "kv-data")]
         data: PathBuf,
+        /// Found a new group; pass this only at the first start of its nodes
+        #[arg(long)]
+        found: bool,
     },
     /// Store a value
     Put { key: String, value: String },
@@ -143,7 +145,17 @@ async fn main() -> ExitCode {
 async fn run(arguments: Arguments) -> Result<(), Box<dyn Error>> {
     let nodes = &arguments.nodes;
     match arguments.action {
-        Action::Serve { id, data } => serve(id, &arguments.peers, nodes, data).await?,
+        Action::Serve { id, data, found } => {
+            let mut builder = Node::builder(id as u64)
+                .members((1..).zip(&arguments.peers))
+                .data_dir(data.join(id.to_string()))
+                .rejoin();
+            if !found {
+                // Otherwise two empty disks could found a new group, and lose all values.
+                builder = builder.never_found();
+            }
+            serve(id, builder, nodes).await?
+        }
         Action::Put { key, value } => set(nodes, key, Some(value)).await?,
         Action::Get { key } => {
             let (found, _) = get(nodes, &key).await?;
@@ -154,21 +166,15 @@ async fn run(arguments: Arguments) -> Result<(), Box<dyn Error>> {
     Ok(())
 }
 
-async fn serve(
-    id: usize,
-    peers: &[String],
-    nodes: &[SocketAddr],
-    data: PathBuf,
-) -> Result<(), Box<dyn Error>> {
+async fn serve(id: usize, builder: Builder, nodes: &[SocketAddr]) -> Result<(), Box<dyn Error>> {
     tracing_subscriber::fmt().with_max_level(LevelFilter::INFO).init();
     let address = id.checked_sub(1).and_then(|position| nodes.get(position));
     let address = *address.ok_or_else(|| format!("there is no node {id} in --nodes"))?;
     let incoming = TcpIncoming::bind(address).map_err(|error| format!("{address}: {error}"))?;
-    let node = Node::builder(id as u64)
-        .members((1..).zip(peers))
-        .data_dir(data.join(id.to_string()))
-        .start(Store::default())
-        .await?;
+    let node = builder.start(Store::default()).await.map_err(|error| match error.kind() {
+        StartErrorKind::Unreachable => format!("{error}; for a new group, pass --found"),
+        _ => error.to_string(),
+    })?;
     println!("node {id} is serving on {address}");
 
     let api = KvServer::new(Api { node: node.clone() });
