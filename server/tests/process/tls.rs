@@ -391,13 +391,36 @@ async fn a_certificate_names_the_user_until_it_is_revoked() {
     assert_eq!(refused.to_string(), "etcdserver: permission denied (PermissionDenied)");
     root.put(PutRequest::new("b1", "value")).await.expect("permitted");
 
-    // etcd 3.7 gives this answer to JSON requests.
-    let range = web::request("/v3/kv/range", r#"{"key":"YTE="}"#, "close");
-    let mut stream = https_stream(port, connector(&certificates, Some("alice"))).await;
-    stream.write_all(range.as_bytes()).await.expect("sent");
-    let mut answer = String::new();
-    stream.read_to_string(&mut answer).await.expect("an answer");
-    assert!(answer.starts_with("HTTP/1.1 400 ") && answer.contains("CommonName"), "{answer}");
+    // A JSON request has the rights of its token, and never those of its certificate.
+    let bob =
+        AuthUserAddRequest { name: "bob".into(), password: "secret".into(), ..Default::default() };
+    root.user_add(bob).await.expect("added");
+    let grant = AuthUserGrantRoleRequest { user: "bob".into(), role: "a".into() };
+    root.user_grant_role(grant).await.expect("granted");
+    let post = async |path: &str, body: &str, token: Option<&str>| {
+        let header = token.map(|token| format!("authorization: {token}\r\n")).unwrap_or_default();
+        let request = web::request(path, body, "close").replace("host:", &format!("{header}host:"));
+        let mut stream = https_stream(port, connector(&certificates, Some("root"))).await;
+        stream.write_all(request.as_bytes()).await.expect("sent");
+        let mut answer = String::new();
+        stream.read_to_string(&mut answer).await.expect("an answer");
+        answer
+    };
+    let login = post("/v3/auth/authenticate", r#"{"name":"bob","password":"secret"}"#, None).await;
+    let token = login.split(r#""token":""#).nth(1).and_then(|rest| rest.split('"').next());
+    assert!(token.is_some(), "{login}");
+    for (key, token, status, text) in [
+        ("YTE=", token, 200, r#""value":"dmFsdWU=""#),
+        ("YjE=", token, 403, "permission denied"),
+        ("YTE=", None, 400, "user name is empty"),
+        ("YTE=", Some("wrong"), 401, "invalid auth token"),
+    ] {
+        let answer = post("/v3/kv/range", &format!(r#"{{"key":"{key}"}}"#), token).await;
+        assert!(
+            answer.starts_with(&format!("HTTP/1.1 {status} ")) && answer.contains(text),
+            "{answer}"
+        );
+    }
 
     // Nothing is read on this connection, and it is closed nevertheless.
     let create = WatchCreateRequest { key: "a1".into(), ..WatchCreateRequest::default() };

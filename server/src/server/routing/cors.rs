@@ -42,13 +42,6 @@ pub(crate) enum Denied {
     Host(String),
     #[error("pages of {0} may not use this store; pass --cors={0} to allow it")]
     Origin(String),
-    /// The client expects that its certificate names its user. As in etcd, that does not work for
-    /// JSON requests.
-    #[error(
-        "CommonName of client sending a request against gateway will be ignored and not used as \
-         expected"
-    )]
-    Certificate,
 }
 
 impl Access {
@@ -122,7 +115,6 @@ impl Denied {
         let status = match self {
             Self::Host(_) => StatusCode::MISDIRECTED_REQUEST,
             Self::Origin(_) => StatusCode::FORBIDDEN,
-            Self::Certificate => StatusCode::BAD_REQUEST,
         };
         page::error(status, &self.to_string())
     }

@@ -11,7 +11,7 @@
 use std::convert::Infallible;
 use std::future::Future;
 use std::pin::Pin;
-use std::sync::Arc;
+use std::sync::{Arc, Once};
 use std::task::{Context, Poll, ready};
 
 use bytes::Bytes;
@@ -192,6 +192,7 @@ impl Shared {
         let mut response = if request.method() == Method::OPTIONS {
             Response::default()
         } else if Gateway::has(request.uri().path()) {
+            self.note_ignored_name(&request);
             self.gateway.answer(request, services).await
         } else if ui::has(request.uri().path()) {
             ui::answer(&self.api, self.audit.as_ref(), request).await
@@ -204,18 +205,26 @@ impl Shared {
 
     /// Checks whether a request may be served, and logs a refusal.
     fn check<T>(&self, request: &Request<T>) -> Result<Allowed, Denied> {
-        let ignores_certificate = Gateway::has(request.uri().path())
-            && request.extensions().get::<CertificateName>().is_some()
-            && self.api.reader.auth().is_enabled();
-        let checked = match self.access.check(request) {
-            Ok(_) if ignores_certificate => Err(Denied::Certificate),
-            checked => checked,
-        };
+        let checked = self.access.check(request);
         if let (Err(denied), Some(audit)) = (&checked, &self.audit) {
             let peer = request.extensions().get().cloned().unwrap_or_default();
             audit.refuse(&peer, Code::PermissionDenied, &denied.to_string());
         }
         checked
+    }
+
+    /// Logs once that the gateway ignores the name in a certificate. A browser shows its certificate
+    /// for the requests of any page, so that name must give no rights.
+    fn note_ignored_name<T>(&self, request: &Request<T>) {
+        static NOTE: Once = Once::new();
+        if let Some(CertificateName(name)) = request.extensions().get()
+            && self.api.reader.auth().is_enabled()
+        {
+            NOTE.call_once(|| {
+                tracing::info!(certificate = %name, "JSON requests need a token, because the name in \
+                    a certificate is a user only for gRPC; log in with a password");
+            });
+        }
     }
 
     async fn page(&self, method: &Method, uri: &http::Uri) -> Response<Body> {
