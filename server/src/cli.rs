@@ -23,11 +23,11 @@ mod secret;
 mod serve;
 mod snapshot;
 mod status;
+mod stray_syntax;
 mod table;
 mod timeouts;
 mod users;
 mod wal;
-mod white_space;
 
 use std::io::{ErrorKind, Write};
 use std::process::ExitCode;

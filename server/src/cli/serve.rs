@@ -27,7 +27,7 @@ use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tokio::io::AsyncReadExt;
 
 use super::failure::{print_error, print_warning};
-use super::{Failure, logging, show, white_space};
+use super::{Failure, logging, show, stray_syntax};
 
 /// The time in which a node must stop after its supervisor has exited.
 const ORPHAN_STOP_MAX: Duration = Duration::from_secs(10);
@@ -86,7 +86,7 @@ pub(super) fn run(mut args: ServeArgs, warnings: Vec<String>) -> Result<ExitCode
         Some(path) => args.settings.or(Settings::from_file(path)?),
         None => args.settings,
     };
-    white_space::check(settings.data_dir.as_deref(), settings.name.as_deref())?;
+    stray_syntax::check(settings.data_dir.as_deref(), settings.name.as_deref())?;
     let _reserved = (!args.print_config).then(|| ports::choose(&mut settings)).transpose()?;
     let has_default_dir = settings.data_dir.is_none();
     let ignored_membership = settings.ignored_membership().map(str::to_owned);

@@ -20,7 +20,7 @@ use tonic::Streaming;
 
 use super::embedded::of_store;
 use super::status::size;
-use super::{Align, Connect, Failure, Table, block_on, show, white_space};
+use super::{Align, Connect, Failure, Table, block_on, show, stray_syntax};
 
 #[derive(Subcommand)]
 pub(super) enum SnapshotCommand {
@@ -311,7 +311,7 @@ fn renumber(file: &Path, output: &Path) -> Result<ExitCode, Failure> {
 }
 
 fn restore(args: RestoreArgs) -> Result<ExitCode, Failure> {
-    white_space::check(args.data_dir.as_deref(), args.name.as_deref())?;
+    stray_syntax::check(args.data_dir.as_deref(), args.name.as_deref())?;
     if let Some(archive) = embedded::archive(&args.file)? {
         return embedded::stage(&args, &archive);
     }

@@ -287,7 +287,7 @@ fn wipe(node: &Node) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
-async fn white_space_around_a_name_creates_no_data_directory() {
+async fn stray_syntax_in_a_name_creates_no_data_directory() {
     let dir = tempfile::tempdir().expect("a directory");
     let command = || {
         let mut command = crate::kit::command();
@@ -304,6 +304,10 @@ async fn white_space_around_a_name_creates_no_data_directory() {
         ("ETCD_DATA_DIR", "data "),
         ("ETCD_DATA_DIR", "data/\r"),
         ("ETCD_DATA_DIR", "base\r/data"),
+        ("ETCD_DATA_DIR", "\"data\""),
+        ("ETCD_DATA_DIR", "data # of etcd"),
+        ("ETCD_DATA_DIR", "${STATE}/data"),
+        ("ETCD_DATA_DIR", "~/data"),
         ("KONTIKI_DATA_DIR", " data"),
         ("ETCD_NAME", "n1 "),
     ] {
