@@ -26,6 +26,7 @@ pub(crate) mod source;
 mod target;
 
 pub(crate) use continuation::{Continuation, LONG_REVISION, Step};
+pub(crate) use restore::{ImportedHistory, restore_with};
 pub use restore::{Restoration, RestoreError, Restored, restore};
 pub(crate) use source::Source;
 pub(crate) use target::is_incomplete;

@@ -356,6 +356,28 @@ fn restores_an_etcd_for_members_with_tls() {
 }
 
 #[test]
+fn restore_accepts_the_flags_of_etcd() {
+    let dir = directory();
+    let sample = concat!(env!("CARGO_MANIFEST_DIR"), "/src/import/sample/etcd.db");
+    succeed(dir.path(), &["import", "backup", "--from-file", sample]);
+    let restore = |flags: &'static str| {
+        Vec::from_iter(["snapshot", "restore", "backup"].into_iter().chain(flags.split(' ')))
+    };
+    let recipe =
+        "--data-dir=a --bump-revision 1000 --mark-compacted --skip-hash-check=true --wal-dir wal";
+    let output = kontiki(dir.path(), &restore(recipe), &[]);
+    assert!(output.stdout.contains("raised to"), "{output:?}");
+    for flag in ["--skip-hash-check", "--wal-dir"] {
+        assert!(output.stderr.contains(&format!("{flag} has no effect")), "{output:?}");
+    }
+    assert!(!dir.path().join("wal").exists());
+    let both = restore("--data-dir=b --mark-compacted --keep-history");
+    assert_fails(dir.path(), &both, &[], 2, "pass only one of them");
+    std::fs::write(dir.path().join("backup"), "KONTIKIV").expect("written");
+    assert_fails(dir.path(), &restore("--skip-hash-check --data-dir=b"), &[], 1, "truncated");
+}
+
+#[test]
 fn restore_rejects_invalid_files_and_creates_nothing() {
     let dir = directory();
     std::fs::write(dir.path().join("foreign"), vec![0xed; 20_512]).expect("written");

@@ -82,11 +82,27 @@ pub enum RestoreError {
 /// Fails if the backup is invalid, or if the directory is not empty or cannot be written. The
 /// directory has no new data then.
 pub fn restore(backup: &Path, wanted: &Restoration) -> Result<Restored, RestoreError> {
+    restore_with(backup, wanted, ImportedHistory::Kept)
+}
+
+/// The fate of the old revisions in a file of `kontiki import`.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum ImportedHistory {
+    Kept,
+    Compacted,
+}
+
+pub(crate) fn restore_with(
+    backup: &Path,
+    wanted: &Restoration,
+    history: ImportedHistory,
+) -> Result<Restored, RestoreError> {
     // Verifying a large backup takes long, so report a wrong directory first.
     Target::check(&wanted.data_dir)?;
     let mut backup = Backup::open(backup)?;
     let status = backup.status;
-    let bump = bump(&backup, wanted);
+    let mut bump = bump(&backup, wanted);
+    bump.mark_compacted |= history == ImportedHistory::Compacted;
     let follows_clock = backup.origin == Origin::Cluster && wanted.bump_revision.is_none();
     let cluster_id = new_cluster_id(&status, wanted, bump);
 

@@ -4,12 +4,13 @@
 mod embedded;
 mod pipes;
 
+use std::ffi::OsString;
 use std::fs::File;
 use std::io::{ErrorKind, Write};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
-use crate::backup::{self, Backup, Continuation, Restoration};
+use crate::backup::{self, Backup, Continuation, ImportedHistory, Restoration};
 use crate::config::{InitialCluster, MemberList, Settings, UrlList};
 use crate::proto::etcdserverpb::SnapshotResponse;
 use clap::{Args, Subcommand};
@@ -19,6 +20,7 @@ use tempfile::NamedTempFile;
 use tonic::Streaming;
 
 use super::embedded::of_store;
+use super::failure::print_warning;
 use super::status::size;
 use super::{Align, Connect, Failure, Table, block_on, show, stray_syntax};
 
@@ -107,6 +109,15 @@ pub(super) struct RestoreArgs {
     /// Keep old revisions readable; watchers may miss writes that followed the backup
     #[arg(long)]
     keep_history: bool,
+    /// Mark old revisions as compacted; that is the default, except for a file of kontiki import
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    mark_compacted: Option<bool>,
+    /// Has no effect, because the file is always verified; accepted for etcd's scripts
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    skip_hash_check: Option<bool>,
+    /// Has no effect, because the log is in the data directory; accepted for etcd's scripts
+    #[arg(long, value_name = "DIR")]
+    wal_dir: Option<OsString>,
 }
 
 pub(super) fn run(command: SnapshotCommand) -> Result<ExitCode, Failure> {
@@ -310,8 +321,26 @@ fn renumber(file: &Path, output: &Path) -> Result<ExitCode, Failure> {
     show(text.as_bytes())
 }
 
+/// Handles the flags that etcd's scripts pass. `--mark-compacted=false` is etcd's default, and so means ours.
+fn etcd_flags(args: &RestoreArgs) -> Result<ImportedHistory, Failure> {
+    if args.skip_hash_check == Some(true) {
+        print_warning("--skip-hash-check has no effect; the backup is always verified");
+    }
+    if args.wal_dir.as_ref().is_some_and(|dir| !dir.is_empty()) {
+        print_warning("--wal-dir has no effect; the log is in DATA-DIR/raft");
+    }
+    match args.mark_compacted {
+        Some(true) if args.keep_history => Err(Failure::usage(
+            "--mark-compacted contradicts --keep-history; pass only one of them",
+        )),
+        Some(true) => Ok(ImportedHistory::Compacted),
+        Some(false) | None => Ok(ImportedHistory::Kept),
+    }
+}
+
 fn restore(args: RestoreArgs) -> Result<ExitCode, Failure> {
     stray_syntax::check(args.data_dir.as_deref(), args.name.as_deref())?;
+    let history = etcd_flags(&args)?;
     if let Some(archive) = embedded::archive(&args.file)? {
         return embedded::stage(&args, &archive);
     }
@@ -343,7 +372,7 @@ fn restore(args: RestoreArgs) -> Result<ExitCode, Failure> {
     let InitialCluster { name, data_dir, members, .. } = cluster;
     let RestoreArgs { bump_revision, keep_history, .. } = args;
     let wanted = Restoration { data_dir, member_id, members, bump_revision, keep_history };
-    let restored = backup::restore(&args.file, &wanted).map_err(Failure::new)?;
+    let restored = backup::restore_with(&args.file, &wanted, history).map_err(Failure::new)?;
     let old = restored.status.revision;
     let raised = if restored.revision == old {
         String::new()

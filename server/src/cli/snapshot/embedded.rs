@@ -64,6 +64,9 @@ pub(super) fn stage(args: &RestoreArgs, archive: &Archive) -> Result<ExitCode, F
         initial_advertise_peer_urls: None,
         bump_revision: None,
         keep_history: false,
+        mark_compacted: None,
+        skip_hash_check: None,
+        wal_dir: None,
     } = args
     else {
         return Err(Failure::usage("for a backup of hosts, pass --data-dir and no other flag"));
