@@ -54,6 +54,25 @@ tests:
         exp_samples:
           - { labels: '{alertname="KontikiClusterDown"}', value: 1 }
 
+  # "bad" is no target any more. "good" restarts, "cut" has lost one link, and "removed" is no member.
+  - interval: 1m
+    input_series:
+      - { series: 'up{job="kontiki",instance="a"}', values: 1x30 }
+      - { series: 'up{job="kontiki",instance="bad"}', values: 1x9 stale }
+      - { series: 'etcd_network_active_peers{job="kontiki",instance="a",Local="a",Remote="bad"}', values: 1x9 0x20 }
+      - { series: 'etcd_network_active_peers{job="kontiki",instance="a",Local="a",Remote="good"}', values: 1x28 0 0 }
+      - { series: 'etcd_network_active_peers{job="kontiki",instance="a",Local="a",Remote="cut"}', values: 0x30 }
+      - { series: 'etcd_network_active_peers{job="kontiki",instance="b",Local="b",Remote="cut"}', values: 1x30 }
+      - { series: 'etcd_network_active_peers{job="kontiki",instance="a",Local="a",Remote="removed"}', values: 0x9 stale }
+      - { series: 'kontiki_peer_connected{job="kontiki",instance="a",peer="bad"}', values: 1x9 0x20 }
+      - { series: 'kontiki_peer_connected{job="kontiki",instance="a",peer="good"}', values: 1x28 0 0 }
+    promql_expr_test:
+      - expr: count by (alertname, Remote, peer) (ALERTS{alertstate="firing"})
+        eval_time: 30m
+        exp_samples:
+          - { labels: '{alertname="KontikiMemberUnreachable",Remote="bad"}', value: 1 }
+          - { labels: '{alertname="KontikiNodeUnreachable",peer="bad"}', value: 1 }
+
   # A year is 31536000 seconds. "brief" is valid for a day.
   - interval: 1m
     input_series:

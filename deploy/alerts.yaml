@@ -11,6 +11,14 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} does not answer. Start it, or replace the member."
 
+      # A deleted pod is no target, so it has no `up`. The other members still know it.
+      - alert: KontikiMemberUnreachable
+        expr: max by (job, namespace, Remote) (etcd_network_active_peers{job=~".*kontiki.*"}) == 0
+        for: 3m
+        labels: { severity: warning }
+        annotations:
+          summary: "No member is connected to member {{ $labels.Remote }}. Start it, or replace or remove the member."
+
       # Dead members cannot report that they have no leader. Deleted pods are not even targets, so
       # the rule remembers for an hour which clusters there were.
       - alert: KontikiClusterDown
@@ -121,3 +129,12 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "Placement is paused, and repairs nothing. Run kontiki placement resume."
+
+  - name: kontiki-embedded
+    rules:
+      - alert: KontikiNodeUnreachable
+        expr: max by (job, namespace, peer) (kontiki_peer_connected{job=~".*kontiki.*"}) == 0
+        for: 3m
+        labels: { severity: warning }
+        annotations:
+          summary: "No node is connected to node {{ $labels.peer }}. Start it, or replace or remove the member."
