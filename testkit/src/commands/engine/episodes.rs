@@ -22,6 +22,7 @@ mod clocks;
 mod disks;
 mod duties;
 mod faults;
+mod feeds;
 mod founders;
 mod groups;
 mod growth;
@@ -194,6 +195,7 @@ pub(super) const KINDS: &[Kind] = kinds! {
     slowness::slow_member [Usual, Hosts],
     slowness::slow_majority [Usual, Hosts, FiveFounders],
     slowness::slow_neighbours [Usual, Hosts],
+    feeds::deliver [Usual, Hosts, Unplaced, Tables],
     parts::own_log [Peers, OwnLog],
     parts::own_machine [Nodes, Last],
     parts::hosted_machine [Hosts, Unplaced],

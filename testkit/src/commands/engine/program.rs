@@ -11,6 +11,7 @@ use kontiki_testkit::world::Machine;
 
 use super::cluster::{Cluster, EVERYWHERE, OUTSIDE};
 use super::plan::{Arrangement, Need, Plan, Startup, Tables};
+use super::service::feed;
 use super::service::machine::{IN_FILE, IN_MEMORY, ListMachine};
 use super::service::worker::WorkerMachine;
 use super::service::{KIND, Lists, worker};
@@ -216,6 +217,7 @@ impl Cluster {
             let sink = self.facts().traces.sink(group.id());
             let lists = self.first_state::<RELEASE>(group.id());
             match group.kind() {
+                feed::KIND => group.trace(sink).start(feed::Feed::new()),
                 worker::KIND => group.trace(sink).start(worker::Worker::on(id)),
                 worker::MACHINE_KIND => {
                     group.trace(sink).start_machine(|_| io::Result::Ok(WorkerMachine::default()))

@@ -6,6 +6,7 @@
 //! | 2 | 2 | yes | yes | MessagePack |
 //! | 3 | 2 | no | yes | bincode |
 
+pub(super) mod feed;
 pub(super) mod machine;
 mod rows;
 pub(super) mod scattered;

@@ -17,6 +17,7 @@ const FAMILIES: &[(&str, &[&str])] = &[
     ("disks", &["damage"]),
     ("duties", &["repair"]),
     ("faults", &["upgrade", "outlive_lease"]),
+    ("feeds", &["deliver"]),
     ("founders", &["lose_late_disk"]),
     ("groups", &["copy"]),
     ("lasting", &["heal_majority", "hinder_leader", "hinder_favourite"]),
