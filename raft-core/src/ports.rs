@@ -57,6 +57,14 @@ pub trait LogStore: Send + 'static {
         Ok(())
     }
 
+    /// Takes a short step towards erasing the entries that were compacted or truncated, but still share
+    /// a file with others. Returns whether that is complete. The engine calls this a few times within
+    /// the greatest age of the log, and then about once a second until it returns true. It stops
+    /// after an error. Does nothing by default.
+    fn erase_dead_entries(&mut self) -> Result<bool, Self::Error> {
+        Ok(true)
+    }
+
     /// Called at most once after each start, when every member runs this release of Kontiki or a
     /// later one. The log may then write a format that earlier releases cannot read. Does nothing
     /// by default.

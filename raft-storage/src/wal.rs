@@ -175,7 +175,7 @@ impl Wal {
         Ok(())
     }
 
-    fn poison_on_error(&mut self, written: Result<(), WalError>) -> Result<(), WalError> {
+    fn poison_on_error<T>(&mut self, written: Result<T, WalError>) -> Result<T, WalError> {
         written.inspect_err(|error| {
             // The state on disk is unknown now. A second sync could succeed although the kernel has
             // dropped the dirty pages.
@@ -270,6 +270,20 @@ impl LogStore for Wal {
     fn check_presence(&mut self) -> Result<(), WalError> {
         let checked = self.store.check_presence().map_err(WalError::from);
         self.poison_on_error(checked)
+    }
+
+    /// Begins a new segment, so that the earlier ones can be removed. A log with groups then copies the
+    /// live entries out of those, about 4 MiB in each call. A log of one group leaves them until
+    /// all their entries are compacted.
+    fn erase_dead_entries(&mut self) -> Result<bool, WalError> {
+        self.check_usable()?;
+        self.is_writing = true;
+        let purged = match &mut self.writer {
+            Writer::Single(log) => log.purge(&mut self.store).map(|()| true),
+            Writer::Shared(log) => log.purge(&mut self.store),
+        };
+        self.is_writing = false;
+        self.poison_on_error(purged)
     }
 
     fn close(self) -> Result<(), WalError> {

@@ -201,6 +201,10 @@ impl LogStore for OwnLog {
         self.log().check_presence()
     }
 
+    fn erase_dead_entries(&mut self) -> Result<bool, Described> {
+        self.log().erase_dead_entries()
+    }
+
     fn on_members_upgraded(&mut self) {
         self.log().on_members_upgraded();
     }
@@ -222,6 +226,7 @@ trait ErasedLog: Send {
     fn remember(&mut self, knowledge: &Knowledge) -> Result<(), Described>;
     fn knowledge(&self) -> Knowledge;
     fn check_presence(&mut self) -> Result<(), Described>;
+    fn erase_dead_entries(&mut self) -> Result<bool, Described>;
     fn on_members_upgraded(&mut self);
     fn reader(&self) -> AnyReader;
     fn close(self: Box<Self>) -> Result<(), Described>;
@@ -254,6 +259,10 @@ impl<L: RecoverableLog> ErasedLog for L {
 
     fn check_presence(&mut self) -> Result<(), Described> {
         LogStore::check_presence(self).map_err(describe)
+    }
+
+    fn erase_dead_entries(&mut self) -> Result<bool, Described> {
+        LogStore::erase_dead_entries(self).map_err(describe)
     }
 
     fn on_members_upgraded(&mut self) {

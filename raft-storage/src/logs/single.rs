@@ -62,8 +62,7 @@ impl SingleLog {
     /// Writes and syncs the encoded batch, then updates the state and the readers' map.
     fn append(&mut self, store: &mut Store) -> Result<(), WalError> {
         if store.end + self.batch.sectors() > store.segment.sectors {
-            store.check_presence()?; // A new segment would hide the removal of the others.
-            self.rotate(store)?;
+            self.rotate(store, self.batch.sectors())?;
         }
         let segment = &*store.segment;
         self.batch.seal(segment.salt, store.end, self.next_state.batch);
@@ -108,10 +107,22 @@ impl SingleLog {
         Ok(())
     }
 
-    /// Starts a new segment that continues the log on disk.
-    fn rotate(&mut self, store: &mut Store) -> Result<(), DiskError> {
+    /// Starts a new segment unless the newest one is empty, and removes those without entries.
+    pub(crate) fn purge(&mut self, store: &mut Store) -> Result<(), WalError> {
+        if store.meta.repair.is_some() {
+            return Ok(());
+        }
+        if store.end > store.segment.start {
+            self.rotate(store, 1)?;
+        }
+        Ok(self.remove_compacted_segments(store)?)
+    }
+
+    /// Starts a new segment that continues the log on disk, with space for this many sectors.
+    fn rotate(&mut self, store: &mut Store, sectors: u64) -> Result<(), DiskError> {
+        store.check_presence()?; // A new segment would hide the removal of the others.
         let before = self.state.clone();
-        let bytes_min = header_bytes(&before) + self.batch.sectors() * SECTOR_BYTES as u64;
+        let bytes_min = header_bytes(&before) + sectors * SECTOR_BYTES as u64;
         let space = store.preallocator.take(bytes_min, store.next_bytes)?;
         let number = store.segment.number + 1;
         let (identity, batch) = (store.meta.first_identity(), before.batch);

@@ -1,14 +1,14 @@
 //! Power cuts. The search in `kontiki_testkit::cuts` covers an existing log; this file covers its
 //! creation.
 
-use kontiki_core::Index;
+use kontiki_core::{Index, LogStore};
 use kontiki_storage::{OpenError, Wal};
 use kontiki_testkit::cuts;
 use kontiki_testkit::disk::SimDisk;
 
 use crate::model::{
-    Model, at, command, create, dir, entries, mark, open, open_strictly, options, persist,
-    try_open, voters,
+    Model, at, command, create, dir, entries, has_secret, mark, open, open_strictly, options,
+    persist, try_open, voters,
 };
 
 #[test]
@@ -63,5 +63,30 @@ fn a_kill_during_compaction_and_a_power_cut_during_the_next_start_damage_nothing
             let (_, recovered) = open_strictly(&left).unwrap_or_else(|error| panic!("{error}"));
             assert_eq!(recovered.log.last(), at(2, 1));
         }
+    }
+}
+
+#[test]
+fn a_purge_erases_compacted_entries_and_may_be_interrupted_anywhere() {
+    let disk = SimDisk::new();
+    let mut wal = create(&disk);
+    let compacted = mark(at(1, 1), at(1, 1), (Index(0), voters().into()));
+    for write in [entries([command(1, 1, b"secret")]), compacted] {
+        persist(&mut wal, &[write]).expect("a healthy disk");
+    }
+    assert!(has_secret(&disk));
+    disk.keep_history();
+    assert!(wal.erase_dead_entries().expect("a healthy disk"));
+    assert!(!has_secret(&disk));
+    let operations = disk.operations();
+    assert!(wal.erase_dead_entries().expect("a healthy disk"));
+    assert_eq!(disk.operations(), operations, "an idle log begins no further segment");
+    wal.close().expect("a healthy disk");
+    for (image, seed) in disk.history().iter().flat_map(|image| [(image, 1), (image, 2)]) {
+        let left = SimDisk::from_image(image.after_power_cut(seed));
+        let (mut wal, recovered) = open_strictly(&left).unwrap_or_else(|error| panic!("{error}"));
+        assert_eq!(recovered.log.last(), at(1, 1));
+        wal.erase_dead_entries().expect("a healthy disk");
+        assert!(!has_secret(&left));
     }
 }

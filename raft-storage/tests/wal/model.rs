@@ -29,6 +29,10 @@ pub fn owner() -> Owner {
     identity().owner()
 }
 
+pub fn has_secret(disk: &SimDisk) -> bool {
+    disk.files().iter().any(|(_, bytes)| bytes.windows(6).any(|window| window == b"secret"))
+}
+
 /// Uses the smallest possible segments, so that the log rotates often.
 pub fn options(disk: &SimDisk) -> Options {
     Options {

@@ -6,6 +6,8 @@
 //! before that, inside batches that are written anyway. Only if a batch leaves the log above the
 //! limit, as after a large compaction, the copies get batches of their own.
 //!
+//! A *purge* empties all segments, whatever the limit, so that no dead entry stays on the disk.
+//!
 //! A segment is removed after the copies are synced. If it reappears after a power cut, its entries
 //! are duplicates. While a repair is incomplete, the segments that are needed to undo it stay on
 //! the disk.
@@ -91,6 +93,22 @@ impl SharedLog {
             }
             self.write_pending(store)?;
         }
+    }
+
+    /// Takes one step of a purge, which begins with a new segment. Returns whether it is complete.
+    pub(crate) fn purge(&mut self, store: &mut Store) -> Result<bool, WalError> {
+        if self.purging_before.is_none() && store.end > store.segment.start {
+            store.check_presence()?; // A new segment would hide the removal of the others.
+            self.add_segment(store, 1)?;
+        }
+        let first = *self.purging_before.get_or_insert(store.segment.number);
+        let has_copied = self.copy(BATCH_BYTES, |_| 0, |usage| usage.segment.number < first)?;
+        if has_copied {
+            self.write_pending(store)?;
+        } else {
+            self.purging_before = None;
+        }
+        self.collect(store).map(|()| !has_copied)
     }
 
     /// Adds about `budget` bytes of live entries of the `selected` segments to the pending batch, but

@@ -41,6 +41,8 @@ pub(crate) struct SharedLog {
     pub(crate) damaged: Vec<GroupId>,
     pub(crate) kept: KeptForUndo,
     pub(super) pending: PendingBatch,
+    /// The first segment that a purge in progress leaves.
+    pub(super) purging_before: Option<u64>,
 }
 
 /// The next batch. Its changes take effect once it is durable.
@@ -104,6 +106,7 @@ impl SharedLog {
             damaged: Vec::new(),
             kept: KeptForUndo::default(),
             pending,
+            purging_before: None,
         }
     }
 

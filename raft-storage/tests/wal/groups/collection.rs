@@ -1,12 +1,14 @@
 //! Collection: the size of the log, interrupted copies, and tombstones.
 
-use kontiki_core::{GroupWrite, Index, Write};
+use kontiki_core::{GroupWrite, Index, LogStore, Write};
 use kontiki_storage::{Options, Wal};
 use kontiki_testkit::disk::SimDisk;
 
 use super::crash::recovers;
 use super::world::{Call, World, created, last_of, removed, replica, segment_sizes, written};
-use crate::model::{command, create, dir, entries, hard, identity, mark, options, voters};
+use crate::model::{
+    command, create, dir, entries, hard, has_secret, identity, mark, options, voters,
+};
 
 /// Returns a write of `count` more entries of 200 bytes.
 fn appended(world: &World, group: u64, count: u64) -> GroupWrite {
@@ -71,6 +73,24 @@ fn a_large_removal_shrinks_the_log_at_once_and_may_be_interrupted_anywhere() {
     assert!(segment_sizes(&disk).len() <= 3);
     for (seed, image) in (0..).zip(disk.history()) {
         recovers(&SimDisk::from_image(image.after_power_cut(seed)), [&before, &world], true);
+    }
+}
+
+#[test]
+fn a_purge_erases_dead_entries_beside_live_ones_and_may_be_interrupted_anywhere() {
+    let disk = SimDisk::new();
+    let (mut wal, mut world) = (create(&disk), World::default());
+    world.persist(&mut wal, &Call::of([created(replica(1, 0)), created(replica(2, 0))]));
+    let secret = written(replica(1, 0), entries([command(1, 1, b"secret")]));
+    world.persist(&mut wal, &Call::of([secret, appended(&world, 2, 30)]));
+    world.persist(&mut wal, &Call::of([compacted(&world, 1)]));
+    assert!(has_secret(&disk));
+    disk.keep_history();
+    while !wal.erase_dead_entries().expect("a healthy disk") {}
+    assert!(!has_secret(&disk));
+    world.check(&wal, &disk);
+    for (seed, image) in (0..).zip(disk.history()) {
+        recovers(&SimDisk::from_image(image.after_power_cut(seed)), [&world, &world], true);
     }
 }
 
