@@ -17,6 +17,7 @@ pub(crate) mod commits;
 pub(crate) mod completion;
 pub(crate) mod config;
 pub(crate) mod erased;
+mod expiry;
 pub(crate) mod link;
 pub(crate) mod mailbox;
 #[cfg(feature = "wal")]
@@ -43,6 +44,7 @@ use kontiki_platform::{Platform, Threads};
 use tokio::sync::{mpsc, oneshot};
 use tokio::{task, time};
 
+use crate::engine::expiry::{Expiry, Step};
 use crate::engine::persist::{Job, Writes};
 use crate::engine::replica::Replica;
 use crate::error::StopReason;
@@ -91,6 +93,9 @@ pub(crate) trait Groups: Send {
     /// Keeps the log within its limit. Returns whether the root must compact its entries.
     fn shed_log(&mut self, now: Instant) -> bool;
 
+    /// Lets each group whose log has entries compact it, a few groups at a time.
+    fn expire_logs(&mut self);
+
     /// Stops all groups. The future waits for their jobs and threads.
     fn stop(
         self: Box<Self>,
@@ -115,6 +120,10 @@ impl<R: Send + 'static> Engine<R> {
         let mut drained = Drained::default();
         let mut timer = pin!(time::sleep(Duration::ZERO));
         let mut checked_at = self.root.now();
+        let config = self.root.config();
+        let mut expiry = config
+            .log_age_max
+            .map(|age_max| Expiry::new(age_max, config.raft.id, checked_at, platform.unix_time()));
         let reason = loop {
             self.wait(&mut drained, timer.as_mut()).await;
             let mut now = self.root.now();
@@ -126,6 +135,11 @@ impl<R: Send + 'static> Engine<R> {
             }
             if now.since(checked_at) >= PRESENCE_INTERVAL {
                 checked_at = now;
+                if let Some(step) =
+                    expiry.as_mut().and_then(|expiry| expiry.due(now, platform.unix_time()))
+                {
+                    self.expire(step);
+                }
                 self.writes.send(Job::CheckPresence);
             }
             if self.groups.as_mut().is_some_and(|groups| groups.shed_log(now)) {
@@ -168,6 +182,16 @@ impl<R: Send + 'static> Engine<R> {
         }
         drop((transport, inbox));
         reason
+    }
+
+    fn expire(&mut self, step: Step) {
+        match step {
+            Step::Compact => {
+                self.root.completions().send(completion::Completion::LogIsOld);
+                self.groups.iter_mut().for_each(|groups| groups.expire_logs());
+            }
+            Step::Purge => self.writes.send(Job::Purge),
+        }
     }
 
     /// Waits for the next input or timer, then takes what has arrived for the root.

@@ -54,6 +54,8 @@ pub(crate) enum Completion<A> {
     Notice(Notice),
     /// The log of the host exceeds its budget, and this group is one of the largest.
     LogIsFull,
+    /// The log must be compacted, so that it does not exceed its greatest age.
+    LogIsOld,
     /// The witnesses: the members on other hosts for which this restored sole voter waits.
     AwaitedMembers(Vec<NodeId>),
     /// The operator lets this restored sole voter resume.

@@ -15,6 +15,7 @@ use crate::error::StartError;
 
 const SNAPSHOT_ENTRIES: Threshold<u64> = Threshold { usual: 100_000, shrunk: 20 };
 const SNAPSHOT_BYTES: u64 = 64 << 20;
+const LOG_AGE_MAX: Duration = Duration::from_secs(2 * 24 * 3600);
 
 /// The settings of a node: those of the core, and those of the engine.
 #[derive(Clone, Debug)]
@@ -42,6 +43,8 @@ pub struct Config {
     pub trace: Option<Sink>,
     /// True if the user has chosen one of the two thresholds, even at its default.
     pub(crate) has_own_snapshots: bool,
+    /// The time by which an entry may outlast its retention. Only the builder sets it.
+    pub(crate) log_age_max: Option<Duration>,
     pub(crate) callers: Callers,
     /// Overrides the constant of an `App`.
     pub(crate) key_memory_bytes: Option<u64>,
@@ -59,6 +62,7 @@ impl Config {
             snapshot_entries: SNAPSHOT_ENTRIES.get(),
             snapshot_bytes: SNAPSHOT_BYTES,
             has_own_snapshots: false,
+            log_age_max: None,
             trace: None,
             key_memory_bytes: None,
             callers: Callers::default(),
@@ -69,6 +73,13 @@ impl Config {
     pub(crate) fn snapshots_follow_size(&self) -> bool {
         let thresholds = (self.snapshot_entries, self.snapshot_bytes);
         !self.has_own_snapshots && thresholds == (SNAPSHOT_ENTRIES.get(), SNAPSHOT_BYTES)
+    }
+
+    /// Returns `None` if a threshold is raised, because that program wants a long log, or no snapshots.
+    pub(crate) fn default_log_age_max(&self) -> Option<Duration> {
+        let is_raised =
+            self.snapshot_entries > SNAPSHOT_ENTRIES.usual || self.snapshot_bytes > SNAPSHOT_BYTES;
+        (!is_raised).then_some(LOG_AGE_MAX)
     }
 
     pub(crate) fn default_call_timeout(election_timeout: Duration) -> Duration {
@@ -86,6 +97,9 @@ impl Config {
         }
         if self.call_timeout.is_zero() {
             return wrong("call_timeout is zero, so every call would fail; set it to 7 s".into());
+        }
+        if let Some(age) = self.log_age_max.filter(|age| *age < Duration::from_secs(10)) {
+            return wrong(format!("log_age_max is {age:?}; set it to at least 10 s"));
         }
         for (name, value) in
             [("snapshot_entries", self.snapshot_entries), ("snapshot_bytes", self.snapshot_bytes)]

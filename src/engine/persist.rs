@@ -6,6 +6,7 @@
 
 use std::convert::Infallible;
 use std::mem;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, Mutex};
 
 use kontiki_core::{GroupWrite, Knowledge, LogStore, Write};
@@ -42,8 +43,10 @@ pub(crate) enum Job {
     Write(Vec<Write>),
     /// Stores the node's [`Knowledge`] after all earlier writes.
     Remember(Knowledge),
-    /// Checks that the log has not been deleted or moved.
+    /// Checks that the log has not been deleted or moved, and continues a purge.
     CheckPresence,
+    /// Begins to erase the entries that the log no longer has.
+    Purge,
     /// Lets the log begin its newest format.
     MembersUpgraded,
     /// Calls the function once these writes are durable, unless later ones are by then.
@@ -55,6 +58,7 @@ struct Writer<S: LogStore, A> {
     /// `None` after the first error.
     store: Mutex<Option<S>>,
     persist: Persist<S>,
+    is_purging: AtomicBool,
     root: Completions<A>,
 }
 
@@ -67,8 +71,13 @@ impl Writes {
     ) -> std::io::Result<(Self, Threads)> {
         let started = (!store.is_quick()).then(|| Pool::start(Work::Log, 1));
         let (thread, threads) = started.transpose()?.unzip();
-        let writer =
-            Writer { jobs: Mutex::default(), store: Mutex::new(Some(store)), persist, root };
+        let writer = Writer {
+            jobs: Mutex::default(),
+            store: Mutex::new(Some(store)),
+            persist,
+            is_purging: AtomicBool::new(false),
+            root,
+        };
         Ok((Self { log: Arc::new(writer), thread }, threads.unwrap_or_default()))
     }
 
@@ -101,6 +110,16 @@ impl Drop for Writes {
     }
 }
 
+impl<S: LogStore, A> Writer<S, A> {
+    fn look_after(&self, store: &mut S) -> Result<(), S::Error> {
+        store.check_presence()?;
+        if self.is_purging.load(Relaxed) && store.erase_dead_entries()? {
+            self.is_purging.store(false, Relaxed);
+        }
+        Ok(())
+    }
+}
+
 impl<S: LogStore, A: Send + 'static> Log for Writer<S, A> {
     fn push(&self, job: Job) -> bool {
         let mut jobs = lock(&self.jobs);
@@ -120,7 +139,10 @@ impl<S: LogStore, A: Send + 'static> Log for Writer<S, A> {
                 Job::Write(more) if writes.is_empty() => writes = more,
                 Job::Write(more) => writes.extend(more),
                 Job::Remember(newest) => knowledge = Some(newest),
-                Job::CheckPresence => presence = presence.and(store.check_presence()),
+                Job::CheckPresence => {
+                    presence = presence.and_then(|()| self.look_after(&mut store))
+                }
+                Job::Purge => self.is_purging.store(true, Relaxed),
                 Job::MembersUpgraded => store.on_members_upgraded(),
                 Job::Groups(more, tell) => {
                     groups.extend(more);

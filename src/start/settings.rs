@@ -104,6 +104,7 @@ pub(super) struct EngineSettings {
     pub(super) snapshot_bytes: Option<u64>,
     pub(super) log_retention: Option<Duration>,
     pub(super) log_retention_bytes: Option<u64>,
+    pub(super) log_age_max: Option<Duration>,
     pub(super) call_timeout: Option<Duration>,
     pub(super) disk_stall_timeout: Option<Duration>,
     pub(super) lease: Option<Lease>,
@@ -219,6 +220,7 @@ impl EngineSettings {
         set(&mut config.snapshot_entries, self.snapshot_entries);
         set(&mut config.snapshot_bytes, self.snapshot_bytes);
         config.has_own_snapshots = self.snapshot_entries.or(self.snapshot_bytes).is_some();
+        config.log_age_max = self.log_age_max.or(config.default_log_age_max());
         config.trace = self.trace.clone();
         config.key_memory_bytes = self.key_memory_bytes;
         config.callers = self.callers;

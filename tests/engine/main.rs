@@ -10,6 +10,7 @@ mod crowds;
 #[cfg(unix)]
 mod directory;
 mod durable;
+mod erasure;
 mod events;
 mod exchanged;
 mod given_ids;

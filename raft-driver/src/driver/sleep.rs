@@ -47,8 +47,14 @@ impl<W> Driver<W> {
     /// Removes all applied entries from the log, after a snapshot if one is needed.
     #[doc(alias = "compaction")]
     pub fn shed_log(&mut self, now: Instant, work: &mut Work<W>) {
+        self.raft.release_log(self.raft.applied_index());
+        self.compact_log(now, work);
+    }
+
+    /// Removes the applied entries that the log no longer retains, after a snapshot if one is needed.
+    #[doc(hidden)]
+    pub fn compact_log(&mut self, now: Instant, work: &mut Work<W>) {
         let applied = self.raft.applied_index();
-        self.raft.release_log(applied);
         if self.snapshots.request(applied).is_err() {
             self.change_core(now, work, |raft, effects| raft.compact(now, effects));
         }

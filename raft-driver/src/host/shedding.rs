@@ -4,7 +4,9 @@
 //! Above the limit, the largest running replicas compact their logs: enough of them to leave half
 //! of the limit, but at most eight in a heartbeat interval. The root (the group of all hosts)
 //! counts like any other, so that small groups do not take snapshots for entries that are not
-//! theirs.
+//! theirs. The compactions that bound the age of the log have the same pace.
+
+use std::collections::VecDeque;
 
 use kontiki_core::{GroupId, Instant, ReplicaId};
 
@@ -19,15 +21,37 @@ pub(super) struct Shedding {
     check_at: Instant,
     /// The time of the last request, and the size of the log then.
     requested: Option<(Instant, u64)>,
+    /// The groups that must still compact their logs for their age, and the time for the next ones.
+    expiring: VecDeque<GroupId>,
+    expire_at: Instant,
 }
 
 impl Shedding {
     pub(super) fn new(now: Instant) -> Self {
-        Self { check_at: now, requested: None }
+        Self { check_at: now, requested: None, expiring: VecDeque::new(), expire_at: now }
     }
 }
 
 impl Host {
+    /// Begins a round in which these groups compact their logs, unless the last round is incomplete.
+    #[doc(hidden)]
+    pub fn expire_logs(&mut self, groups: impl Iterator<Item = GroupId>) {
+        if self.shedding.expiring.is_empty() {
+            self.shedding.expiring = groups.collect();
+        }
+    }
+
+    /// Returns the next groups of that round. Call it in every turn.
+    #[doc(hidden)]
+    pub fn groups_to_compact(&mut self, now: Instant) -> Vec<GroupId> {
+        let Shedding { expiring, expire_at, .. } = &mut self.shedding;
+        if expiring.is_empty() || now < *expire_at {
+            return Vec::new();
+        }
+        *expire_at = now + self.config.heartbeat_interval;
+        expiring.drain(..SHEDDING_MAX.get().min(expiring.len())).collect()
+    }
+
     /// Returns the replicas that must [shed their log](crate::Driver::shed_log), which may include
     /// the root. Call it in every turn; it measures the log once in each heartbeat interval.
     ///

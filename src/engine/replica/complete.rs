@@ -66,6 +66,10 @@ impl<R: Send + 'static> Replica<R> {
                 self.driver.shed_log(now, &mut self.work);
                 return None;
             }
+            Completion::LogIsOld => {
+                self.driver.compact_log(now, &mut self.work);
+                return None;
+            }
             Completion::AwaitedMembers(members) => {
                 self.driver.name_witnesses(now, members, &mut self.work);
                 return None;

@@ -475,7 +475,17 @@ impl Groups for HostGroups {
         has_worked
     }
 
+    fn expire_logs(&mut self) {
+        self.host
+            .expire_logs(self.files.log.largest(usize::MAX).into_iter().map(|(id, _)| id.group));
+    }
+
     fn shed_log(&mut self, now: Instant) -> bool {
+        for group in self.host.groups_to_compact(now) {
+            if let Some(replica) = self.table.running(group) {
+                replica.completions.send(Completion::LogIsOld);
+            }
+        }
         let files = &self.files.log;
         let largest = |count| files.largest_with_root(count);
         let chosen = self.host.replicas_to_shed(now, || files.live_bytes(), largest);

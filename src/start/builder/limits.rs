@@ -118,6 +118,20 @@ impl Builder {
         self
     }
 
+    /// Sets the time after its [retention](Self::log_retention) within which deleted data leaves the
+    /// log and the snapshots, however little the node writes. Each replica that has entries takes
+    /// a snapshot whenever two fifths of that time have passed. At least 10 s; `Duration::MAX` turns it off.
+    ///
+    /// Two days by default, and off if [`snapshot_entries`](Self::snapshot_entries) or
+    /// [`snapshot_bytes`](Self::snapshot_bytes) is above its default. The page `docs/embed/erase.md`
+    /// lists the exceptions, and the other places where deleted data remains.
+    #[doc(alias("GDPR", "erasure", "purge"))]
+    #[must_use]
+    pub fn log_age_max(mut self, time: Duration) -> Self {
+        self.settings.engine.log_age_max = Some(time);
+        self
+    }
+
     /// Sets the most bytes of entries that [`log_retention`](Self::log_retention) keeps. On disk,
     /// the log also contains the entries since the last snapshot. 512 MiB by default.
     #[must_use]
