@@ -45,6 +45,8 @@ pub(super) struct Deployment {
     pub(super) has_new_secret: bool,
     /// The timeout of calls, if it is not that of the plan.
     pub(super) call_timeout: Option<Duration>,
+    /// The greatest age of the log, which then has no retention.
+    pub(super) log_age_max: Option<Duration>,
     /// A machine, and a group whose replica it fails to start.
     pub(super) unstartable: Option<(u64, GroupId)>,
 }
@@ -136,6 +138,9 @@ impl Cluster {
         if joins_by_itself {
             let is_placed = self.plan.has(Need::Placed);
             builder = builder.auto_join(if is_placed { JoinAs::Learner } else { JoinAs::Voter });
+        }
+        if let Some(age) = deployment.log_age_max {
+            builder = builder.log_retention(Duration::ZERO).log_age_max(age);
         }
         if deployment.lets_removed_return {
             builder = builder.return_after_removal();

@@ -14,7 +14,7 @@ const FAMILIES: &[(&str, &[&str])] = &[
     ("advice", &["one_address"]),
     ("calls", &["repeat_keys"]),
     ("clocks", &["preempt"]),
-    ("disks", &["damage"]),
+    ("disks", &["damage", "forget"]),
     ("duties", &["repair"]),
     ("faults", &["upgrade", "outlive_lease"]),
     ("feeds", &["deliver"]),

@@ -42,6 +42,9 @@ pub(super) async fn restore(episode: &Episode) {
     }
     let old = episode.restore(backup).await;
     old.check_restored(&episode.facts().ledger, began);
+    for member in episode.members(GroupId::ROOT).await {
+        assert_eq!(member.node.status().ignored_backup, None, "its group descends from the backup");
+    }
 }
 
 /// Lets the questions of a machine reach the leader of a group late, so that the hosts answer at

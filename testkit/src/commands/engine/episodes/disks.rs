@@ -1,6 +1,7 @@
 //! Disks that are slow, fail for a while, are damaged, go back in time, or are lost.
 
 use std::path::PathBuf;
+use std::time::Duration;
 
 use kontiki::GroupId;
 use kontiki_storage::Disk;
@@ -13,6 +14,8 @@ use crate::commands::engine::operator::node_id;
 use crate::commands::engine::plan::{Need, SECOND};
 use crate::commands::engine::service::Command;
 
+/// The greatest age of the log in [`forget`].
+const LOG_AGE_MAX: Duration = Duration::from_secs(10);
 /// The bound of a failover with one failed election: this many election timeouts, and this many syncs.
 const FAILOVER_TIMEOUTS: u32 = 6;
 const FAILOVER_SYNCS: u32 = 18;
@@ -22,6 +25,30 @@ const RETRY_SYNCS: u32 = 6;
 const RETRIES_MAX: u32 = 3;
 /// The further syncs if the candidate and a voter both begin a segment of a host's log.
 const SEGMENT_SYNCS: u32 = 24;
+
+/// Lets the logs expire under faults. Then a command that the state does not keep must leave all disks.
+pub(super) async fn forget(episode: &Episode) {
+    const SECRET: &str = "correct horse";
+    episode.facts().deployment.log_age_max = Some(LOG_AGE_MAX);
+    episode.world.machines().iter().for_each(Machine::kill);
+    episode.recover().await;
+    episode.suffer().await;
+    episode.recover().await;
+    for group in episode.groups() {
+        let leader = episode.members(group).await.remove(0).machine;
+        let written = episode.execute(&leader, group, Command::Discard(SECRET.into())).await;
+        written.expect("there is no fault");
+    }
+    sleep(LOG_AGE_MAX + 2 * SECOND).await;
+    for machine in episode.world.machines() {
+        for (path, bytes) in machine.disk().files() {
+            let has_secret = String::from_utf8_lossy(&bytes).contains(SECRET);
+            assert!(!has_secret, "on {machine:?}, {} has an expired entry", path.display());
+        }
+    }
+    episode.world.machines().iter().for_each(Machine::cut_power);
+    episode.recover().await;
+}
 
 /// Puts an image of a disk back, after its machine has worked for a while.
 pub(super) async fn roll_back(episode: &Episode) {

@@ -1,8 +1,8 @@
 //! Machines that join, leave and replace each other.
 
-use kontiki::GroupId;
 use kontiki::membership::Change;
 use kontiki::membership::ChangeMembershipError::{HostInUse, HostSilent};
+use kontiki::{ExecuteError, GroupId, Node};
 use kontiki_testkit::world::{Fault, Machine};
 use tokio::time::sleep;
 
@@ -31,6 +31,31 @@ pub(super) async fn leave(episode: &Episode) {
         episode.world.network().heal();
     };
     tokio::join!(biased; leave_root(episode, machine), faults);
+}
+
+/// Lets a node leave while its callers are busy. Without a fault, each must learn its outcome.
+pub(super) async fn leave_under_load(episode: &Episode) {
+    let machine = &episode.machine;
+    episode.ensure_spare().await;
+    // The callers outlive the process, which ends with the node.
+    let world = episode.world.clone();
+    let callers = on!(machine, |server| {
+        let call = |node: Node<_>| async move {
+            loop {
+                if let Err(error) = node.execute(Command::Echo(0)).await {
+                    return error;
+                }
+                sleep(SECOND / 1000).await;
+            }
+        };
+        Vec::from_iter((0..10).map(|_| world.spawn(call(server.root.clone()))))
+    });
+    sleep(SECOND / 2).await;
+    leave_root(episode, machine).await;
+    for caller in callers.expect("there is no fault") {
+        let error = caller.await.expect("it runs");
+        assert_ne!(error, ExecuteError::Unknown, "a node that leaves loses an outcome");
+    }
 }
 
 pub(super) async fn leave_root(episode: &Episode, machine: &Machine) {
