@@ -22,7 +22,7 @@ use bytes::Bytes;
 use serde::de::{DeserializeOwned, DeserializeSeed};
 use serde::{Deserialize, Serialize};
 
-pub(crate) use audit::Audit;
+pub(crate) use audit::without_sign_of_zero;
 use bounded::Shallow;
 use pack::Encoder;
 pub(crate) use pack::pack_part;
@@ -140,16 +140,6 @@ impl Encoding {
         } else {
             Err(CodecError::decoding("more bytes follow it"))
         }
-    }
-}
-
-impl Audit {
-    /// Decodes a value from MessagePack, and returns the audit of that decoding.
-    pub(crate) fn of<T: DeserializeOwned>(bytes: &[u8]) -> Result<Self, CodecError> {
-        let mut unpacker = Unpacker::new(Source::Slice(bytes));
-        unpacker.audit = Some(Box::default());
-        T::deserialize(&mut unpacker)?;
-        Ok(*unpacker.audit.unwrap_or_default())
     }
 }
 

@@ -132,37 +132,37 @@ async fn nodes_that_pair_the_same_values_differently_stop_serving() {
     }
 }
 
-/// A name that its parser reads in lower case.
+/// A time that its parser rounds to nanoseconds.
 #[derive(Default, Serialize, Deserialize)]
-struct Greeter {
-    #[serde(deserialize_with = "lower_case")]
-    name: String,
+struct Stopwatch {
+    #[serde(deserialize_with = "rounded")]
+    seconds: f64,
 }
 
-fn lower_case<'de, D: serde::Deserializer<'de>>(deserializer: D) -> Result<String, D::Error> {
-    String::deserialize(deserializer).map(|text| text.to_lowercase())
+fn rounded<'de, D: serde::Deserializer<'de>>(deserializer: D) -> Result<f64, D::Error> {
+    f64::deserialize(deserializer).map(|seconds| (seconds * 1e9).round() / 1e9)
 }
 
-impl App for Greeter {
-    type Command = String;
+impl App for Stopwatch {
+    type Command = f64;
     type Response = ();
 
-    fn apply(&mut self, _: &Context, name: String) {
-        self.name = name;
+    fn apply(&mut self, _: &Context, seconds: f64) {
+        self.seconds = seconds;
     }
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_node_that_restarts_from_a_normalised_state_serves_and_names_the_field() {
-    let mut nodes = Nodes::start(3, Greeter::default);
+    let mut nodes = Nodes::start(3, Stopwatch::default);
     eventually("the first state is saved", || nodes[1].status().snapshot.0 > 0).await;
-    nodes[1].execute("Anna".into()).await.expect("executed");
+    nodes[1].execute(0.1 + 0.2).await.expect("executed");
     nodes[1].snapshot().await.expect("taken");
     nodes.crash(1).await;
     nodes.restart(1).await.expect("restarts");
-    assert_eq!(nodes[1].read(|greeter| greeter.name.clone()).await, Ok("anna".into()));
+    assert_eq!(nodes[1].read(|stopwatch| stopwatch.seconds).await, Ok(0.3));
     let app = nodes[1].status().app.expect("an app");
     assert_eq!((app.divergence, app.repairs), (None, 0));
-    assert!(app.uncompared[0].starts_with("`name` of the state"), "{:?}", app.uncompared);
+    assert!(app.uncompared[0].starts_with("`seconds` of the state"), "{:?}", app.uncompared);
     assert!(nodes[1].metrics().contains("\nkontiki_app_uncompared_fields 1\n"));
 }

@@ -28,7 +28,7 @@ use crate::sessions::Context;
 use crate::tables::rows::Rows;
 use crate::tables::{Prefetch, Tables};
 use crate::values::digest::{Digester, Rules, Summary};
-use crate::values::fidelity::{Fidelity, Original, changed_places, is_read};
+use crate::values::fidelity::{Fidelity, Original, changed_places, has_kept_data};
 use crate::values::stability::{Places, ResponseStability, StateStability};
 
 /// The state of any [`App`].
@@ -117,8 +117,8 @@ pub struct AppType {
     pub(super) digest: fn(&dyn AnyApp, Rules, &StateStability) -> Result<Digester, CodecError>,
     /// Works like [`AnyApp::check_encoded`], and returns the fields that have changed.
     pub(super) check: fn(&dyn AnyApp, &[u8]) -> Result<Places, CodecError>,
-    /// Calls [`is_read`] for a state.
-    pub(super) is_read: fn(Encoding, &[u8], &dyn AnyApp) -> bool,
+    /// Calls [`has_kept_data`] for a state.
+    pub(super) has_kept_data: fn(Encoding, &[u8], &dyn AnyApp) -> bool,
     pub(super) has_standby: bool,
     /// Exchanges two states of this type.
     pub(super) exchange: fn(&mut dyn AnyApp, &mut dyn AnyApp),
@@ -227,7 +227,9 @@ impl AppType {
                 decode: |encoding, bytes| Ok(Box::new(encoding.decode_all::<A>(bytes)?)),
                 digest: |state, rules, known| known.digest(state.typed::<A>(), rules, A::ENCODING),
                 check: |state, bytes| changed_places(state.typed::<A>(), bytes, A::ENCODING),
-                is_read: |encoding, bytes, state| is_read(encoding, bytes, state.typed::<A>()),
+                has_kept_data: |encoding, bytes, state| {
+                    has_kept_data(encoding, bytes, state.typed::<A>())
+                },
                 has_standby: A::STANDBY,
                 exchange: |one, other| mem::swap(one.typed_mut::<A>(), other.typed_mut()),
                 hash_command: |encoding, bytes| {

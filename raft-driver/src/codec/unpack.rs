@@ -7,7 +7,6 @@
 
 mod shortcuts;
 
-use std::any::type_name;
 use std::io::{self, BufRead, BufReader, Read};
 
 use rmp::Marker;
@@ -15,10 +14,10 @@ use serde::de::value::{BytesDeserializer, SeqDeserializer};
 use serde::de::{self, DeserializeSeed, Deserializer, IntoDeserializer, Unexpected, Visitor};
 use serde::forward_to_deserialize_any;
 
+use super::CodecError;
 use super::json::{RAW_VALUE_NAME, raw_value};
 use super::packer::{EXTENSION_NAME, SOME_NIL};
 use super::stack::Stack;
-use super::{Audit, CodecError};
 
 /// The deepest nesting of arrays and maps.
 const DEPTH_MAX: u16 = 1024;
@@ -71,7 +70,6 @@ pub(super) struct Unpacker<'de> {
     expected: Names,
     depth: u16,
     stack: Stack,
-    pub(super) audit: Option<Box<Audit>>,
 }
 
 /// The beginning of a value.
@@ -121,23 +119,12 @@ impl Data<'_, '_> {
 impl<'de> Unpacker<'de> {
     #[inline]
     pub(super) fn new(source: Source<'de>) -> Self {
-        Self { source, peeked: None, expected: &[], depth: 0, stack: Stack::default(), audit: None }
+        Self { source, peeked: None, expected: &[], depth: 0, stack: Stack::default() }
     }
 
     /// Returns whether the source is a slice without further bytes.
     pub(super) fn is_at_end(&self) -> bool {
         matches!(self.source, Source::Slice([]))
-    }
-
-    /// Reads `len` bytes for a visitor that makes a `T`, and shows them to the audit.
-    #[inline]
-    fn audited_data<T>(&mut self, len: u32) -> Result<Data<'de, '_>, CodecError> {
-        if let Some(audit) = &mut self.audit
-            && let Source::Slice(slice) = self.source
-        {
-            audit.on_data(slice.get(..len as usize).unwrap_or_default(), type_name::<T>());
-        }
-        self.data(len)
     }
 
     // Without optimisation, each copy would take stack space at each level of a nested value.
@@ -249,18 +236,8 @@ impl<'de> Unpacker<'de> {
             Scalar::I16(value) => visitor.visit_i16(value),
             Scalar::I32(value) => visitor.visit_i32(value),
             Scalar::I64(value) => visitor.visit_i64(value),
-            Scalar::F32(value) => {
-                if let Some(audit) = &mut self.audit {
-                    audit.on_f32(value, type_name::<V::Value>());
-                }
-                visitor.visit_f32(value)
-            }
-            Scalar::F64(value) => {
-                if let Some(audit) = &mut self.audit {
-                    audit.on_f64(value, type_name::<V::Value>());
-                }
-                visitor.visit_f64(value)
-            }
+            Scalar::F32(value) => visitor.visit_f32(value),
+            Scalar::F64(value) => visitor.visit_f64(value),
             Scalar::Reserved => {
                 Err(de::Error::invalid_type(Unexpected::Other("a reserved byte"), &visitor))
             }
@@ -359,11 +336,11 @@ impl<'de> Deserializer<'de> for &mut Unpacker<'de> {
                 visitor.visit_some(self)
             }
             Head::Scalar(marker) => self.scalar(marker, visitor),
-            Head::Text(len) => match self.audited_data::<V::Value>(len)? {
+            Head::Text(len) => match self.data(len)? {
                 Data::Lasting(bytes) => visitor.visit_borrowed_str(text(bytes)?),
                 Data::Passing(bytes) => visitor.visit_str(text(bytes)?),
             },
-            Head::Bytes(len) => match self.audited_data::<V::Value>(len)? {
+            Head::Bytes(len) => match self.data(len)? {
                 Data::Lasting(bytes) => visitor.visit_borrowed_bytes(bytes),
                 Data::Passing(bytes) => visitor.visit_bytes(bytes),
             },

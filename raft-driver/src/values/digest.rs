@@ -58,7 +58,7 @@ pub(crate) enum Rules {
     /// The rules for finding the fields that hold data. The ids are those of format 2.
     Fields,
     /// The rules for comparing replicas that run this version of their app. From format 6 on, a number of
-    /// serde_json counts as a [plain one](crate::codec::json).
+    /// serde_json counts as a [plain one](crate::codec::json), and a zero in a text has no sign.
     Comparison { version: u32, has_plain_numbers: bool },
 }
 

@@ -5,8 +5,8 @@
 //! response and state is decoded once, and compared with the original in serde's data model.
 //!
 //! A value that differs passes only if it has lost nothing. It must keep its *outline*: all types, variants,
-//! lengths, integers and booleans of each field, in any order, and whether a text or a float is empty. And
-//! each text or float that has changed must have reached its parser, as the [`Audit`] of the decoder shows.
+//! lengths, integers and booleans of each field, in any order, and whether a text or a float is empty. And its
+//! texts, bytes and floats must [keep their data](Encoding::keeps_data).
 
 use std::collections::BTreeMap;
 
@@ -14,7 +14,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::digest::{Digester, Identity, Rules, Summary};
-use crate::codec::{Audit, CodecError, Encoding};
+use crate::codec::{CodecError, Encoding};
 
 /// The initial capacity of the buffer for a row. The tables keep only a copy.
 const USUAL_ROW_BYTES: usize = 512;
@@ -67,8 +67,8 @@ impl<T: Serialize + DeserializeOwned> Original<'_, T> {
         own: Encoding,
     ) -> Result<Fidelity, CodecError> {
         let original = Outlined::of(self.value)?;
-        let is_read = || is_read(self.encoding, bytes, decoded);
-        let checked = original.check(&Outlined::of(decoded)?, is_read);
+        let has_kept_data = || has_kept_data(self.encoding, bytes, decoded);
+        let checked = original.check(&Outlined::of(decoded)?, has_kept_data);
         checked.map(|()| Fidelity::Changed).map_err(|reason| self.refusal(reason, own))
     }
 }
@@ -86,15 +86,15 @@ impl Outlined {
         Ok(Self { digester, identity })
     }
 
-    /// Fails with the place of the change if the decoded value has lost data. `is_read` calls [`is_read`].
+    /// Fails with the place of the change if the decoded value has lost data. `has_kept_data` calls [`has_kept_data`].
     pub(crate) fn check(
         &self,
         decoded: &Self,
-        is_read: impl FnOnce() -> bool,
+        has_kept_data: impl FnOnce() -> bool,
     ) -> Result<(), String> {
         let has_outline = self.identity.types == decoded.identity.types
             && self.digester.outline() == decoded.digester.outline();
-        if has_outline && is_read() {
+        if has_outline && has_kept_data() {
             Ok(())
         } else {
             Err(changed(&self.digester, &decoded.digester))
@@ -102,18 +102,9 @@ impl Outlined {
     }
 }
 
-/// Returns whether each text and float in `bytes` that differs in the value `decoded` from them has reached
-/// its parser. Bincode can neither ignore nor buffer a value.
-pub(crate) fn is_read<T: Serialize + DeserializeOwned>(
-    encoding: Encoding,
-    bytes: &[u8],
-    decoded: &T,
-) -> bool {
-    let is_kept = || {
-        let again = Audit::of::<T>(&encoding.encode(decoded)?)?;
-        Ok::<_, CodecError>(Audit::of::<T>(bytes)?.matches(again))
-    };
-    encoding == Encoding::Bincode || is_kept().unwrap_or(false)
+/// Returns whether the value that was `decoded` from these bytes has kept their texts, bytes and floats.
+pub(crate) fn has_kept_data<T: Serialize>(encoding: Encoding, bytes: &[u8], decoded: &T) -> bool {
+    encoding.encode(decoded).is_ok_and(|again| encoding.keeps_data(bytes, &again))
 }
 
 /// Fails unless `bytes` decode to all data of a value. Returns the places and paths of the fields that change.
@@ -174,7 +165,7 @@ pub(crate) fn refusal(
 ) -> CodecError {
     let advice = match (encoding, own) {
         (Encoding::MessagePack, _) => {
-            "check that `Deserialize` reads all that `Serialize` writes, that the variants of an `untagged` \
+            "check that `Deserialize` reads all that `Serialize` writes and leaves it as it is, that the variants of an `untagged` \
              enum do not overlap, that a skipped value equals the default of its field, and that no \
              flattened key repeats a field"
         }

@@ -5,7 +5,7 @@
 //!
 //! | a field is | example | it is found by |
 //! |---|---|---|
-//! | *normalised* by its parser | a negative zero | the check of each snapshot, savepoint, response and row |
+//! | *normalised* by its parser | a decimal in a float | the check of each snapshot, savepoint, response and row; round trips of values with suspects |
 //! | *unordered*: written differently each time | a hash map in the bytes of protobuf | further round trips of values with suspects |
 //!
 //! Two digests are compared in the fields that both have, so it suffices that one replica knows a field. A

@@ -150,8 +150,9 @@ impl Written {
             return Ok(state);
         }
         let decoded = Outlined { digester, identity };
-        let is_read = || (self.app.is_read)(self.encoding, &snapshot[self.state_start..], &*state);
-        self.state.check(&decoded, is_read).map_err(|reason| self.refusal(&reason))?;
+        let has_kept_data =
+            || (self.app.has_kept_data)(self.encoding, &snapshot[self.state_start..], &*state);
+        self.state.check(&decoded, has_kept_data).map_err(|reason| self.refusal(&reason))?;
         if !self.may_change {
             return Err(CodecError::new(format!(
                 "the state gets no snapshot yet: {}; upgrade Kontiki on all members",

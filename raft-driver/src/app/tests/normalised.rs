@@ -51,7 +51,6 @@ fn a_normalised_value_passes() {
     let value = (negative_zero(), Rounded(0.1), BTreeMap::from([(negative_zero(), 1)]));
     assert_eq!(verdict(value.clone()), Ok(()));
     assert_eq!(verdict(Tagged::Only { value }), Ok(()));
-    assert_eq!(verdict(Host("Example.org".into())), Ok(()));
 }
 
 #[test]
@@ -100,6 +99,14 @@ fn a_parser_may_not_change_an_amount_or_drop_a_part() {
         u8 = 150, |percent| percent.min(100);
         Decimal = Decimal::new(1005, 3), |amount| amount.round_dp(2);
         String = String::from("secret"), |_| String::new();
+        String = String::from("a long text"), |text| text[..6].into();
+        String = String::from("Refunded"), |_| "Open".into();
+        String = String::from("Example.org"), |text| text.to_lowercase();
+        String = String::from("007"), |_| "7".into();
+        String = String::from("12.49"), |_| "12.94".into();
+        String = String::from("-0.01"), |_| "0.01".into();
+        Bytes = Bytes::from_static(b"abcd"), |bytes| bytes.slice(..2);
+        f64 = 5000.0_f64, |amount| amount.min(100.0);
         Vec<u8> = vec![1, 1], |list| list[1..].to_vec();
         Result<u8, u8> = Ok::<u8, u8>(1), |result| Err(result.unwrap_or_default());
     }
@@ -119,6 +126,32 @@ fn a_parser_may_not_change_an_amount_or_drop_a_part() {
             self.0.0.cmp(&other.0.0)
         }
     }
+}
+
+#[test]
+fn only_the_order_of_bytes_may_change_in_bincode() {
+    let keeps = |one: &str, other: &str| {
+        let [one, other] =
+            [one, other].map(|text| Encoding::Bincode.encode(&text).expect("encodable"));
+        Encoding::Bincode.keeps_data(&one, &other)
+    };
+    assert_eq!([keeps("a=1,b=2", "b=2,a=1"), keeps("JPY", "USD")], [true, false]);
+}
+
+#[test]
+fn the_audit_finds_a_text_after_any_other_part() {
+    let numbers =
+        (1_u8, 200_u8, 60_000_u16, -100_i8, -30_000_i16, u32::MAX, i64::MIN, u128::MAX, 0.5_f32);
+    let before = (
+        numbers,
+        Some(None::<u8>),
+        vec![0xa1_u8; 70_000],
+        "x".repeat(300),
+        Bytes::from(vec![0xd9; 70_000]),
+    );
+    let encode = |text: &str| Encoding::MessagePack.encode(&(&before, text)).expect("encodable");
+    let keeps = |text| Encoding::MessagePack.keeps_data(&encode("-0.0"), &encode(text));
+    assert_eq!([keeps("0.0"), keeps("0.00")], [true, false]);
 }
 
 /// Does not copy its text.

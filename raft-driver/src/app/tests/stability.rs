@@ -135,6 +135,59 @@ fn nodes_that_begin_with_a_normalised_snapshot_agree_with_one_that_has_never_tak
     assert_eq!(uncompared(&nodes[2]), ["`_` of the responses"]);
 }
 
+/// A time that is written as a float, and comes back rounded.
+#[derive(Serialize, Deserialize)]
+#[serde(from = "f64", into = "f64")]
+#[derive(Clone)]
+struct Seconds(f64);
+
+impl From<f64> for Seconds {
+    fn from(seconds: f64) -> Self {
+        Self((seconds * 1e9).round() / 1e9)
+    }
+}
+
+impl From<Seconds> for f64 {
+    fn from(seconds: Seconds) -> Self {
+        seconds.0
+    }
+}
+
+#[derive(Default, Serialize, Deserialize)]
+struct Orders {
+    open: Vec<(Decimal, Seconds)>,
+    closed: Vec<(Decimal, Seconds)>,
+}
+
+impl App for Orders {
+    /// True to open an order, and false to close one.
+    type Command = bool;
+    type Response = ();
+
+    fn apply(&mut self, _: &Context, opens: bool) {
+        if opens {
+            self.open.push((negative_zero(), Seconds(0.1 + 0.2)));
+        } else {
+            self.closed.extend(self.open.pop());
+        }
+    }
+}
+
+#[test]
+fn a_normalised_value_may_move_to_another_field_after_a_snapshot() {
+    let mut log = Log::newest(Orders::default());
+    let mut nodes = [1, 2, 3].map(|id| Node::new(id, Orders::default()));
+    log.command::<Orders>(true);
+    assert_sound(&mut log, &mut nodes);
+    let mut restarted = [1, 2, 3].map(|id| Node::new(id, Orders::default()));
+    for node in &mut restarted {
+        node.restore(&nodes[0]).expect("restored");
+    }
+    log.command::<Orders>(false);
+    assert_sound(&mut log, &mut nodes);
+    assert_sound(&mut log, &mut restarted);
+}
+
 #[test]
 fn a_map_behind_a_conversion_raises_no_alarm_at_any_size() {
     for _ in 0..20 {

@@ -19,7 +19,7 @@ use super::parts::{Entries, Fields, Sequence};
 use super::walk::{Kind, Shape, Walk, Whole};
 use crate::codec::json::NUMBER_NAME;
 use crate::codec::packer::{Collection, EXTENSION_NAME, Length, somes};
-use crate::codec::{CodecError, pack_part, read_ahead};
+use crate::codec::{CodecError, pack_part, read_ahead, without_sign_of_zero};
 use crate::timers::is_timers;
 
 pub(super) type Visited = Result<Whole, CodecError>;
@@ -100,7 +100,11 @@ impl<'a, 'w, const HAS_SUMS: bool> Visitor<'a, 'w, HAS_SUMS> {
     #[inline]
     fn float(self, bits: i64, value: f64) -> Visited {
         // The bits of a NaN depend on the processor.
-        self.number(Scalar::Float, bits, if value.is_nan() { u64::MAX } else { value.to_bits() })
+        let hash = if value.is_nan() { u64::MAX } else { value.to_bits() };
+        if self.walk.is_converted_float(self.type_name, self.address) {
+            self.walk.note_suspect(self.location, 1, hash);
+        }
+        self.number(Scalar::Float, bits, hash)
     }
 
     #[inline(always)]
@@ -269,7 +273,14 @@ impl<'a, 'w, const HAS_SUMS: bool> ser::Serializer for Visitor<'a, 'w, HAS_SUMS>
 
     fn serialize_str(self, value: &str) -> Visited {
         self.walk.try_pack(|packer| packer.text(value))?;
-        self.text(Kind::Text, value.as_bytes())
+        let text = match self.walk.rules {
+            // A replica that has restarted has lost the sign, wherever commands have moved the zero since.
+            Rules::Comparison { has_plain_numbers: true, .. } => {
+                without_sign_of_zero(value.as_bytes())
+            }
+            _ => value.as_bytes(),
+        };
+        self.text(Kind::Text, text)
     }
 
     fn serialize_bytes(self, value: &[u8]) -> Visited {

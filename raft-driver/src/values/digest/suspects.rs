@@ -1,8 +1,8 @@
-//! Finds the *suspects* in a value: the parts that may be written differently each time.
+//! Finds the *suspects* in a value: the parts that may be written differently each time, or after a round trip.
 //!
 //! A hash map has no order. Serde sees that unless a type converts the map first, to a list, a text or
 //! bytes. So a part is a suspect if an unknown type writes it, or if it is a temporary that was made during
-//! the walk. A suspect changes no hash. It only causes the round trips that [test](crate::values::stability) it.
+//! the walk. So is a float that another type writes, because it may come back rounded. A suspect changes no hash. It only causes the round trips that [test](crate::values::stability) it.
 
 use super::location::mix;
 
@@ -46,14 +46,31 @@ impl Suspects {
 
 /// Returns whether the text or the bytes that this type writes are known to follow from its value.
 #[inline]
-pub(super) fn is_steady(mut type_name: &str) -> bool {
+pub(super) fn is_steady(type_name: &str) -> bool {
     if matches!(type_name, "alloc::string::String" | "&alloc::string::String") {
         return true;
     }
-    while let Some(inner) = POINTERS.iter().find_map(|pointer| type_name.strip_prefix(pointer)) {
-        type_name = inner;
-    }
+    let type_name = pointee(type_name);
     // The name of a primitive type has no path, unlike that of a crate which begins like it.
     let fits = |start: &&str| start.ends_with(':') || !type_name.contains(':');
     STEADY.iter().any(|start| type_name.starts_with(start) && fits(start))
+}
+
+/// Returns whether this type is a float, or only wraps one.
+#[inline]
+pub(super) fn is_float(type_name: &str) -> bool {
+    let is_wrapper = |name: &str| {
+        ["serde_json::", "ordered_float::"].iter().any(|start| name.starts_with(start))
+    };
+    matches!(type_name, "f64" | "&f64") || {
+        let name = pointee(type_name);
+        matches!(name.trim_end_matches('>'), "f32" | "f64") || is_wrapper(name)
+    }
+}
+
+fn pointee(mut type_name: &str) -> &str {
+    while let Some(inner) = POINTERS.iter().find_map(|pointer| type_name.strip_prefix(pointer)) {
+        type_name = inner;
+    }
+    type_name
 }

@@ -13,7 +13,7 @@ use serde::Serialize;
 use super::location::{Aspect, Location, mix};
 use super::order::Order;
 use super::serializer::Visitor;
-use super::suspects::is_steady;
+use super::suspects::{is_float, is_steady};
 use super::{Digester, Rules};
 use crate::codec::CodecError;
 use crate::codec::packer::{Collection, Length, Packer};
@@ -256,6 +256,15 @@ impl<'a, const HAS_SUMS: bool> Walk<'a, HAS_SUMS> {
     #[inline]
     pub(super) fn is_suspect(&self, type_name: &str, address: usize) -> bool {
         HAS_SUMS && self.is_watched && (!is_steady(type_name) || self.is_temporary(address))
+    }
+
+    /// Returns whether the walk looks for suspects in a comparison, and a conversion has made this float.
+    #[inline]
+    pub(super) fn is_converted_float(&self, type_name: &str, address: usize) -> bool {
+        HAS_SUMS
+            && self.is_watched
+            && self.is_compared
+            && (!is_float(type_name) || self.is_temporary(address))
     }
 
     pub(super) fn note_suspect(&mut self, location: &Location<'_>, len: u64, hash: u64) {

@@ -28,13 +28,13 @@ impl From<Letters> for String {
 
 #[derive(Default, Serialize, Deserialize)]
 struct Directory {
-    #[serde(deserialize_with = "lower_case")]
-    last: String,
+    #[serde(deserialize_with = "rounded")]
+    last: f64,
     letters: Letters,
 }
 
-fn lower_case<'de, D: Deserializer<'de>>(deserializer: D) -> Result<String, D::Error> {
-    String::deserialize(deserializer).map(|text| text.to_lowercase())
+fn rounded<'de, D: Deserializer<'de>>(deserializer: D) -> Result<f64, D::Error> {
+    f64::deserialize(deserializer).map(|seconds| (seconds * 1e9).round() / 1e9)
 }
 
 impl App for Directory {
@@ -43,7 +43,7 @@ impl App for Directory {
 
     fn apply(&mut self, _: &Context, name: String) -> Letters {
         self.letters.0.extend(name.chars().map(|letter| (letter, ())));
-        self.last = name;
+        self.last = 0.1 + 0.2;
         self.letters.clone()
     }
 }

@@ -7,8 +7,8 @@ const LABELS: u8 = 16;
 
 #[derive(Clone, Default, Serialize, Deserialize)]
 pub(super) struct Unstable {
-    #[serde(deserialize_with = "lower_case")]
-    name: String,
+    #[serde(deserialize_with = "rounded")]
+    seconds: f64,
     labels: Labels,
 }
 
@@ -19,7 +19,7 @@ struct Labels(Vec<u8>);
 
 impl Unstable {
     pub(super) fn fill(&mut self) {
-        self.name = "Kontiki".into();
+        self.seconds = 0.1 + 0.2;
         if self.labels.0.is_empty() {
             self.labels = Labels::shuffled((b'a'..b'a' + LABELS).collect());
         }
@@ -45,6 +45,6 @@ impl<'de> Deserialize<'de> for Labels {
     }
 }
 
-fn lower_case<'de, D: Deserializer<'de>>(deserializer: D) -> Result<String, D::Error> {
-    String::deserialize(deserializer).map(|text| text.to_lowercase())
+fn rounded<'de, D: Deserializer<'de>>(deserializer: D) -> Result<f64, D::Error> {
+    f64::deserialize(deserializer).map(|seconds| (seconds * 1e9).round() / 1e9)
 }
