@@ -70,13 +70,21 @@ pub(super) struct Facts {
     pub(super) has_supervisor_duties: bool,
     pub(super) last_skipped: Index,
     pub(super) converted_at: Index,
-    /// The time of the last periodic check that this node has proposed, and the index that it had applied then.
-    pub(super) checked: Option<(Instant, Index)>,
+    pub(super) last_check: Option<LastCheck>,
     pub(super) has_warned_of_keys: bool,
     /// True once the node has caught up after its start, and was compared with the group.
     pub(super) has_joined: bool,
     /// True once a call has waited for `has_joined`. An idle group of a host joins only then.
     pub(super) is_wanted: bool,
+}
+
+/// The last periodic check that this node has proposed. A host keeps it while the duties of the group pause.
+#[derive(Clone, Copy)]
+pub(super) struct LastCheck {
+    pub(super) at: Instant,
+    pub(super) applied: Index,
+    /// The time by which the checks up to this one were ahead of their pace.
+    pub(super) lead: Duration,
 }
 
 /// The facts that a command needs.

@@ -1,19 +1,22 @@
 //! Paces the checks that a leader proposes while commands are executed.
 //!
-//! A check and its reports take one entry more than the group has members. So a light load is compared less often
-//! than a heavy one, and its commands fill most of the log. The first command after a pause is compared at once.
+//! A check and its reports take one entry more than the group has members. So a steady light load is compared less
+//! often than a heavy one, and its commands fill most of the log. A few checks after a pause need not wait, so a
+//! group that is rarely used is compared at once, and can then sleep.
 
 use std::time::Duration;
 
 use kontiki_core::Index;
 use tokio::time::{Instant, sleep_until, timeout_at};
 
-use crate::app::service::Service;
+use crate::app::service::{LastCheck, Service};
 
 /// The number of entries after which the next check is due.
 const ENTRIES_BETWEEN: u64 = 128;
 /// The time after which it is due with fewer entries.
 const TIME_BETWEEN: Duration = Duration::from_secs(2);
+/// The number of checks that may be ahead of that pace.
+const BURST: u32 = 8;
 
 impl Service {
     /// Proposes checks while this node leads.
@@ -25,17 +28,24 @@ impl Service {
             let _ = self.check(false).await;
             self.publish().await;
             let applied = *self.link.applied.borrow();
-            self.facts.send_modify(|facts| facts.checked = Some((Instant::now(), applied)));
+            self.facts.send_modify(|facts| {
+                let lead = facts
+                    .last_check
+                    .map_or(Duration::ZERO, |last| last.lead.saturating_sub(last.at.elapsed()));
+                let lead = (lead + TIME_BETWEEN).min(BURST * TIME_BETWEEN);
+                facts.last_check = Some(LastCheck { at: Instant::now(), applied, lead });
+            });
         }
     }
 
     async fn wait_for_next_check(&self) {
-        let checked = self.facts.borrow().checked;
-        if let Some((at, index)) = checked {
+        let last = self.facts.borrow().last_check;
+        if let Some(LastCheck { at, applied, lead }) = last {
             sleep_until(at + self.check_interval()).await;
+            let due = at + lead.saturating_sub((BURST - 1) * TIME_BETWEEN);
+            let enough = Index(applied.0 + ENTRIES_BETWEEN);
             let mut applied = self.link.applied.clone();
-            let filled = applied.wait_for(|applied| *applied >= Index(index.0 + ENTRIES_BETWEEN));
-            drop(timeout_at(at + TIME_BETWEEN, filled).await);
+            drop(timeout_at(due, applied.wait_for(|applied| *applied >= enough)).await);
         }
         let due = self.link.checks.reserve();
         if due > Instant::now() {
