@@ -34,10 +34,11 @@ impl Route for ReplicaRoute {
             let open = |supervisor: &Supervisor| supervisor.hold(replies, epoch).open(supervisor);
             let released = match service.supervision.look(open) {
                 Ok(replies) => return replies,
-                Err((held, _)) => Box::pin(service.wait_for_gate(held, deadline)).await,
+                Err(closed) => Box::pin(service.wait_for_gate(closed.0, deadline)).await,
             };
-            released.unwrap_or_else(|(held, closed)| {
-                held.withdraw(|replies| withdraw(replies, &closed, is_relayed))
+            released.unwrap_or_else(|closed| {
+                let (held, reason) = *closed;
+                held.withdraw(|replies| withdraw(replies, &reason, is_relayed))
             })
         })
     }
@@ -58,7 +59,7 @@ impl Service {
         &self,
         mut held: Held<Replies>,
         deadline: Instant,
-    ) -> Result<Replies, (Held<Replies>, Closed)> {
+    ) -> Result<Replies, Box<(Held<Replies>, Closed)>> {
         let has_responses = held.inspect(|replies| responses_in(replies).next().is_some());
         let panicked =
             |replies: &Replies| responses_in(replies).filter_map(Response::panicked_at).max();
@@ -69,19 +70,18 @@ impl Service {
         let mut facts = self.facts.subscribe();
         loop {
             facts.mark_unchanged();
-            let closed;
-            (held, closed) = match self.supervision.look(|supervisor| held.open(supervisor)) {
+            let closed = match self.supervision.look(|supervisor| held.open(supervisor)) {
                 Ok(replies) => return Ok(replies),
-                Err(still_closed) => still_closed,
+                Err(closed) => closed,
             };
-            if !has_responses || matches!(closed, Closed::Diverged(_) | Closed::Discarded) {
-                return Err((held, closed));
+            if !has_responses || matches!(closed.1, Closed::Diverged(_) | Closed::Discarded) {
+                return Err(closed);
             }
             tokio::select! {
                 biased;
-                _ = self.link.stopped() => return Err((held, closed)),
-                () = sleep_until(deadline) => return Err((held, closed)),
-                _ = facts.changed() => {}
+                _ = self.link.stopped() => return Err(closed),
+                () = sleep_until(deadline) => return Err(closed),
+                _ = facts.changed() => held = closed.0,
             }
         }
     }

@@ -109,10 +109,10 @@ impl<T> Held<T> {
     ///
     /// # Errors
     /// The gate is closed.
-    pub fn open(self, supervisor: &Supervisor) -> Result<T, (Self, Closed)> {
+    pub fn open(self, supervisor: &Supervisor) -> Result<T, Box<(Self, Closed)>> {
         match supervisor.admits(self.claim) {
             Ok(()) => Ok(self.value),
-            Err(closed) => Err((self, closed)),
+            Err(closed) => Err(Box::new((self, closed))),
         }
     }
 
