@@ -9,7 +9,8 @@
 //! | any other text, or bytes | the same bytes in another order, as a hash map writes them |
 //! | a float | one that differs by rounding |
 //!
-//! Bincode does not mark its parts, so there only the order of the bytes may change.
+//! Bincode does not mark its parts, so there only the order of the bytes may change. A value in bincode that may be
+//! normalised is therefore checked in MessagePack.
 
 use rmp::Marker;
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};

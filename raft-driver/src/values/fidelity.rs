@@ -67,7 +67,14 @@ impl<T: Serialize + DeserializeOwned> Original<'_, T> {
         own: Encoding,
     ) -> Result<Fidelity, CodecError> {
         let original = Outlined::of(self.value)?;
-        let has_kept_data = || has_kept_data(self.encoding, bytes, decoded);
+        let packed = Encoding::MessagePack;
+        let has_kept_data = || match self.encoding {
+            Encoding::MessagePack => has_kept_data(packed, bytes, decoded),
+            // Only MessagePack shows the texts and the floats.
+            Encoding::Bincode => {
+                packed.encode(self.value).is_ok_and(|bytes| has_kept_data(packed, &bytes, decoded))
+            }
+        };
         let checked = original.check(&Outlined::of(decoded)?, has_kept_data);
         checked.map(|()| Fidelity::Changed).map_err(|reason| self.refusal(reason, own))
     }

@@ -122,9 +122,13 @@ impl Capture {
             let unstable = Default::default();
             Header { version, encoding, sessions, group, fields, digest, unstable }.encode()?
         };
+        let mut packed = None;
+        if encoding == Encoding::Bincode && summary.may_be_normalised {
+            state.append_to(Encoding::MessagePack, packed.insert(Vec::new()))?;
+        }
         let state = Outlined { digester, identity: summary.identity };
         let state_start = head.len();
-        Ok((head, Written { app, encoding, state, state_start, stability, may_change }))
+        Ok((head, Written { app, encoding, state, state_start, packed, stability, may_change }))
     }
 }
 
@@ -135,6 +139,8 @@ struct Written {
     state: Outlined,
     /// The position of the state in the snapshot.
     state_start: usize,
+    /// The state in MessagePack, if its check needs to see texts and floats that bincode does not mark.
+    packed: Option<Vec<u8>>,
     stability: Arc<StateStability>,
     may_change: bool,
 }
@@ -150,8 +156,11 @@ impl Written {
             return Ok(state);
         }
         let decoded = Outlined { digester, identity };
-        let has_kept_data =
-            || (self.app.has_kept_data)(self.encoding, &snapshot[self.state_start..], &*state);
+        let (encoding, bytes) = match &self.packed {
+            Some(packed) => (Encoding::MessagePack, &packed[..]),
+            None => (self.encoding, &snapshot[self.state_start..]),
+        };
+        let has_kept_data = || (self.app.has_kept_data)(encoding, bytes, &*state);
         self.state.check(&decoded, has_kept_data).map_err(|reason| self.refusal(&reason))?;
         if !self.may_change {
             return Err(CodecError::new(format!(

@@ -136,9 +136,8 @@ fn nodes_that_begin_with_a_normalised_snapshot_agree_with_one_that_has_never_tak
 }
 
 /// A time that is written as a float, and comes back rounded.
-#[derive(Serialize, Deserialize)]
+#[derive(Clone, Serialize, Deserialize)]
 #[serde(from = "f64", into = "f64")]
-#[derive(Clone)]
 struct Seconds(f64);
 
 impl From<f64> for Seconds {
@@ -171,6 +170,29 @@ impl App for Orders {
             self.closed.extend(self.open.pop());
         }
     }
+}
+
+#[test]
+fn a_state_in_bincode_may_be_rounded_too() {
+    #[derive(Default, Serialize, Deserialize)]
+    struct Laps(Vec<Seconds>, Packed);
+    impl App for Laps {
+        const ENCODING: Encoding = Encoding::Bincode;
+        type Command = Seconds;
+        type Response = ();
+
+        fn apply(&mut self, _: &Context, _: Seconds) {
+            self.0.push(Seconds(0.1 + 0.2));
+            self.1.0.extend((0..16).map(|key| (key, key)));
+        }
+    }
+    let mut log = Log::newest(Laps::default());
+    let mut nodes = [1, 2, 3].map(|id| Node::new(id, Laps::default()));
+    let [first, second, _] = &mut nodes;
+    first.execute(&mut log, Seconds(0.1 + 0.2));
+    second.restore(first).expect("restored");
+    log.command::<Laps>(Seconds(0.0));
+    assert_sound(&mut log, &mut nodes);
 }
 
 #[test]

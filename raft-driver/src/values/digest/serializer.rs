@@ -16,6 +16,7 @@ use super::Rules;
 use super::location::{Aspect, Location, hash_name, mix};
 use super::order::is_hashed;
 use super::parts::{Entries, Fields, Sequence};
+use super::suspects::is_float;
 use super::walk::{Kind, Shape, Walk, Whole};
 use crate::codec::json::NUMBER_NAME;
 use crate::codec::packer::{Collection, EXTENSION_NAME, Length, somes};
@@ -101,6 +102,7 @@ impl<'a, 'w, const HAS_SUMS: bool> Visitor<'a, 'w, HAS_SUMS> {
     fn float(self, bits: i64, value: f64) -> Visited {
         // The bits of a NaN depend on the processor.
         let hash = if value.is_nan() { u64::MAX } else { value.to_bits() };
+        self.walk.note_normalisable_if(|| !is_float(self.type_name));
         if self.walk.is_converted_float(self.type_name, self.address) {
             self.walk.note_suspect(self.location, 1, hash);
         }
@@ -273,6 +275,8 @@ impl<'a, 'w, const HAS_SUMS: bool> ser::Serializer for Visitor<'a, 'w, HAS_SUMS>
 
     fn serialize_str(self, value: &str) -> Visited {
         self.walk.try_pack(|packer| packer.text(value))?;
+        self.walk
+            .note_normalisable_if(|| without_sign_of_zero(value.as_bytes()).len() < value.len());
         let text = match self.walk.rules {
             // A replica that has restarted has lost the sign, wherever commands have moved the zero since.
             Rules::Comparison { has_plain_numbers: true, .. } => {

@@ -38,6 +38,8 @@ pub(crate) struct Summary {
     pub(crate) has_some_nothing: bool,
     /// True if the value contains a number of serde_json that is [not plain](crate::codec::json).
     pub(crate) has_long_number: bool,
+    /// True if a walk for the outline has met a negative zero in a text, or a float that another type writes.
+    pub(crate) may_be_normalised: bool,
 }
 
 /// The kind of a value. It tells the forms of an untagged enum or of JSON apart, which have no
@@ -265,6 +267,14 @@ impl<'a, const HAS_SUMS: bool> Walk<'a, HAS_SUMS> {
             && self.is_watched
             && self.is_compared
             && (!is_float(type_name) || self.is_temporary(address))
+    }
+
+    /// Notes a part that its parser may normalise, if the walk is for the outline and the condition holds.
+    #[inline]
+    pub(super) fn note_normalisable_if(&mut self, condition: impl FnOnce() -> bool) {
+        if HAS_SUMS && self.is_outlined && condition() {
+            self.summary.may_be_normalised = true;
+        }
     }
 
     pub(super) fn note_suspect(&mut self, location: &Location<'_>, len: u64, hash: u64) {

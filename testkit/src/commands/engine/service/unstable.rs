@@ -7,7 +7,7 @@ const LABELS: u8 = 16;
 
 #[derive(Clone, Default, Serialize, Deserialize)]
 pub(super) struct Unstable {
-    #[serde(deserialize_with = "rounded")]
+    #[serde(serialize_with = "as_float", deserialize_with = "rounded")]
     seconds: f64,
     labels: Labels,
 }
@@ -43,6 +43,11 @@ impl<'de> Deserialize<'de> for Labels {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         String::deserialize(deserializer).map(|text| Self::shuffled(text.into_bytes()))
     }
+}
+
+/// Writes a time as a conversion does.
+fn as_float<S: Serializer>(seconds: &f64, serializer: S) -> Result<S::Ok, S::Error> {
+    serializer.serialize_f64(*seconds)
 }
 
 fn rounded<'de, D: Deserializer<'de>>(deserializer: D) -> Result<f64, D::Error> {
