@@ -296,6 +296,8 @@ pub(super) async fn slow_write(episode: &Episode) {
     let stays = status.leadership.is_leader() && status.leadership.term.0 == term;
     assert!(stays, "the leader of term {term} resigns, although all disks are slow: {status:?}");
     machines.iter().for_each(|machine| episode.reset_sync_time(machine));
+    // A simulated job that has begun pays the long time for all its syncs. With a new segment, it has a dozen.
+    sleep(12 * sync_time).await;
 }
 
 /// Deposes a leader while it reads entries for a peer, which its successor replaces. The read then fails,
