@@ -27,7 +27,7 @@ pub type ConsumerError = Box<dyn std::error::Error + Send + Sync>;
 
 /// The system that receives the events of an [`Outbox`] in the state `A`.
 ///
-/// It stores two values with its data: its position, and the highest token that it has seen. Each
+/// A consumer stores two values with its data: its position, and the highest token that it has seen. Each
 /// async method must be one durable transaction, and **must fail if its token is below the stored
 /// one**. The relay sets no timeout, so give each call your own.
 pub trait Consumer<A: App>: Send + Sync {
@@ -73,7 +73,7 @@ pub trait Consumer<A: App>: Send + Sync {
 
     /// Takes back the events after `to`, which a restore has undone, and stores the position of the
     /// last remaining event. A consumer that cannot do that changes nothing, and is then rebuilt.
-    /// That is the default.
+    /// The default implementation changes nothing.
     fn rewind(
         &self,
         token: FencingToken,

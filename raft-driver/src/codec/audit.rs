@@ -1,7 +1,7 @@
 //! Decides whether the texts, bytes and floats of a value have kept their data in a round trip.
 //!
 //! Serde cannot tell a parser that normalises from one that truncates, or that falls back to another variant.
-//! So only the changes pass that are known to lose nothing:
+//! The audit therefore accepts only these changes:
 //!
 //! | a part | may come back as |
 //! |---|---|

@@ -134,7 +134,7 @@ pub fn restore_snapshot(
 /// Returns true if the group of an open log certainly does not descend from the backup at `file`.
 /// `given_id` is the cluster id in the settings, or zero. Reads only the ends of the file.
 ///
-/// Only a founder's log identifies its backup. That of a node which has joined later shows whether
+/// Only a founder's log identifies its backup. The log of a node that has joined later shows whether
 /// the group was restored at all, and whether it is older than the backup. The result is false if the
 /// file cannot be read, because a backup may be deleted after its restore.
 pub fn is_unrelated_backup(

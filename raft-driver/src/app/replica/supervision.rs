@@ -1,6 +1,6 @@
 //! Shares the [`Supervisor`] between a replica and its engine.
 //!
-//! It has a lock of its own, so that polls and responses do not wait for a long command. The replica may take that
+//! The supervisor has its own lock, so that polls and responses do not wait for a long command. The replica may take that
 //! lock while it holds the lock of its state, but no thread takes them in the other order.
 
 use std::sync::{Arc, PoisonError, RwLock};

@@ -30,7 +30,7 @@ pub(super) enum Conduct {
     PanicsOnce,
     /// An operator has told the member to skip it.
     Skips,
-    /// It gets a wrong state, and so a wrong digest.
+    /// The member gets a wrong state, and so a wrong digest.
     Errs,
     ErrsOnce,
 }
