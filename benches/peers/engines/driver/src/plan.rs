@@ -13,7 +13,7 @@ const STREAM_CALLERS: u64 = 8192;
 const SETS: [(&str, &str); 11] = [
     ("disk", "disk/16/1 disk/16/64 disk/16/1024 disk/1024/1024 disk/read/64"),
     ("stream", "disk/16/8192 disk/1024/8192"),
-    ("orders", "orders/64 orders/1024"),
+    ("orders", "orders/64 orders/1024 documents/1024"),
     ("updates", "updates/1000000/256 slow-reads/1000000/256"),
     ("slow", "slow/16/8192"),
     ("rate", "rate/16/1000 rate/16/10000 rate/16/30000 rate/16/100000"),
@@ -41,6 +41,7 @@ pub fn help() -> String {
   memory/BYTES/CALLERS   one group in one process, without disk and network
   groups/GROUPS/CALLERS  like disk, with 16-byte commands that are spread over many groups
   orders/CALLERS         like disk, with an order of five lines as command and response
+  documents/CALLERS      like orders, with a text of 1,000 bytes, maps and nested enums
   rows/ROWS/CALLERS      like disk, with commands that replace random rows of 256 bytes
   updates/ROWS/CALLERS   like rows, with commands that read the row first, and no page cache
   slow-reads/ROWS/CALLERS
@@ -80,6 +81,8 @@ pub enum Setup {
     Groups(u64),
     /// Like `Disk`, with structs as commands and responses.
     Orders,
+    /// The same, with long texts, maps and nested enums.
+    Documents,
     /// Like `Disk`, with a state of so many rows.
     Rows(u64),
     /// Like `Rows`, with commands that read the row first, and without the page cache.
@@ -106,6 +109,11 @@ impl Setup {
             | Self::Single(size) => Some(size),
             _ => None,
         }
+    }
+
+    /// Returns whether the commands and the responses are structs.
+    pub fn has_structs(self) -> bool {
+        matches!(self, Self::Orders | Self::Documents)
     }
 
     pub fn has_updates(self) -> bool {
@@ -165,6 +173,7 @@ impl Workload {
             ["outside", bytes, callers] => (Setup::Outside, call(bytes)?, callers),
             ["memory", bytes, callers] => (Setup::Memory, call(bytes)?, callers),
             ["orders", callers] => (Setup::Orders, Call::Write(26), callers),
+            ["documents", callers] => (Setup::Documents, Call::Write(1000), callers),
             ["rows", rows, callers] => {
                 (Setup::Rows(number("ROWS", rows, 1 << 30)?), Call::Write(256), callers)
             }
@@ -262,6 +271,7 @@ impl Workload {
             (Setup::Orders, System::Execute | System::Dragonboat | System::Openraft) => {
                 Some("orders")
             }
+            (Setup::Documents, System::Execute) => Some("documents"),
             (Setup::Orders, System::Propose) => Some("orders-by-hand"),
             (Setup::Rows(_), System::Dragonboat) => Some("tan"),
             (Setup::Rows(_), System::Execute) => Some("map"),
@@ -289,6 +299,7 @@ impl fmt::Display for Workload {
             Setup::Outside => write!(f, "outside/{call}/{}", self.callers),
             Setup::Memory => write!(f, "memory/{call}/{}", self.callers),
             Setup::Orders => write!(f, "orders/{}", self.callers),
+            Setup::Documents => write!(f, "documents/{}", self.callers),
             Setup::Rows(rows) => write!(f, "rows/{rows}/{}", self.callers),
             Setup::Updates(rows) => write!(f, "updates/{rows}/{}", self.callers),
             Setup::SlowReads(rows) => write!(f, "slow-reads/{rows}/{}", self.callers),

@@ -82,7 +82,8 @@ fn cpu(results: &Results) -> Table {
 fn arrangements(results: &Results) -> Table {
     let systems = [Execute, Earlier, Propose, Dragonboat, Openraft];
     let is_other = |it: &Workload| {
-        !matches!(it.setup, Setup::Disk | Setup::Orders | Setup::Slow | Setup::Rate)
+        !matches!(it.setup, Setup::Disk | Setup::Slow | Setup::Rate)
+            && !it.setup.has_structs()
             && it.setup.state_size().is_none()
     };
     grid(results, "other arrangements, calls per second", &systems, is_other, THROUGHPUT)
@@ -197,7 +198,8 @@ fn overload(results: &Results) -> Table {
 
 /// Returns whether a workload belongs to the first tables.
 fn is_ordinary(workload: &Workload) -> bool {
-    matches!(workload.setup, Setup::Disk | Setup::Orders | Setup::Slow) && !workload.is_overload()
+    let setup = workload.setup;
+    (matches!(setup, Setup::Disk | Setup::Slow) || setup.has_structs()) && !workload.is_overload()
 }
 
 fn label(workload: Workload) -> String {
@@ -206,6 +208,7 @@ fn label(workload: Workload) -> String {
     let work = match (workload.setup, workload.call) {
         (Setup::Groups(groups), _) => count(groups, "group"),
         (Setup::Orders, _) => "orders".into(),
+        (Setup::Documents, _) => "documents".into(),
         (Setup::Rows(rows) | Setup::Updates(rows) | Setup::SlowReads(rows), _) => {
             count(rows, "row")
         }
@@ -219,6 +222,7 @@ fn label(workload: Workload) -> String {
     match workload.setup {
         Setup::Disk
         | Setup::Orders
+        | Setup::Documents
         | Setup::Groups(_)
         | Setup::Rows(_)
         | Setup::Updates(_)

@@ -2,12 +2,13 @@
 //! runs one in each group of a `Host`, `propose` runs a `StateMachine`, and `memory` is three such nodes
 //! without disk and network. `tables:ROWS`, `cached:ROWS` and `map:ROWS` keep so many rows, and
 //! `accounts:KEYS` and `standby:KEYS` so many accounts. `remote` calls through `Host::remote`, and
-//! `outside` through a `Caller`. `orders` and `orders-by-hand` replicate structs. `updates:ROWS` reads
-//! each row before it writes it, and `prefetch:ROWS` does so with a hint. `slow-` before either delays the reads.
+//! `outside` through a `Caller`. `orders`, `orders-by-hand` and `documents` replicate structs. `updates:ROWS`
+//! reads each row before it writes it, and `prefetch:ROWS` does so with a hint. `slow-` before either delays the reads.
 //!
 //! The driver also builds this program with an earlier release, so later API needs the feature `today`.
 
 mod accounts;
+mod documents;
 mod memory;
 mod orders;
 mod orders_by_hand;
@@ -100,6 +101,10 @@ fn main() -> Result<(), Error> {
         }
         "orders" => {
             let node = runtime.block_on(builder.start(orders::Shop::default()))?;
+            program.serve(&[Executing::<1, _>(node)])
+        }
+        "documents" => {
+            let node = runtime.block_on(builder.start(documents::Archive::default()))?;
             program.serve(&[Executing::<1, _>(node)])
         }
         "orders-by-hand" => program.serve(&[runtime.block_on(orders_by_hand::start(builder))?]),
