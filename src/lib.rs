@@ -252,7 +252,9 @@ pub mod internal {
     pub use crate::handle::metrics;
     #[cfg(feature = "wal")]
     pub use crate::{aborts::Aborts, aborts::Named, replay::files::Files, start::OWN_LOG_FOLDER};
-    pub use kontiki_driver::protocol::{Control, Listed, SkipVote, StateSink, list_state};
+    pub use kontiki_driver::protocol::{
+        CommandNames, Control, Listed, SkipVote, StateSink, list_state,
+    };
 }
 
 /// The members of a group, and how to change them.

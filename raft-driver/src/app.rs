@@ -19,7 +19,7 @@
 //! | `any` | erases the type of the state, so that the layers above are compiled once |
 //! | `outside` | rewrites the entry of a caller that is not a member, before it is proposed |
 //! | `command` | encodes commands and responses; a command runs only if all of it is decoded |
-//! | `entry` | the formats of entries; a group writes only what all of its members can read |
+//! | `entry` | the layouts of entries; a group writes only what all of its members can read |
 //! | `contract` | the traits that an application and an engine implement, and queries |
 //!
 //! Digests and the round-trip checks of values are in `crate::values`, because tables use them too.
@@ -51,10 +51,11 @@ pub use replica::runner::{Runner, View};
 /// The interface between a [`Runner`] and the engine or the simulator. It is not a stable API.
 pub mod protocol {
     pub use super::any::{AnyApp, AppType};
-    pub use super::command::{Prepared, Response, command_of, decode_command, decode_response};
+    pub use super::command::lists::ShapeLists;
+    pub use super::command::response::{Response, decode_response};
+    pub use super::command::{Prepared, command_of, decode_command};
     pub use super::contract::host::Host;
     pub use super::contract::query::{AnyQuery, decode_value, encode_value};
-    pub use super::entry::format::{Format, FormatNumber, NEWEST_FORMAT_NUMBER};
     pub use super::entry::key::{KeyRefusal, is_valid_key};
     pub use super::entry::registration::{Directive, Registered, Registration};
     pub use super::entry::skip_vote::SkipVote;
@@ -63,7 +64,7 @@ pub mod protocol {
     };
     pub use super::group::registry::{Directives, Registry};
     pub use super::group::{Founding, Phase};
-    pub use super::listing::{Listed, StateSink, list_state};
+    pub use super::listing::{CommandNames, Listed, StateSink, list_state};
     pub use super::outside::{Stamp, rewrite_entry, rewrite_frame};
     pub use super::replica::duties::{Activation, is_active};
     pub use super::replica::{AbortNote, Executed, Overview, Replica, Supervision};
@@ -73,6 +74,7 @@ pub mod protocol {
     pub use super::supervisor::gate::{Claim, Closed, Held};
     pub use super::supervisor::standing::{Cause, Divergence, Remedy, Standing};
     pub use super::supervisor::veto::RejectReply;
+    pub use crate::format::{Format, FormatNumber, NEWEST_FORMAT_NUMBER};
     pub use crate::panics::without_panic;
     pub use crate::source_reader::SourceReader;
     pub use crate::tables::database::{

@@ -9,9 +9,12 @@ mod audit;
 mod bounded;
 pub(crate) mod json;
 mod markers;
+pub(crate) mod named;
+pub(crate) mod observer;
 mod pack;
 pub(crate) mod packer;
 pub(crate) mod read_ahead;
+pub(crate) mod shapes;
 pub(crate) mod stack;
 mod unpack;
 
@@ -24,8 +27,8 @@ use serde::{Deserialize, Serialize};
 
 pub(crate) use audit::without_sign_of_zero;
 use bounded::Shallow;
-use pack::Encoder;
-pub(crate) use pack::pack_part;
+pub(crate) use pack::{Encoder, pack_part};
+use shapes::Shapes;
 use unpack::{Source, Unpacker};
 
 /// The reason why a value cannot be encoded or decoded.
@@ -128,12 +131,13 @@ impl Encoding {
         }
     }
 
-    /// Works like [`decode`](Self::decode), and fails if more bytes follow the value.
-    pub(crate) fn decode_all<T: DeserializeOwned>(self, bytes: &[u8]) -> Result<T, CodecError> {
+    /// Decodes a stored value, which may have a table with all of its names. Fails if more bytes follow it.
+    pub(crate) fn decode_all<T: DeserializeOwned>(self, mut bytes: &[u8]) -> Result<T, CodecError> {
         if self == Self::Bincode {
             return self.decode(bytes);
         }
-        let mut unpacker = Unpacker::new(Source::Slice(bytes));
+        let table = Shapes::default().take_table(&mut bytes)?;
+        let mut unpacker = Unpacker::new(Source::Slice(bytes)).with_shapes(&table);
         let value = T::deserialize(&mut unpacker)?;
         if unpacker.is_at_end() {
             Ok(value)

@@ -36,7 +36,7 @@
 //! | `sessions` | exactly-once commands |
 //! | `life` | the decisions to bootstrap, join or rejoin a group |
 //! | `transfer`, `snapshot`, `source_reader` | send, write and read snapshots |
-//! | `waiters`, `machine`, `outcome`, `panics`, `codec`, `threshold` | interfaces and helpers |
+//! | `waiters`, `machine`, `outcome`, `panics`, `format`, `codec`, `threshold` | interfaces and helpers |
 
 mod app;
 mod applier;
@@ -44,6 +44,7 @@ pub mod clock;
 #[doc(alias = "serialization")]
 pub mod codec;
 mod driver;
+mod format;
 #[doc(alias("multi-Raft", "sharding"))]
 pub mod host;
 #[doc(hidden)]

@@ -294,6 +294,11 @@ impl Sessions {
         self.clock_ms
     }
 
+    /// Replaces each response for which `convert` returns other bytes.
+    pub(crate) fn convert_responses(&mut self, mut convert: impl FnMut(&[u8]) -> Option<Bytes>) {
+        self.sessions.values_mut().for_each(|session| session.responses.convert(&mut convert));
+    }
+
     /// Returns the size of the responses that the table keeps.
     pub(crate) fn response_bytes(&self) -> u64 {
         self.sessions.values().map(|session| session.responses.size_bytes()).sum()

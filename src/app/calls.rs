@@ -10,7 +10,7 @@ use std::time::Duration;
 use futures_util::FutureExt;
 use kontiki_core::Index;
 use kontiki_driver::protocol::{
-    Format, FormatNumber, KeyRefusal, Prepared, Response, is_valid_key,
+    Format, FormatNumber, KeyRefusal, Prepared, Response, ShapeLists, is_valid_key,
 };
 use kontiki_driver::sessions::queue::Commands;
 use kontiki_driver::{App, Rejected};
@@ -40,6 +40,11 @@ pub(crate) struct Key<'a> {
 /// A group, as one of its callers sees it.
 pub(crate) trait Destination: Sync {
     fn sender(&self) -> &Arc<Sender>;
+
+    /// Returns the shapes of the replica in this process that proposes the commands, if there is one.
+    fn shapes(&self) -> Option<&ShapeLists> {
+        None
+    }
 
     /// Returns the facts that a command needs, if it may leave at once. They may lack format 4 in error.
     fn known(&self) -> Option<Serving>;
@@ -85,7 +90,7 @@ pub(crate) async fn execute<A: App>(
         Err(reason) => return consume_budget().map(|()| Err((*reason).into())).await,
     };
     let response = to.sender().execute(commands, format, deadline).await?;
-    let panicked = match decode::<A>(format.values(), &response) {
+    let panicked = match decode::<A>(to, format.values(), &response) {
         Ok(outcome) => return outcome,
         Err(index) => index,
     };
@@ -105,7 +110,7 @@ async fn prepare<A: App>(
         (None, Some(group)) => group,
         (None, None) => to.learn(deadline).await?,
     };
-    let mut prepared = Prepared::default();
+    let mut prepared = buffer(to);
     let needed = encode::<A>(key, command, &mut prepared, group)?;
     if let Some(checking) = to.check(needed, &prepared, group, deadline) {
         checking.await?;
@@ -139,6 +144,11 @@ async fn wait_for_keys(to: &dyn Destination, deadline: Instant) -> Result<Servin
     }
 }
 
+#[inline]
+fn buffer(to: &dyn Destination) -> Prepared {
+    to.shapes().map_or_else(Prepared::default, ShapeLists::prepare)
+}
+
 /// Encodes a command, and returns the version that it needs. The error is boxed, so that success is quick
 /// to pass on.
 #[inline]
@@ -168,11 +178,19 @@ fn encode<A: App>(
 
 /// Returns the outcome of a command that was encoded in this format, or the index at which it has panicked.
 #[inline]
-fn decode<A: App>(format: Format, response: &[u8]) -> Result<Outcome<A>, Index> {
+fn decode<A: App>(
+    to: &dyn Destination,
+    format: Format,
+    response: &[u8],
+) -> Result<Outcome<A>, Index> {
+    let decode = || match to.shapes() {
+        Some(shapes) => shapes.response::<A>(format, response),
+        None => Response::decode::<A>(format, response),
+    };
     Ok(match KeyRefusal::in_response(response) {
         Some(KeyRefusal::Reused) => Err(NotExecuted::KeyReused.into()),
         Some(_) => Err(NotExecuted::KeysFull.into()),
-        None => match Response::decode::<A>(format, response) {
+        None => match decode() {
             Ok(Response::Executed(response)) => Ok(response),
             Ok(Response::Rejected(reason)) => Err(NotExecuted::Rejected(reason).into()),
             Ok(Response::Panicked(index)) => return Err(index),

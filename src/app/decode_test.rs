@@ -9,7 +9,6 @@
 //! decode it. A long command is tested with a short sample, and in full only if a member refuses
 //! the sample.
 
-use std::collections::BTreeSet;
 use std::sync::{PoisonError, RwLock};
 use std::time::Duration;
 
@@ -17,6 +16,7 @@ use bytes::Bytes;
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt};
 use kontiki_driver::protocol::Prepared;
+use rustc_hash::FxHashSet;
 use tokio::time::timeout;
 
 use super::service::Service;
@@ -32,7 +32,7 @@ const FIELDS_MAX: usize = 4096;
 #[derive(Default)]
 pub(super) struct DecodeTests {
     /// The number of starts of members, and the fields that were accepted after the last one.
-    accepted: RwLock<(u64, BTreeSet<u64>)>,
+    accepted: RwLock<(u64, FxHashSet<u64>)>,
     /// Held during a decode test, so that concurrent commands of one kind cause only one.
     running: tokio::sync::Mutex<()>,
 }

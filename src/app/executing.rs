@@ -9,7 +9,7 @@ use std::sync::Arc;
 use futures_util::Stream;
 use kontiki_core::Index;
 use kontiki_driver::App;
-use kontiki_driver::protocol::{Prepared, is_active};
+use kontiki_driver::protocol::{Prepared, ShapeLists, is_active};
 use kontiki_platform::Boxed;
 use tokio::time::{Instant, timeout_at};
 
@@ -178,6 +178,10 @@ impl<A: App> Node<A> {
 impl Destination for Service {
     fn sender(&self) -> &Arc<Sender> {
         &self.session.sender
+    }
+
+    fn shapes(&self) -> Option<&ShapeLists> {
+        Some(&self.shapes)
     }
 
     fn known(&self) -> Option<Serving> {

@@ -333,9 +333,10 @@ impl Service {
         if known <= facts.format || !self.roster().members().all(has_reported) {
             return None;
         }
-        Some(match facts.format {
-            FormatNumber::ONE => (Control::Convert.encode(), FormatNumber::TWO),
-            _ => (Control::BeginFormat3.encode_in(known), known),
+        Some(if facts.format.has_labels() {
+            (Control::BeginFormat3.encode_in(known), known)
+        } else {
+            (Control::Convert.encode(), FormatNumber::TWO)
         })
     }
 

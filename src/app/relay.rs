@@ -3,7 +3,7 @@
 //!
 //! The sender may run another release, and a command that the replicas cannot read would stop all
 //! of them. So the replica refuses a sender with another `App`, and checks each command like one of
-//! its own. It proposes the entries of another host as they are, apart from the admission of their
+//! its own. It proposes the entries of another host as they are, apart from their shapes and the admission of their
 //! keys. It trusts a caller that is no member less, and rewrites its entries with the replica's own
 //! time and randomness.
 
@@ -16,7 +16,7 @@ use kontiki_driver::protocol::{
     FormatNumber, Stamp, admit_key, has_key, is_command, is_in_format_4,
 };
 use kontiki_driver::sessions::queue::{ApplyTimes, NoAnswer, Proposal, Retry};
-use kontiki_driver::sessions::{Answer, needs_format_5};
+use kontiki_driver::sessions::{Answer, Outcome, needs_format_5};
 use kontiki_platform::Boxed;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
@@ -145,6 +145,11 @@ pub(crate) trait Relay: Any + Send + Sync {
         deadline: Instant,
     ) -> Boxed<'_, Vec<Admitted>>;
 
+    /// Gives an answer the form that another process can read.
+    fn export(&self, answer: Answer) -> Answer {
+        answer
+    }
+
     fn answer(&self, call: QueryCall) -> Boxed<'_, Queried>;
 
     /// Activates a version for an operator.
@@ -167,7 +172,7 @@ impl dyn Relay {
             return (vec![refusal; proposal.entries.len()], ApplyTimes::default());
         }
         let mut admitted = self.admit_all(sender, proposal.entries, deadline).await;
-        for entry in admitted.iter_mut().filter(|_| format < FormatNumber::FIVE) {
+        for entry in admitted.iter_mut().filter(|_| !format.closes_sessions()) {
             if entry.as_ref().is_ok_and(|entry| needs_format_5(entry)) {
                 *entry = Err(NotExecuted::Unavailable); // The sender knows the format from another node.
             }
@@ -186,7 +191,7 @@ impl dyn Relay {
             Ok(_) => results
                 .next()
                 .expect("each entry has a result")
-                .map_or_else(Attempt::from, Attempt::Answered),
+                .map_or_else(Attempt::from, |answer| Attempt::Answered(self.export(answer))),
             Err(refusal) => refusal.into(),
         });
         (attempts.collect(), replies.times)
@@ -232,6 +237,15 @@ impl Relay for Service {
         Box::pin(join_all(entries.into_iter().map(|entry| self.admit(sender, entry, deadline))))
     }
 
+    fn export(&self, mut answer: Answer) -> Answer {
+        if let Outcome::Executed(response) = &mut answer.outcome
+            && let Some(exported) = self.app.export(response, &self.shapes)
+        {
+            *response = exported;
+        }
+        answer
+    }
+
     fn answer(&self, call: QueryCall) -> Boxed<'_, Queried> {
         Box::pin(self.answer_query(call))
     }
@@ -243,10 +257,13 @@ impl Service {
         let group = self.serving(deadline).await?;
         let (entry, command) = match sender {
             Sender::Host => {
-                let command = self.app.prepare(&entry, group.format.values());
-                (entry, command.map_err(|error| self.deployment.unreadable(self.id, error))?)
+                let command = self.app.prepare(&entry, group.format.values(), &self.shapes);
+                match command.map_err(|error| self.deployment.unreadable(self.id, error))? {
+                    Some((needed, own)) => (own.abbreviate(entry), Some((needed, own))),
+                    None => (entry, None),
+                }
             }
-            Sender::Outside if group.format < FormatNumber::THREE => {
+            Sender::Outside if !group.format.serves_callers() => {
                 let reason =
                     "a member may run an earlier release of Kontiki; upgrade it, and retry";
                 return Err(NotExecuted::Refused(reason.to_owned()));
@@ -256,8 +273,12 @@ impl Service {
                 return Err(NotExecuted::Unavailable);
             }
             Sender::Outside => {
-                let rewritten =
-                    self.app.rewrite(&entry, group.format.values(), stamp(&self.session));
+                let rewritten = self.app.rewrite(
+                    &entry,
+                    group.format.values(),
+                    stamp(&self.session),
+                    &self.shapes,
+                );
                 rewritten.map_err(|error| {
                     NotExecuted::Refused(format!(
                         "version {} of the App cannot read it ({error}); give the caller and the \

@@ -45,7 +45,7 @@ impl Route for ReplicaRoute {
 
     fn terms(&self) -> Terms {
         let format = self.service.upgrade().map(|service| service.facts.borrow().format);
-        Terms { can_close: format >= Some(FormatNumber::FIVE), ..self.link.terms() }
+        Terms { can_close: format.is_some_and(FormatNumber::closes_sessions), ..self.link.terms() }
     }
 
     fn explain(&self, reason: Option<NotExecuted>) -> NotExecuted {

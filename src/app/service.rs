@@ -11,7 +11,8 @@ use std::time::Duration;
 use kontiki_core::{Index, NodeId};
 use kontiki_driver::View;
 use kontiki_driver::protocol::{
-    AnyApp, Claim, Closed, Control, Format, FormatNumber, Overview, Replica, Roster, Supervision,
+    AnyApp, Claim, Closed, Control, Format, FormatNumber, Overview, Replica, Roster, ShapeLists,
+    Supervision,
 };
 use kontiki_driver::sessions::{Answer, Outcome};
 use kontiki_driver::threshold::Threshold;
@@ -47,6 +48,7 @@ pub(crate) struct Service {
     pub(super) session: Session,
     pub(super) view: View<dyn AnyApp>,
     pub(super) supervision: Supervision,
+    pub(super) shapes: ShapeLists,
     pub(super) host: Arc<TokioHost>,
     pub(super) facts: watch::Sender<Facts>,
     pub(super) decode_tests: DecodeTests,
@@ -124,6 +126,7 @@ pub(crate) struct Unstarted {
     app: &'static dyn Typed,
     view: View<dyn AnyApp>,
     supervision: Supervision,
+    shapes: ShapeLists,
     host: Arc<TokioHost>,
     deployment: Deployment,
     has_tables: bool,
@@ -132,7 +135,7 @@ pub(crate) struct Unstarted {
 impl Unstarted {
     /// Starts the tasks of the service, once its state machine runs behind this link.
     pub(crate) fn start(self, link: Link<Answer>) -> Arc<Service> {
-        let Self { app, view, supervision, host, deployment, has_tables } = self;
+        let Self { app, view, supervision, shapes, host, deployment, has_tables } = self;
         let mut status = link.status.lock().unwrap_or_else(PoisonError::into_inner);
         status.app = Some(AppStatus { version: app.constants().version, ..AppStatus::default() });
         let id = status.id;
@@ -152,6 +155,7 @@ impl Unstarted {
             link,
             view,
             supervision,
+            shapes,
             host,
             facts: watch::channel(Facts { closed: Some(Closed::Behind), ..Facts::default() }).0,
             decode_tests: DecodeTests::default(),
@@ -177,8 +181,9 @@ impl Service {
         let host = Arc::new(TokioHost::new());
         view.change(|replica| replica.set_host(host.clone()));
         let supervision = view.look(|replica| replica.supervision().clone());
+        let shapes = view.look(|replica| replica.shape_lists().clone());
         let has_tables = view.look(Replica::has_tables);
-        Unstarted { app, view, supervision, host, deployment, has_tables }
+        Unstarted { app, view, supervision, shapes, host, deployment, has_tables }
     }
 
     /// Returns the version of this release.
@@ -323,7 +328,7 @@ impl Service {
         let unix_ms = u64::try_from(now.as_millis()).unwrap_or(u64::MAX);
         let check = Control::Check { roster: self.roster(), unix_ms, is_start };
         let format = self.format_number();
-        let origin = self.link.origin.get().filter(|_| format >= FormatNumber::FIVE);
+        let origin = self.link.origin.get().filter(|_| format.names_origin());
         let entry = origin
             .map_or_else(|| check.encode(), |origin| check.encode_with_origin_in(*origin, format));
         Ok(self.session.propose(entry, self.link.deadline()).await? == Outcome::Ticked)

@@ -11,7 +11,7 @@ use bytes::Bytes;
 use kontiki_driver::App;
 use kontiki_driver::codec::CodecError;
 use kontiki_driver::protocol::{
-    AnyApp, AppType, Format, Prepared, Stamp, command_of, decode_command, rewrite_entry,
+    AnyApp, AppType, Format, Prepared, ShapeLists, Stamp, command_of, decode_command,
 };
 
 use super::identity::AppId;
@@ -35,15 +35,24 @@ pub(crate) trait Typed: Sync {
     fn sample(&self, command: &Prepared) -> Option<Prepared>;
 
     /// Returns the command in the entry of another host, if it has one.
-    fn prepare(&self, entry: &Bytes, format: Format) -> Result<Option<Command>, CodecError>;
+    fn prepare(
+        &self,
+        entry: &Bytes,
+        format: Format,
+        shapes: &ShapeLists,
+    ) -> Result<Option<Command>, CodecError>;
 
-    /// Calls [`rewrite_entry`].
+    /// Calls [`Prepared::rewrite`].
     fn rewrite(
         &self,
         entry: &Bytes,
         format: Format,
         stamp: Stamp,
+        shapes: &ShapeLists,
     ) -> Result<(Bytes, Option<Command>), CodecError>;
+
+    /// Calls [`ShapeLists::export`].
+    fn export(&self, response: &[u8], shapes: &ShapeLists) -> Option<Bytes>;
 
     /// Returns the position of the only query with this name.
     fn find_query(&self, name: &str) -> Option<usize>;
@@ -85,9 +94,16 @@ impl<A: App> Typed for TypeOf<A> {
         command.sample::<A>()
     }
 
-    fn prepare(&self, entry: &Bytes, format: Format) -> Result<Option<Command>, CodecError> {
+    fn prepare(
+        &self,
+        entry: &Bytes,
+        format: Format,
+        shapes: &ShapeLists,
+    ) -> Result<Option<Command>, CodecError> {
         let Some(command) = command_of::<A>(entry)? else { return Ok(None) };
-        Ok(Some((A::version_of(&command), Prepared::new::<A>(&command, format)??)))
+        let mut prepared = shapes.prepare();
+        prepared.encode::<A>(&command, format)??;
+        Ok(Some((A::version_of(&command), prepared)))
     }
 
     fn rewrite(
@@ -95,8 +111,13 @@ impl<A: App> Typed for TypeOf<A> {
         entry: &Bytes,
         format: Format,
         stamp: Stamp,
+        shapes: &ShapeLists,
     ) -> Result<(Bytes, Option<Command>), CodecError> {
-        rewrite_entry::<A>(entry, format, stamp)
+        shapes.prepare().rewrite::<A>(entry, format, stamp)
+    }
+
+    fn export(&self, response: &[u8], shapes: &ShapeLists) -> Option<Bytes> {
+        shapes.export::<A>(response)
     }
 
     fn find_query(&self, name: &str) -> Option<usize> {

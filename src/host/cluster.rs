@@ -11,7 +11,7 @@ use std::time::Duration;
 use kontiki_core::{AfterLeaving, Feature, GroupId, MemberState, Membership, NodeId};
 use kontiki_driver::codec::{CodecError, decode, encode};
 use kontiki_driver::life::current_id;
-use kontiki_driver::protocol::{Directive, FormatNumber, Registered, Registration, Registry};
+use kontiki_driver::protocol::{Directive, Registered, Registration, Registry};
 use kontiki_platform::Boxed;
 use tokio::time::{Instant, sleep, timeout_at};
 
@@ -121,7 +121,7 @@ impl Cluster {
         let deadline = Instant::now() + self.root().link().call_timeout / 2;
         loop {
             self.newest_record(GroupId::ROOT).await?;
-            if self.registry().format() >= FormatNumber::THREE {
+            if self.registry().format().has_placement() {
                 return Ok(());
             }
             if Instant::now() >= deadline && self.registry().is_founded() {

@@ -123,6 +123,7 @@ const DRIVER: Layers = Layers {
         "machine",
         "outcome",
         "panics",
+        "format",
         "codec",
         "threshold",
     ],

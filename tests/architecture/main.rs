@@ -159,6 +159,27 @@ fn crates_do_not_use_forbidden_apis() {
     assert!(wrong.is_empty(), "{}", wrong.join("\n"));
 }
 
+/// Only `raft-driver/src/format.rs` says which format of an `App` has which capability.
+#[test]
+fn no_other_file_compares_a_format_with_a_constant() {
+    let compares = |line: &str| {
+        let operators = [" < ", " <= ", " > ", " >= ", " == ", " != "];
+        let constants = ["Format::", "FormatNumber::", "Some(FormatNumber::"];
+        let has = |operator| {
+            constants.iter().any(|constant| line.contains(&format!("{operator}{constant}")))
+        };
+        operators.into_iter().any(has)
+    };
+    let mut wrong = Vec::new();
+    for file in ["src", "raft-driver/src"].iter().flat_map(|dir| sources(&root().join(dir))) {
+        let text = fs::read_to_string(&file).expect("source files are UTF-8");
+        if !file.ends_with("raft-driver/src/format.rs") && text.lines().any(compares) {
+            wrong.push(file);
+        }
+    }
+    assert!(wrong.is_empty(), "call a method of the format in {wrong:?}");
+}
+
 /// Checks that `?` can convert each error into `kontiki::Error`.
 #[test]
 fn the_general_error_takes_every_public_error_of_the_engine() {

@@ -13,15 +13,19 @@ use std::io::Write;
 use std::mem;
 use std::sync::Arc;
 
+use bytes::Bytes;
 use serde::Serialize;
 use tracing::Level;
 use tracing::level_filters::LevelFilter;
 use tracing::span::EnteredSpan;
 
 use super::App;
-use super::command::{check_complete, encode_response};
+use super::command::check_complete;
+use super::command::lists::ShapeLists;
+use super::command::response::{Addressee, Responder};
 use super::entry::Label;
-use super::entry::format::Format;
+use crate::codec::packer::Packer;
+use crate::codec::shapes::Shapes;
 use crate::codec::{CodecError, Encoding};
 use crate::panics::without_panic;
 use crate::sessions::Context;
@@ -29,6 +33,8 @@ use crate::tables::rows::Rows;
 use crate::tables::{Prefetch, Tables};
 use crate::values::digest::{Digester, Rules, Summary};
 use crate::values::fidelity::{Fidelity, Original, changed_places, has_kept_data};
+use crate::values::lean::Hashes;
+use crate::values::responses::ResponseSums;
 use crate::values::stability::{Places, ResponseStability, StateStability};
 
 /// The state of any [`App`].
@@ -72,16 +78,13 @@ pub trait AnyApp: Any + Send + Sync {
     /// Adds this state to a digester.
     fn add_to(&self, digester: &mut Digester) -> Result<Summary, CodecError>;
 
-    /// Adds this state to a digester, and appends it to `bytes` as MessagePack.
+    /// Adds this state to a digester, and writes it as MessagePack.
     #[doc(hidden)]
     fn add_and_pack(
         &self,
         digester: &mut Digester,
-        bytes: &mut Vec<u8>,
-    ) -> Result<Summary, CodecError> {
-        let summary = self.add_to(digester)?;
-        self.append_to(Encoding::MessagePack, bytes).map(|()| summary)
-    }
+        packer: Packer<'_>,
+    ) -> Result<Summary, CodecError>;
 
     /// Appends the encoded state to `bytes`.
     fn append_to(&self, encoding: Encoding, bytes: &mut Vec<u8>) -> Result<(), CodecError>;
@@ -98,9 +101,14 @@ pub trait AnyApp: Any + Send + Sync {
     /// The command cannot be decoded. The state is then unchanged.
     fn execute(&mut self, execution: &mut Execution<'_>) -> Result<(), CodecError>;
 
-    /// Replays a recorded step. Returns whether the response equals the recorded one.
-    fn repeat(&mut self, step: Step, context: &Context, command: &[u8])
-    -> Result<bool, CodecError>;
+    /// Replays a recorded step, whose command may refer to these shapes. Returns whether the response equals the
+    /// recorded one.
+    fn repeat(
+        &mut self,
+        step: (Step, &Shapes),
+        context: &Context,
+        command: &[u8],
+    ) -> Result<bool, CodecError>;
 }
 
 /// The constants of an [`App`], and the functions that decode its states.
@@ -123,15 +131,18 @@ pub struct AppType {
     /// Exchanges two states of this type.
     pub(super) exchange: fn(&mut dyn AnyApp, &mut dyn AnyApp),
     /// Decodes a command, and hashes it as a whole.
-    pub(super) hash_command: fn(Encoding, &[u8]) -> Result<u64, CodecError>,
+    pub(super) hash_command: fn(&Shapes, Encoding, &[u8]) -> Result<u64, CodecError>,
     /// Decodes a command, and calls [`App::PREFETCH`].
-    pub(super) name_rows: Option<fn(Encoding, &[u8], &mut Prefetch)>,
+    pub(super) name_rows: Option<NameRows>,
+    /// Calls [`ShapeLists::export`].
+    pub(super) export: fn(&ShapeLists, &[u8]) -> Option<Bytes>,
     /// Returns the type and variant of a caller's command, for the log.
     pub(super) kind_of_call: fn(&Call<'_>) -> Option<String>,
     /// Returns the type and variant of the first timer's command, for the log.
     pub(super) kind_of_timer: fn(&mut dyn AnyApp) -> Option<String>,
 }
 
+type NameRows = fn(&Shapes, Encoding, &[u8], &mut Prefetch);
 type Decoded = Result<Box<dyn AnyApp>, CodecError>;
 
 /// A recorded change of the state, which a copy can replay.
@@ -145,10 +156,9 @@ pub(super) enum Step {
     DroppedTimer,
 }
 
-/// The hash of a response, and the rules by which it was made.
+/// The hash of a response.
 #[derive(Clone, Copy, Default, PartialEq)]
 pub(super) struct ResponseHash {
-    rules: Rules,
     /// True if only the outline is hashed, because responses have unstable fields.
     is_outline: bool,
     hash: u64,
@@ -160,9 +170,7 @@ pub(super) struct Execution<'a> {
     /// `None` executes the first timer, which must be due.
     pub(super) call: Option<Call<'a>>,
     pub(super) rows: Option<&'a Arc<Rows>>,
-    /// The digester to which the response is added.
-    pub(super) digester: &'a mut Digester,
-    pub(super) stability: &'a mut ResponseStability,
+    pub(super) responses: &'a mut Responses,
     /// Set once the command has been applied.
     pub(super) is_responding: bool,
     pub(super) response_hash: ResponseHash,
@@ -170,13 +178,24 @@ pub(super) struct Execution<'a> {
     pub(super) uses_key: bool,
 }
 
+/// The records of a replica's responses.
+#[derive(Default)]
+pub(super) struct Responses {
+    /// The responses since the last check. `None` if some of them are unknown.
+    pub(super) sums: Option<ResponseSums>,
+    pub(super) stability: ResponseStability,
+    pub(super) responder: Responder,
+}
+
 /// The command of a caller, and the destination of its response.
 pub(super) struct Call<'a> {
     pub(super) encoding: Encoding,
     pub(super) command: &'a [u8],
-    /// The label, unless commands of its shape are known to be decoded without a loss.
+    /// The shapes to which the command may refer.
+    pub(super) listed: &'a Shapes,
+    /// The label, unless commands with its usage are known to be decoded without a loss.
     pub(super) unchecked: Option<Label>,
-    pub(super) format: Format,
+    pub(super) addressee: Addressee,
     pub(super) responses: &'a mut Vec<u8>,
 }
 
@@ -186,15 +205,13 @@ impl<'a> Execution<'a> {
         context: &'a Context,
         call: Option<Call<'a>>,
         rows: Option<&'a Arc<Rows>>,
-        digester: &'a mut Digester,
-        stability: &'a mut ResponseStability,
+        responses: &'a mut Responses,
     ) -> Self {
         Self {
             context,
             call,
             rows,
-            digester,
-            stability,
+            responses,
             is_responding: false,
             response_hash: ResponseHash::default(),
             uses_key: true,
@@ -203,15 +220,42 @@ impl<'a> Execution<'a> {
 }
 
 impl ResponseHash {
-    pub(super) fn of(rules: Rules, response: &impl Serialize) -> Result<Self, CodecError> {
-        let hash = Digester::for_responses(rules).summarize(response)?.identity.whole;
-        Ok(Self { rules, is_outline: false, hash })
+    #[inline]
+    pub(super) fn of(hashes: &Hashes, is_outline: bool) -> Self {
+        Self { is_outline, hash: if is_outline { hashes.outline() } else { hashes.whole } }
     }
+}
 
-    fn of_outline(rules: Rules, response: &impl Serialize) -> Result<Self, CodecError> {
-        let mut digester = Digester::for_total(rules).outlining();
-        digester.add(0, response)?;
-        Ok(Self { rules, is_outline: true, hash: digester.outline() })
+impl Responses {
+    /// Encodes the response to a call, or to a timer, and records it for the comparison of replicas.
+    #[inline]
+    fn add<A: App>(
+        &mut self,
+        response: &A::Response,
+        index: u64,
+        call: Option<&mut Call<'_>>,
+    ) -> Result<ResponseHash, CodecError> {
+        let Self { sums, stability, responder } = self;
+        let ((hashes, fidelity), size_bytes) = match call {
+            Some(Call { addressee, responses: buffer, .. }) => {
+                let is_lean = sums.as_ref().is_some_and(|sums| !sums.is_detailed(index));
+                let may_check = addressee.may_check && is_lean && stability.fields.is_empty();
+                let start = buffer.len();
+                let to = Addressee { may_check, ..*addressee };
+                (responder.encode::<A>(response, to, buffer)?, buffer.len() - start)
+            }
+            None => check_unsent::<A>(response)?,
+        };
+        if let Some(sums) = sums {
+            sums.add(index, response, &hashes)?;
+        }
+        let rules = sums.as_ref().map_or(Rules::Fields, ResponseSums::rules);
+        // Earlier rules count the sign of a zero, so its field needs a test.
+        let may_lose_sign = hashes.has_negative_zero && !rules.has_plain_numbers();
+        let fidelity = if may_lose_sign { Fidelity::Changed } else { fidelity };
+        let suspects = (hashes.suspects, size_bytes as u64);
+        stability.on_response(response, suspects, fidelity, A::ENCODING, rules);
+        Ok(ResponseHash::of(&hashes, !stability.fields.is_empty()))
     }
 }
 
@@ -232,13 +276,14 @@ impl AppType {
                 },
                 has_standby: A::STANDBY,
                 exchange: |one, other| mem::swap(one.typed_mut::<A>(), other.typed_mut()),
-                hash_command: |encoding, bytes| {
-                    let command: A::Command = encoding.decode(bytes)?;
-                    Ok(Digester::without_paths(Rules::Fields).summarize(&command)?.identity.whole)
+                hash_command: |listed, encoding, bytes| {
+                    let command: A::Command = listed.decode(encoding, bytes)?;
+                    Ok(Digester::for_total(Rules::Fields).add(0, &command)?.identity.whole)
                 },
                 name_rows: if A::PREFETCH.is_some() { Some(name_rows::<A>) } else { None },
+                export: ShapeLists::export::<A>,
                 kind_of_call: |call| {
-                    kind_of::<A::Command>(&call.encoding.decode(call.command).ok()?)
+                    kind_of::<A::Command>(&call.listed.decode(call.encoding, call.command).ok()?)
                 },
                 kind_of_timer: |state| {
                     kind_of(state.typed_mut::<A>().timers()?.for_replica().first()?)
@@ -318,9 +363,9 @@ impl<A: App> AnyApp for A {
     fn add_and_pack(
         &self,
         digester: &mut Digester,
-        bytes: &mut Vec<u8>,
+        packer: Packer<'_>,
     ) -> Result<Summary, CodecError> {
-        digester.add_and_pack(0, self, Some(bytes))
+        digester.add_and_pack(0, self, Some(packer))
     }
 
     fn append_to(&self, encoding: Encoding, bytes: &mut Vec<u8>) -> Result<(), CodecError> {
@@ -336,21 +381,15 @@ impl<A: App> AnyApp for A {
     }
 
     fn execute(&mut self, execution: &mut Execution<'_>) -> Result<(), CodecError> {
-        let Execution {
-            context,
-            call,
-            rows,
-            digester,
-            stability,
-            is_responding,
-            response_hash,
-            uses_key,
-        } = execution;
+        let Execution { context, call, rows, responses, is_responding, response_hash, uses_key } =
+            execution;
         let command = match call {
-            Some(Call { encoding, command: bytes, unchecked, .. }) => {
-                let command = encoding.decode(bytes)?;
+            Some(Call { encoding, command: bytes, listed, unchecked, .. }) => {
+                let command = listed.decode(*encoding, bytes)?;
                 if let Some(label) = unchecked {
-                    check_complete::<A>(*label, bytes, &command)?;
+                    let named =
+                        if label.has_shapes { listed.named(bytes)? } else { (*bytes).into() };
+                    check_complete::<A>(*label, &named, &command)?;
                 }
                 command
             }
@@ -362,54 +401,40 @@ impl<A: App> AnyApp for A {
         }
         *uses_key = call.is_none() || A::uses_key(context, &response);
         *is_responding = true;
-        let recorded = match call {
-            Some(Call { format, responses, .. }) => {
-                encode_response::<A>(&response, context.index, digester, *format, responses)
-            }
-            None => add_unsent::<A>(&response, context, digester),
-        };
-        let hash = recorded.and_then(|(summary, fidelity)| {
-            let rules = digester.rules;
-            if stability.on_response(&response, (summary, fidelity), A::ENCODING, digester) {
-                Ok(ResponseHash { rules, is_outline: false, hash: summary.identity.whole })
-            } else {
-                ResponseHash::of_outline(rules, &response)
-            }
-        });
+        let hash = responses.add::<A>(&response, context.index.0, call.as_mut());
         *response_hash = hash.unwrap_or_else(|error| panic!("its response: {error}"));
         Ok(())
     }
 
     fn repeat(
         &mut self,
-        step: Step,
+        (step, listed): (Step, &Shapes),
         context: &Context,
         command: &[u8],
     ) -> Result<bool, CodecError> {
         let (command, first) = match step {
-            Step::Command(encoding, first) => (Some(encoding.decode(command)?), first),
+            Step::Command(encoding, first) => (Some(listed.decode(encoding, command)?), first),
             Step::Timer(first) => (pop_timer(self, context), first),
             Step::DroppedTimer => return Ok(pop_timer(self, context).is_some()),
         };
         let Some(command) = command else { return Ok(false) };
-        let hash = if first.is_outline { ResponseHash::of_outline } else { ResponseHash::of };
-        Ok(hash(first.rules, &apply(self, context, command))? == first)
+        let hashes = Hashes::of(&apply(self, context, command))?;
+        Ok(ResponseHash::of(&hashes, first.is_outline) == first)
     }
 }
 
-/// Adds the response of a timer to a digester. No caller gets it, so it may lose data.
-fn add_unsent<A: App>(
-    value: &A::Response,
-    context: &Context,
-    digester: &mut Digester,
-) -> Result<(Summary, Fidelity), CodecError> {
-    let summary = digester.add(context.index.0, value)?;
-    let original = Original { value, digester, summary, encoding: A::ENCODING };
-    let fidelity = without_panic(|| {
-        let bytes = A::ENCODING.encode(value)?;
-        original.check(&bytes, &A::ENCODING.decode(&bytes)?, A::ENCODING)
+/// Returns the hashes, the fidelity and the size of a timer's response. No caller gets it, so it may lose data.
+fn check_unsent<A: App>(value: &A::Response) -> Result<((Hashes, Fidelity), usize), CodecError> {
+    let hashes = Hashes::of(value)?;
+    let encoding = A::ENCODING;
+    let checked = without_panic(|| {
+        let bytes = encoding.encode(value)?;
+        let decoded = encoding.decode(&bytes)?;
+        let original = Original { value, encoding };
+        Ok((original.check(&hashes, || Ok((&bytes).into()), &decoded, encoding)?, bytes.len()))
     });
-    Ok((summary, fidelity.unwrap_or(Fidelity::Exact)))
+    let (fidelity, size_bytes) = checked.unwrap_or((Fidelity::Exact, 0));
+    Ok(((hashes, fidelity), size_bytes))
 }
 
 #[inline(always)]
@@ -425,8 +450,8 @@ fn enter_span(context: &Context) -> Box<EnteredSpan> {
     )
 }
 
-fn name_rows<A: App>(encoding: Encoding, command: &[u8], rows: &mut Prefetch) {
-    if let (Some(hint), Ok(command)) = (A::PREFETCH, encoding.decode(command)) {
+fn name_rows<A: App>(listed: &Shapes, encoding: Encoding, command: &[u8], rows: &mut Prefetch) {
+    if let (Some(hint), Ok(command)) = (A::PREFETCH, listed.decode(encoding, command)) {
         hint(&command, rows);
     }
 }

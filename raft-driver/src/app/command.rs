@@ -1,38 +1,50 @@
-//! Encodes and decodes commands and responses, with a round-trip check that no data is lost.
-//!
-//! A command that would lose data is refused before it is proposed. A response that would
-//! lose data is replaced by an error, because its command has already taken effect.
+//! Encodes and decodes commands, with a round-trip check that no data is lost. A command that would lose data
+//! is refused before it is proposed.
 //!
 //! From format 2 on, a *label* precedes each command: its encoding, the version of its proposer,
-//! and its *shape*, a hash of the fields that hold data. Serde ignores unknown fields, so a replica
+//! and its *usage*, a hash of the fields that hold data. Serde ignores unknown fields, so a replica
 //! checks that it has decoded all data of a MessagePack command, unless the command comes from an
 //! earlier version.
+//!
+//! From format 6 on, a replica writes its commands with [shapes](crate::codec::shapes). A command names the
+//! shapes that the group has not listed yet, and so adds them to the list. No call waits for that.
+//!
+//! | module | job |
+//! |---|---|
+//! | `response` | encodes and decodes responses |
+//! | `lists` | shares the shapes that a replica knows with its callers |
+//! | `usage` | finds the fields in which a command has data |
+//! | `sample` | shortens a command for a decode test |
 
+pub(super) mod lists;
+pub(super) mod response;
 mod sample;
+mod usage;
+
+use std::borrow::Cow;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use kontiki_core::Index;
 
 use super::App;
-use super::entry::format::Format;
 use super::entry::key::{CommandKey, Fingerprint};
 use super::entry::{Command, Contents, Label, admit_key, key_prefix};
-use crate::codec::{CodecError, Encoding, decode};
-use crate::outcome::Rejected;
+use crate::codec::packer::Packer;
+use crate::codec::shapes::{Shapes, Table};
+use crate::codec::{CodecError, Encoding};
+use crate::format::Format;
 use crate::sessions::Head;
 use crate::sessions::queue::Commands;
 use crate::values::completeness::{check_kept, check_numbers};
-use crate::values::digest::{Digest, Digester, Rules, Summary};
-use crate::values::fidelity::{Fidelity, Original};
+use crate::values::fidelity::Original;
+use crate::values::lean::Hashes;
+use response::Response;
+use usage::Usage;
 
-/// The first byte of the response to a command that panicked. Its index follows. Other responses
-/// begin with the tag of their encoding, or are a [`KeyRefusal`](super::entry::key::KeyRefusal).
-const PANICKED: u8 = 0xff;
-/// The first byte of a response that fails the round-trip check. The reason follows.
-const UNREADABLE: u8 = 0xfe;
-/// The first byte of a response in format 1, where it is the tag of `Ok`.
-const EXECUTED_IN_FORMAT_1: u8 = 0;
-/// The [shape] of a command that loses data even in its own release, as with `skip_deserializing`.
+/// The size from which a command has shapes only if they shorten it, so that they never push it over a limit.
+const LARGE_BYTES: usize = 16 << 10;
+/// The usage of a command that loses data even in its own release, as with `skip_deserializing`.
 /// Earlier releases of Kontiki have proposed such commands. They are not checked for completeness.
 const LOSSY: u32 = u32::MAX;
 /// The advice for a field that a release has added, and that an earlier one would drop.
@@ -43,22 +55,34 @@ pub(super) const NEW_FIELD_ADVICE: &str = "if a new field has a default that is 
 #[derive(Debug)]
 pub struct Prepared {
     encoded: Commands,
-    digester: Digester,
+    usage: Option<Arc<Usage>>,
     pub(super) format: Format,
     /// The bytes that precede the label. Empty unless the command has a key.
     key: Vec<u8>,
+    /// The list of the group. `None` if the command is written with names.
+    listed: Option<Shapes>,
 }
 
 impl Default for Prepared {
     /// Returns an empty buffer for a command.
     #[inline]
     fn default() -> Self {
-        let digester = Digester::without_paths(Rules::Fields);
-        Self { encoded: Commands::default(), digester, format: Format::NEWEST, key: Vec::new() }
+        Self::with_list(None)
     }
 }
 
 impl Prepared {
+    #[inline]
+    fn with_list(listed: Option<Shapes>) -> Self {
+        Self {
+            encoded: Commands::default(),
+            usage: None,
+            format: Format::NEWEST,
+            key: Vec::new(),
+            listed,
+        }
+    }
+
     /// Encodes a command; see [`encode`](Self::encode).
     pub fn new<A: App>(
         value: &A::Command,
@@ -80,29 +104,44 @@ impl Prepared {
         format: Format,
     ) -> Result<Result<(), CodecError>, CodecError> {
         self.format = format;
-        let Self { encoded, digester, .. } = self;
-        digester.clear();
-        let label = if format == Format::One { &[][..] } else { &[0; Label::BYTES] };
+        let Self { encoded, listed, .. } = self;
         let is_packed = format.always_packs(A::ENCODING);
-        let (summary, encoding) = encoded.replace(label, usual_bytes::<A::Command>(), |bytes| {
-            let summary = digester.add_and_pack(0, value, is_packed.then_some(bytes))?;
-            let encoding = format.encoding(A::ENCODING, &summary);
-            if !is_packed {
-                bytes.reserve(summary.bytes as usize + 64);
-                encoding.append(value, bytes)?;
-            }
-            Ok::<_, CodecError>((summary, encoding))
-        })?;
-        if format != Format::One {
-            encoded.relabel(
-                &Label { encoding, version: A::VERSION, shape: shape(&digester.digest) }.encode(),
-            );
+        let mut listed = listed.as_ref().filter(|_| is_packed);
+        let label = if format.has_labels() { &[0; Label::BYTES][..] } else { &[] };
+        let (hashes, usage, encoding) =
+            encoded.replace(label, usual_bytes::<A::Command>(), |bytes| {
+                let start = bytes.len();
+                let hashes = match listed {
+                    Some(list) => Table::borrow(|table| {
+                        let hashes = Hashes::pack(value, Some(Packer::with_shapes(bytes, table)))?;
+                        table.insert_into(bytes, start, list).map(|()| hashes)
+                    })?,
+                    None => Hashes::pack(value, is_packed.then(|| Packer::new(bytes)))?,
+                };
+                let usage = Usage::remembered(value, &hashes)?;
+                let encoding = format.encoding(A::ENCODING, hashes.has_some_nothing);
+                if !is_packed {
+                    encoding.append(value, bytes)?;
+                } else if let Some(list) = listed.filter(|_| bytes.len() - start > LARGE_BYTES)
+                    && prefer_names(bytes, start, list)?
+                {
+                    listed = None;
+                }
+                Ok::<_, CodecError>((hashes, usage, encoding))
+            })?;
+        if format.has_labels() {
+            let has_shapes = listed.is_some();
+            let label = Label { encoding, version: A::VERSION, usage: usage.hash, has_shapes };
+            encoded.relabel(&label.encode());
         }
-        let original = Original { value, digester, summary, encoding };
-        match encoding.decode(encoded.first().1) {
-            Ok(decoded) => original.check(encoded.first().1, &decoded, A::ENCODING).map(|_| Ok(())),
+        self.usage = Some(usage);
+        let bytes = encoded.first().1;
+        let original = Original { value, encoding };
+        let named = || listed.map_or(Ok(bytes.into()), |list| list.named(bytes));
+        match listed.map_or_else(|| encoding.decode(bytes), |list| list.decode(encoding, bytes)) {
+            Ok(decoded) => original.check(&hashes, named, &decoded, A::ENCODING).map(|_| Ok(())),
             // The format of the group is at fault, and not the command.
-            Err(error) if format == Format::Two && encoding != A::ENCODING => {
+            Err(error) if format.is_detour(encoding, A::ENCODING) => {
                 Err(original.refusal(error, A::ENCODING))
             }
             Err(error) => Ok(Err(error)),
@@ -149,15 +188,47 @@ impl Prepared {
         self.encoded.first().1
     }
 
-    /// Returns the input of [`decode_command`].
+    /// Returns the bytes of the command with the names of all fields.
+    pub(super) fn named_command(&self) -> Cow<'_, [u8]> {
+        let has_shapes = Label::decode(self.label()).is_some_and(|label| label.has_shapes);
+        match self.listed.as_ref().filter(|_| has_shapes) {
+            Some(list) => {
+                list.named(self.command()).expect("the command was decoded with this list")
+            }
+            None => self.command().into(),
+        }
+    }
+
+    /// Returns the input of [`decode_command`]. It has names, so that its reader needs no list.
     pub fn labelled(&self) -> Bytes {
-        [self.label(), self.command()].concat().into()
+        let named = |label| Label { has_shapes: false, ..label }.encode();
+        let label = Label::decode(self.label()).map(named);
+        [label.as_ref().map_or(&[][..], |label| label), &self.named_command()].concat().into()
+    }
+
+    /// Returns the entry that another host has made for this command, with shapes if they abbreviate the very
+    /// bytes that the host has sent. Another release may have meant more than this one has decoded.
+    #[doc(hidden)]
+    pub fn abbreviate(&self, entry: Bytes) -> Bytes {
+        let Some((sent, own)) = Command::decode(&entry).zip(Label::decode(self.label())) else {
+            return entry;
+        };
+        let is_packed = |label: &Label| label.encoding == Encoding::MessagePack;
+        let Some(label) = sent.label.filter(is_packed) else { return entry };
+        if !own.has_shapes || *self.named_command() != *sent.bytes {
+            return entry;
+        }
+        let head_at = entry.len() - sent.bytes.len() - Head::BYTES;
+        let key = &entry[..head_at - Label::BYTES];
+        let label = Label { has_shapes: true, ..label }.encode();
+        [key, &label, &entry[head_at..][..Head::BYTES], self.command()].concat().into()
     }
 
     /// Returns the ids of the fields and variants that the command uses. Format 1 names none.
     #[inline]
     pub fn fields(&self) -> impl Iterator<Item = u64> {
-        self.digester.digest.used().take_while(|_| self.format != Format::One)
+        let usage = self.usage.as_ref().filter(|_| self.format.has_labels());
+        usage.map_or(&[][..], |usage| &usage.fields).iter().copied()
     }
 
     /// Returns the command, for its session to take.
@@ -179,106 +250,6 @@ impl Prepared {
     pub fn response<A: App>(&self, bytes: &[u8]) -> Result<Response<A::Response>, CodecError> {
         Response::decode::<A>(self.format, bytes)
     }
-}
-
-/// The response to a command.
-#[derive(Debug, PartialEq, Eq)]
-pub enum Response<R> {
-    /// The command was executed.
-    Executed(R),
-    /// The command was rejected, in format 1.
-    Rejected(Rejected),
-    /// The command at this index has panicked. The caller may be told once a
-    /// [`Reject`](super::entry::Control::Reject) has taken effect.
-    Panicked(Index),
-}
-
-impl Response<()> {
-    /// Decodes the response to a command that was encoded in this format.
-    ///
-    /// # Errors
-    /// The bytes are not a response of this type.
-    #[inline]
-    pub fn decode<A: App>(
-        format: Format,
-        bytes: &[u8],
-    ) -> Result<Response<A::Response>, CodecError> {
-        if format == Format::One && bytes.first() != Some(&UNREADABLE) {
-            let response: Result<A::Response, Rejected> = decode(bytes)?;
-            return Ok(response.map_or_else(Response::Rejected, Response::Executed));
-        }
-        match Self::panicked_at(bytes) {
-            Some(index) => Ok(Response::Panicked(index)),
-            None => decode_response::<A>(bytes).map(Response::Executed),
-        }
-    }
-
-    /// Returns the index of the command if this is the response to one that panicked.
-    #[inline]
-    pub fn panicked_at(bytes: &[u8]) -> Option<Index> {
-        Some(Index(u64::from_le_bytes(bytes.strip_prefix(&[PANICKED])?.try_into().ok()?)))
-    }
-}
-
-pub(super) fn panic_response(index: Index) -> Bytes {
-    [&[PANICKED][..], &index.0.to_le_bytes()].concat().into()
-}
-
-/// Adds the response to the command at `index` to a digester, and appends it to `buffer`. A response that is
-/// replaced by an error counts as exact.
-///
-/// # Errors
-/// Serde cannot serialize the response.
-#[inline]
-pub(super) fn encode_response<A: App>(
-    value: &A::Response,
-    index: Index,
-    digester: &mut Digester,
-    format: Format,
-    buffer: &mut Vec<u8>,
-) -> Result<(Summary, Fidelity), CodecError> {
-    let tag_at = buffer.len();
-    buffer.push(0);
-    let is_packed = format.always_packs(A::ENCODING);
-    let summary = digester.add_and_pack(index.0, value, is_packed.then_some(buffer))?;
-    let mut encoding = format.encoding(A::ENCODING, &summary);
-    loop {
-        buffer[tag_at] = if format == Format::One { EXECUTED_IN_FORMAT_1 } else { encoding.tag() };
-        let original = Original { value, digester, summary, encoding };
-        let appended = if is_packed { Ok(()) } else { encoding.append(value, buffer) };
-        let checked = appended.map(|()| match encoding.decode(&buffer[tag_at + 1..]) {
-            Ok(decoded) => original.check(&buffer[tag_at + 1..], &decoded, A::ENCODING),
-            Err(error) => Err(original.refusal(error, A::ENCODING)),
-        });
-        if let Ok(Ok(fidelity)) = checked {
-            return Ok((summary, fidelity));
-        }
-        buffer.truncate(tag_at + 1);
-        if format == Format::Two && encoding != A::ENCODING {
-            // Only a caller of an earlier release cannot read this encoding, which is better than
-            // no response.
-            encoding = A::ENCODING;
-            continue;
-        }
-        if let Err(reason) = checked? {
-            buffer[tag_at] = UNREADABLE;
-            buffer.extend(reason.to_string().as_bytes());
-        }
-        return Ok((summary, Fidelity::Exact));
-    }
-}
-
-/// Decodes a response in format 2 or 3.
-///
-/// # Errors
-/// The bytes are not a response of this type, or the response would have lost data.
-#[inline]
-pub fn decode_response<A: App>(bytes: &[u8]) -> Result<A::Response, CodecError> {
-    if let Some(reason) = bytes.strip_prefix(&[UNREADABLE]) {
-        return Err(CodecError::new(String::from_utf8_lossy(reason).into()));
-    }
-    let encoding = bytes.first().copied().and_then(Encoding::from_tag);
-    encoding.ok_or_else(|| CodecError::decoding("its encoding is unknown"))?.decode(&bytes[1..])
 }
 
 /// Decodes a command of another node: its label, then its bytes.
@@ -316,13 +287,11 @@ pub(super) fn check_complete<A: App>(
     bytes: &[u8],
     command: &A::Command,
 ) -> Result<(), CodecError> {
-    if label.encoding != Encoding::MessagePack || label.shape == LOSSY {
+    if label.encoding != Encoding::MessagePack || label.usage == LOSSY {
         return Ok(());
     }
-    // In the same shape, all fields with data are still there.
-    let mut digester = Digester::without_paths(Rules::Fields);
-    digester.add(0, command)?;
-    if shape(&digester.digest) == label.shape {
+    // With the same usage, all fields with data are still there.
+    if Usage::remembered(command, &Hashes::of(command)?)?.hash == label.usage {
         return Ok(());
     }
     check_numbers(bytes, command)?;
@@ -333,13 +302,19 @@ pub(super) fn check_complete<A: App>(
         .map_err(|error| CodecError::new(format!("{error}; {NEW_FIELD_ADVICE}")))
 }
 
+/// Replaces the command from `start` on by its form with names, if that is shorter. Returns whether it has.
+#[cold]
+fn prefer_names(bytes: &mut Vec<u8>, start: usize, list: &Shapes) -> Result<bool, CodecError> {
+    let Cow::Owned(named) = list.named(&bytes[start..])? else { return Ok(false) };
+    let is_shorter = named.len() < bytes.len() - start;
+    if is_shorter {
+        bytes.truncate(start);
+        bytes.extend(named);
+    }
+    Ok(is_shorter)
+}
+
 /// Guesses the size of an encoded command. The log may keep the unused capacity in memory.
 fn usual_bytes<T>() -> usize {
     (3 * size_of::<T>()).clamp(80, 512)
-}
-
-/// Returns the *shape* of a command: a hash of the fields in which it has data.
-#[inline]
-fn shape(digest: &Digest) -> u32 {
-    digest.used().fold(0, |shape, id| shape ^ id as u32)
 }

@@ -4,7 +4,7 @@
 //! replica. Other unknown bytes have no effect.
 //!
 //! ```text
-//!   f5 4b │ 1 │ encoding u8 │ version u32 │ shape u32 │ a frame of the sessions     a command
+//!   f5 4b │ 1 │ encoding u8 │ version u32 │ usage u32 │ a frame of the sessions     a command
 //!   f5 4b │ 2 │ a `Control` in bincode
 //!   f5 4b │ the rest of a `SecretOpening`, from format 3 on
 //!   f5 4b │ the rest of a `Closing`, from format 5 on
@@ -21,7 +21,6 @@
 //! group is [converted](Control::Convert). Releases that know format 2 stop at a later entry.
 //! From format 4 on, any entry of a format begins that format.
 
-pub(super) mod format;
 pub(super) mod key;
 pub(super) mod registration;
 pub(super) mod skip_vote;
@@ -31,16 +30,18 @@ use kontiki_core::{Entry, Index, Membership, Payload};
 use serde::{Deserialize, Serialize};
 
 use crate::codec::{CodecError, Encoding, decode, encode};
+use crate::format::FormatNumber;
 use crate::sessions::queue::CommandId;
 use crate::sessions::{Closing, Frame, Head, Order, SecretOpening};
 use crate::values::digest::Digest;
-use format::FormatNumber;
 use key::{CommandKey, set_verdict};
 use registration::Registration;
 use skip_vote::SkipVote;
 
 const MAGIC: [u8; 2] = [0xf5, b'K'];
 const COMMAND: u8 = 1;
+/// The encoding in the label of a command that has MessagePack with shapes, from format 6 on.
+const WITH_SHAPES: u8 = 2;
 const CONTROL: u8 = 2;
 const KEYED: u8 = 3;
 const CONTROL_IN_FORMAT_4: u8 = 4;
@@ -79,7 +80,10 @@ pub(super) struct Label {
     /// The version of the node that proposed the command.
     pub(super) version: u32,
     /// A hash of the fields in which the command has data.
-    pub(super) shape: u32,
+    pub(super) usage: u32,
+    /// True if a replica has encoded the command with the [shapes](crate::codec::shapes) of its group. A replica then also
+    /// reads the response.
+    pub(super) has_shapes: bool,
 }
 
 /// An entry that the engine proposes. Variants may be added only at the end.
@@ -294,18 +298,21 @@ impl Label {
     #[inline]
     pub(super) fn encode(self) -> [u8; Self::BYTES] {
         let [v0, v1, v2, v3] = self.version.to_le_bytes();
-        let [s0, s1, s2, s3] = self.shape.to_le_bytes();
-        [MAGIC[0], MAGIC[1], COMMAND, self.encoding.tag(), v0, v1, v2, v3, s0, s1, s2, s3]
+        let [u0, u1, u2, u3] = self.usage.to_le_bytes();
+        let tag = if self.has_shapes { WITH_SHAPES } else { self.encoding.tag() };
+        [MAGIC[0], MAGIC[1], COMMAND, tag, v0, v1, v2, v3, u0, u1, u2, u3]
     }
 
     /// Decodes the label with which the bytes begin.
     #[inline]
     pub(super) fn decode(bytes: &[u8]) -> Option<Self> {
         let mut label = bytes.strip_prefix(&MAGIC)?.strip_prefix(&[COMMAND])?;
-        let encoding = Encoding::from_tag(label.try_get_u8().ok()?)?;
+        let tag = label.try_get_u8().ok()?;
+        let has_shapes = tag == WITH_SHAPES;
+        let encoding = if has_shapes { Encoding::MessagePack } else { Encoding::from_tag(tag)? };
         let version = label.try_get_u32_le().ok()?;
-        let shape = label.try_get_u32_le().ok()?;
-        Some(Self { encoding, version, shape })
+        let usage = label.try_get_u32_le().ok()?;
+        Some(Self { encoding, version, usage, has_shapes })
     }
 }
 
@@ -325,6 +332,16 @@ impl Encoding {
 }
 
 impl<'a> Command<'a> {
+    #[inline]
+    pub(super) fn has_shapes(&self) -> bool {
+        self.label.is_some_and(|label| label.has_shapes)
+    }
+
+    #[inline]
+    pub(super) fn encoding(&self) -> Encoding {
+        self.label.map_or(Encoding::Bincode, |label| label.encoding)
+    }
+
     /// Decodes an entry if it is a command.
     #[inline(always)] // Returning the whole through memory takes longer than decoding it.
     pub(super) fn decode(entry: &'a [u8]) -> Option<Self> {

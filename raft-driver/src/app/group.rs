@@ -7,12 +7,14 @@
 //!     └──▶ Unconverted ────────────────────────────────────▲
 //!       an entry of format 1      Convert, once all members have reported
 //! ```
-//! A founded (bootstrapped) group has [format](super::entry::format) 2 or a later one.
+//! A founded (bootstrapped) group has [format](crate::format) 2 or a later one.
 //!
-//! The format only rises. This file also splits the initial state into entries, and keeps two
+//! The format only rises. This file also splits the initial state into entries, and keeps three
 //! records:
 //!
-//! - For each *shape* of a command (a hash of the fields that hold data), the lowest version that
+//! - The list of [shapes](crate::codec::shapes). It follows from the bytes of the log alone, whatever the types of
+//!   a release are, and whether or not it has executed the commands.
+//! - For each *usage* (a hash of the fields in which a command has data), the lowest version that
 //!   has proposed it. An earlier release learns from that whether it understands all commands so
 //!   far.
 //! - The replicated clock and the time of day at the last *check*, an entry at which replicas
@@ -32,9 +34,10 @@ use std::io::{self, Read};
 use kontiki_core::Entry;
 use serde::{Deserialize, Serialize};
 
-use super::entry::format::{Format, FormatNumber};
-use super::entry::{Control, FirstPart, Label, origin_in};
+use super::entry::{Command, Control, FirstPart, Label, origin_in};
 use super::supervisor::Rejections;
+use crate::codec::shapes::Shapes;
+use crate::format::{Format, FormatNumber};
 use keys::Keys;
 use registry::Registry;
 
@@ -43,8 +46,8 @@ use registry::Registry;
 const UNNAMED_RESTORE_TERMS: u64 = 1 << 20;
 /// An upper bound on the lag of the replicated clock in an idle group.
 const CLOCK_LAG_MS: u64 = 30_000;
-/// The most shapes of commands that are told apart.
-const SHAPES_MAX: usize = 256;
+/// The most usages that are told apart.
+const USAGES_MAX: usize = 256;
 
 /// The stage of a group.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -75,15 +78,20 @@ pub(super) struct Group {
     pub(super) versions: BTreeMap<u64, u32>,
     /// Empty except in a snapshot. The supervisor of a replica keeps this record.
     pub(super) rejections: Rejections,
-    /// For each shape of a command, the lowest version that has proposed it.
-    shapes: BTreeMap<u32, u32>,
-    /// The highest version that has proposed a shape beyond the limit.
-    other_shapes: u32,
+    /// For each usage, the lowest version that has proposed it.
+    #[serde(rename = "shapes")]
+    usages: BTreeMap<u32, u32>,
+    /// The highest version that has proposed a usage beyond the limit.
+    #[serde(rename = "other_shapes")]
+    other_usages: u32,
     anchor: Option<Anchor>,
     #[serde(default, skip_serializing_if = "Registry::is_empty")]
     pub(super) registry: Registry,
     #[serde(default, skip_serializing_if = "Keys::is_empty")]
     pub(super) keys: Keys,
+    /// The shapes of structs whose names later commands may leave out.
+    #[serde(default, skip_serializing_if = "Shapes::is_empty")]
+    pub(super) listed: Shapes,
 }
 
 /// The replicated clock and the time of day at the last check.
@@ -104,17 +112,18 @@ impl Group {
 
     pub(super) fn new(format: Format, active_version: u32, changed_at: u64) -> Self {
         Self {
-            phase: if format == Format::One { Phase::Unconverted } else { Phase::Founded },
+            phase: if format.has_labels() { Phase::Founded } else { Phase::Unconverted },
             format: format.into(),
             active_version,
             changed_at,
             versions: BTreeMap::new(),
             rejections: Rejections::default(),
-            shapes: BTreeMap::new(),
-            other_shapes: 0,
+            usages: BTreeMap::new(),
+            other_usages: 0,
             anchor: None,
             registry: Registry::default(),
             keys: Keys::default(),
+            listed: Shapes::default(),
         }
     }
 
@@ -125,20 +134,28 @@ impl Group {
         }
     }
 
+    /// Lists the shapes that a command names, whether or not it is executed.
     #[inline]
-    pub(super) fn on_command(&mut self, Label { version, shape, .. }: Label) {
-        if let Some(lowest) = self.shapes.get_mut(&shape) {
+    pub(super) fn learn_shapes(&mut self, command: Command<'_>) {
+        if command.has_shapes() {
+            self.listed.learn(command.bytes);
+        }
+    }
+
+    #[inline]
+    pub(super) fn on_command(&mut self, Label { version, usage, .. }: Label) {
+        if let Some(lowest) = self.usages.get_mut(&usage) {
             *lowest = version.min(*lowest);
-        } else if self.shapes.len() < SHAPES_MAX {
-            self.shapes.insert(shape, version);
+        } else if self.usages.len() < USAGES_MAX {
+            self.usages.insert(usage, version);
         } else {
-            self.other_shapes = self.other_shapes.max(version);
+            self.other_usages = self.other_usages.max(version);
         }
     }
 
     /// Returns the lowest version that is known to understand all commands so far.
     pub(super) fn version_of_commands(&self) -> u32 {
-        self.shapes.values().copied().fold(self.other_shapes, u32::max)
+        self.usages.values().copied().fold(self.other_usages, u32::max)
     }
 
     /// Returns the replicated clock after a check.
@@ -195,9 +212,8 @@ impl Founding {
         let is_last = part.len() < bytes_max;
         self.offset += part.len() as u64;
         let part = FirstPart { attempt, offset, is_last, version, state, part: part.into() };
-        match self.format {
-            Format::One | Format::Two => Ok((Control::Found(part), is_last)),
-            Format::Three => Ok((Control::FoundInFormat3(part), is_last)),
-        }
+        let found =
+            if self.format.compares_wholes() { Control::FoundInFormat3 } else { Control::Found };
+        Ok((found(part), is_last))
     }
 }

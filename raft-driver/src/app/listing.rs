@@ -5,8 +5,9 @@
 //! which describes itself; one in bincode is refused. The rows of tables are streamed one at a
 //! time. A session id may be a secret, so a command shows only a hash of it.
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
-use std::io::{self, Read};
+use std::io::{self, BufReader, Read};
 
 use bytes::Bytes;
 use kontiki_core::Index;
@@ -14,8 +15,10 @@ use rmpv::Value;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::entry::{Command, Contents, Control, has_magic};
-use super::snapshot::read_head;
+use super::snapshot::{read_head, read_shapes};
 use crate::codec::Encoding;
+use crate::codec::named::Named;
+use crate::codec::shapes::Shapes;
 use crate::sessions::Frame;
 use crate::tables::key::KeyType;
 use crate::tables::stream::{Records, Row};
@@ -31,7 +34,7 @@ pub enum Listed<'a> {
         key: Option<&'a [u8]>,
         /// `None` in format 1, and for a state machine of the application.
         encoding: Option<Encoding>,
-        /// The encoded command.
+        /// The encoded command. In MessagePack, it may leave out names that its group has listed.
         bytes: &'a [u8],
     },
     /// The entry opens a session, or advances the clock.
@@ -41,6 +44,11 @@ pub enum Listed<'a> {
     /// Bytes that the application has proposed by itself, or an entry of a later format.
     Other,
 }
+
+/// The names that the commands of a group leave out.
+#[derive(Debug, Default)]
+#[doc(hidden)]
+pub struct CommandNames(Shapes);
 
 /// The receiver of the parts of a snapshot.
 pub trait StateSink {
@@ -87,6 +95,32 @@ impl<'a> Listed<'a> {
     }
 }
 
+impl CommandNames {
+    /// Returns the names for all commands up to a snapshot.
+    ///
+    /// # Errors
+    /// The snapshot cannot be read.
+    pub fn in_snapshot(snapshot: &mut dyn Read) -> io::Result<Self> {
+        let shapes = match Records::open(snapshot)? {
+            Ok(mut records) => read_shapes(&mut &records.image()?[..]),
+            Err(mut image) => read_shapes(&mut image),
+        };
+        shapes.map(Self).map_err(io::Error::other)
+    }
+
+    /// Adds the names in the next entry after that snapshot.
+    pub fn learn(&mut self, entry: &[u8]) {
+        if let Some(command) = Command::decode(entry).filter(Command::has_shapes) {
+            self.0.learn(command.bytes);
+        }
+    }
+
+    /// Returns a command in MessagePack with the names of all fields, if they are known.
+    pub fn named<'a>(&self, command: &'a [u8]) -> Option<Cow<'a, [u8]>> {
+        self.0.named(command).ok()
+    }
+}
+
 /// Passes the state in a snapshot to `sink`, and then its rows. Memory holds only one row, and the part of a
 /// state with rows that is outside its tables.
 ///
@@ -95,14 +129,18 @@ impl<'a> Listed<'a> {
 pub fn list_state(snapshot: &mut dyn Read, sink: &mut dyn StateSink) -> io::Result<()> {
     let mut records = match Records::open(snapshot)? {
         Ok(records) => records,
-        Err(mut image) => return sink.state(skip_head(&mut image)?, &mut image),
+        Err(mut image) => {
+            let clock_ms = skip_head(&mut image)?;
+            return sink.state(clock_ms, &mut Named::new(BufReader::new(image))?);
+        }
     };
     let image = records.image()?;
     let state = &mut &image[..];
     let clock_ms = skip_head(state)?;
+    let state = Shapes::default().named(state).map_err(io::Error::other)?;
     let mut key_types = BTreeMap::new();
     find_key_types(&rmpv::decode::read_value(&mut &state[..])?, &mut key_types);
-    sink.state(clock_ms, state)?;
+    sink.state(clock_ms, &mut &state[..])?;
     while let Some(Row { table, key, value }) = records.next_row()? {
         let decoded = key_types.get(table).and_then(|key_type| key_type.decode(key));
         let mut packed = Vec::new();

@@ -10,10 +10,10 @@ use bytes::Bytes;
 
 use super::App;
 use super::command::Prepared;
-use super::entry::format::Format;
 use super::entry::key::CommandKey;
 use super::entry::{Command, Label};
 use crate::codec::{CodecError, Encoding};
+use crate::format::Format;
 use crate::panics::without_panic;
 use crate::sessions::{Closing, Frame, Head, Request, SecretOpening, is_secret};
 use crate::values::completeness::{check_kept, check_numbers};
@@ -34,12 +34,25 @@ pub fn rewrite_entry<A: App>(
     format: Format,
     stamp: Stamp,
 ) -> Result<(Bytes, Option<(u32, Prepared)>), CodecError> {
-    let Some(Command { key, label: Some(label), head, bytes }) = Command::decode(entry) else {
-        return Ok((stamp.request(entry).ok_or_else(unknown_format)?, None));
-    };
-    let head = stamp.head(head)?;
-    let (needed, prepared) = without_panic(|| prepare::<A>(key, label, bytes, format))?;
-    Ok((prepared.entry(head), Some((needed, prepared))))
+    Prepared::default().rewrite::<A>(entry, format, stamp)
+}
+
+impl Prepared {
+    /// Works like [`rewrite_entry`], and encodes the command into this buffer.
+    #[doc(hidden)]
+    pub fn rewrite<A: App>(
+        mut self,
+        entry: &Bytes,
+        format: Format,
+        stamp: Stamp,
+    ) -> Result<(Bytes, Option<(u32, Self)>), CodecError> {
+        let Some(Command { key, label: Some(label), head, bytes }) = Command::decode(entry) else {
+            return Ok((stamp.request(entry).ok_or_else(unknown_format)?, None));
+        };
+        let head = stamp.head(head)?;
+        let needed = without_panic(|| prepare::<A>(&mut self, key, label, bytes, format))?;
+        Ok((self.entry(head), Some((needed, self))))
+    }
 }
 
 /// Returns the entry to propose to a state machine with sessions.
@@ -69,26 +82,27 @@ impl Stamp {
     }
 }
 
-/// Fails unless this release reads the command as the caller has meant it.
+/// Fails unless this release reads the command as the caller has meant it. Returns the version that it needs.
 fn prepare<A: App>(
+    prepared: &mut Prepared,
     key: Option<CommandKey<'_>>,
     label: Label,
     sent: &[u8],
     format: Format,
-) -> Result<(u32, Prepared), CodecError> {
+) -> Result<u32, CodecError> {
     let command = label.encoding.decode(sent)?;
-    let mut prepared = Prepared::new::<A>(&command, format)??;
+    prepared.encode::<A>(&command, format)??;
     let own = Label::decode(prepared.label()).ok_or_else(unknown_format)?;
-    if label.encoding == Encoding::MessagePack && own.shape != label.shape {
+    if label.encoding == Encoding::MessagePack && own.usage != label.usage {
         check_numbers(sent, &command)?;
     }
     match label.encoding {
         Encoding::MessagePack if own.encoding == label.encoding => {
-            check_kept(sent, prepared.command())?
+            check_kept(sent, &prepared.named_command())?
         }
         Encoding::MessagePack => check_kept(sent, &label.encoding.encode(&command)?)?,
-        // The bytes have no names, but the shape is a hash of them.
-        Encoding::Bincode if own.shape == label.shape => {}
+        // The bytes have no names, but the usage is a hash of them.
+        Encoding::Bincode if own.usage == label.usage => {}
         Encoding::Bincode => return Err(CodecError::new("it has other fields or variants".into())),
     }
     match key {
@@ -98,7 +112,7 @@ fn prepare<A: App>(
         Some(key) => prepared.set_key::<A>(key.name, &command)?,
         None => {}
     }
-    Ok((A::version_of(&command), prepared))
+    Ok(A::version_of(&command))
 }
 
 fn unknown_format() -> CodecError {

@@ -40,20 +40,22 @@ use std::time::Duration;
 
 use kontiki_core::{Entry, Index, Payload};
 
-use super::any::{AnyApp, AppType};
+use super::any::{AnyApp, AppType, Responses};
+use super::command::lists::ShapeLists;
 use super::contract::host::Host;
 use super::copies::pauses::Pauses;
 use super::copies::savepoint::Savepoint;
-use super::entry::format::{Format, FormatNumber};
 use super::entry::{Command, Contents, Control, format_begun_by};
 use super::group::registry::Registry;
 use super::group::{Group, Phase};
 use super::supervisor::Supervisor;
 use super::supervisor::standing::Standing;
 use crate::codec::CodecError;
-use crate::sessions::{Admission, Answer, Head, Outcome, Sessions, stopwatch};
+use crate::format::{Format, FormatNumber};
+use crate::sessions::{Admission, Answer, Outcome, Sessions, stopwatch};
 use crate::threshold::Threshold;
-use crate::values::digest::{Digester, Rules};
+use crate::values::digest::Rules;
+use crate::values::responses::ResponseSums;
 use bootstrap::{BootstrapChunks, InitialState};
 use execute::Executor;
 pub use offline::Executed;
@@ -197,12 +199,12 @@ impl<A: ?Sized> Replica<A> {
 
     /// Returns whether the group has begun format 4.
     pub fn has_format_4(&self) -> bool {
-        self.format() >= FormatNumber::FOUR
+        self.format().has_order_and_keys()
     }
 
     /// Returns whether each member has named format 4 in its report on the last check.
     pub fn members_know_format_4(&self) -> bool {
-        self.known_format() >= Some(FormatNumber::FOUR)
+        self.known_format().is_some_and(FormatNumber::has_order_and_keys)
     }
 
     /// Returns the size of the keys, as [`KEY_MEMORY_BYTES`](super::App::KEY_MEMORY_BYTES) counts it.
@@ -225,6 +227,17 @@ impl<A: ?Sized> Replica<A> {
     /// Returns the first command that has panicked here and waits for a decision.
     pub fn first_undecided(&self) -> Option<Index> {
         self.supervision().look(|supervisor| supervisor.undecided().next())
+    }
+
+    /// Returns the shapes with which the callers of this replica encode commands and decode responses.
+    #[doc(hidden)]
+    pub fn shape_lists(&self) -> &ShapeLists {
+        &self.app.responses.responder.lists
+    }
+
+    fn publish_shapes(&self) {
+        let Group { format, listed, .. } = &self.group;
+        self.shape_lists().set_commands(format.has_shapes().then_some(listed));
     }
 
     /// Returns the result of the comparisons.
@@ -276,11 +289,13 @@ impl<A: AnyApp> Replica<A> {
                 rows,
                 state_bytes: first.bytes,
                 changed_at: Index::ZERO,
-                responses: Some(Digester::for_responses(Rules::Format2)),
-                response_stability: Default::default(),
+                responses: Responses {
+                    sums: Some(ResponseSums::detailed(Rules::Format2)),
+                    ..Responses::default()
+                },
                 executed_at: Index::ZERO,
                 to_skip: Vec::new(),
-                complete_shapes: BTreeSet::new(),
+                complete_usages: BTreeSet::new(),
                 rejected: 0,
                 exceeded: BTreeMap::new(),
                 poison_watch: None,
@@ -406,6 +421,7 @@ impl<A: AnyApp + ?Sized> Replica<A> {
         let applied = self.apply_entries(entries, answers, weight_max);
         let reached = self.applied;
         self.tell(|supervisor| supervisor.end_batch(reached));
+        self.publish_shapes();
         self.pause_watch();
         // Also after an error, the standby must get all steps that the state has.
         self.app.savepoint.end_batch(self.app.pauses.unpaused_time().saturating_sub(start));
@@ -453,10 +469,10 @@ impl<A: AnyApp + ?Sized> Replica<A> {
         let contents =
             if is_skipped { Contents::Foreign } else { Contents::decode(entry.index, bytes)? };
         let outcome = match contents {
-            Contents::Command(Command { head, .. }) => {
+            Contents::Command(command) => {
                 self.found_in_format_1();
                 self.note_format(bytes);
-                return self.apply_run(head, entries, answers, weight_max);
+                return self.apply_run(command, entries, answers, weight_max);
             }
             Contents::Request(frame) => {
                 self.found_in_format_1();
@@ -487,18 +503,19 @@ impl<A: AnyApp + ?Sized> Replica<A> {
         Ok(1)
     }
 
-    /// Applies the commands of the run that begins with `head`. Returns their number.
+    /// Applies the commands of the run that begins with `first`. Returns their number.
     fn apply_run(
         &mut self,
-        head: Head,
+        first: Command<'_>,
         entries: &[Entry],
         answers: &mut Vec<Answer>,
         weight_max: usize,
     ) -> Result<usize, CodecError> {
         let Self { app, group, sessions, applied, .. } = self;
-        let run = match sessions.admit(&entries[0], head) {
+        let run = match sessions.admit(&entries[0], first.head) {
             Admission::New(run) => run,
             Admission::Answered(answer) => {
+                group.learn_shapes(first);
                 answers.push(answer);
                 return Ok(1);
             }
@@ -511,6 +528,7 @@ impl<A: AnyApp + ?Sized> Replica<A> {
             && let Some(command) = Command::decode(bytes)
             && run.includes(ends.len(), command.head)
         {
+            group.learn_shapes(command);
             if let Err(error) = app.command(group, run.context(entry), command, &mut responses) {
                 result = Err(error);
                 break;
@@ -537,7 +555,7 @@ impl<A: AnyApp + ?Sized> Replica<A> {
     }
 
     fn note_format(&mut self, entry: &[u8]) {
-        if self.format() < FormatNumber::NEWEST
+        if !self.format().is_newest()
             && let Some(format) = format_begun_by(entry).filter(|format| *format > self.format())
         {
             self.group.begin_format(format);

@@ -5,7 +5,8 @@
 //!   from format 2:     ff 4b │ tag u8 │ length of the header u64, little-endian │ header │ state
 //!   format 1:          the sessions, then the state, both in bincode
 //! ```
-//! The header is in MessagePack, and names the encoding of the state. No value in bincode begins
+//! The header is in MessagePack, and names the encoding of the state. From format 6 on, the state has
+//! [shapes](crate::codec::shapes), and a table with all of their names. No value in bincode begins
 //! with `ff`, so a release that knows only format 1 stops at a snapshot of a later format.
 //!
 //! A snapshot replaces the log, so its last byte is returned only after [`Image::read`] has read
@@ -28,9 +29,10 @@ use serde::{Deserialize, Serialize};
 use super::App;
 use super::any::{AnyApp, AppType};
 use super::command::NEW_FIELD_ADVICE;
-use super::entry::format::{Format, FormatNumber};
 use super::group::Group;
+use crate::codec::shapes::Shapes;
 use crate::codec::{CodecError, Encoding, OWN_VALUE_ADVICE, decode_first};
+use crate::format::{Format, FormatNumber};
 use crate::sessions::Sessions;
 use crate::tables::Tables;
 use crate::tables::rows::Contents;
@@ -41,11 +43,6 @@ pub(super) use capture::{Capture, Encoded};
 pub(super) use stream::later;
 
 const MAGIC: [u8; 2] = [0xff, b'K'];
-
-/// Returns the tag of a format. The tags leave out 4, which a [snapshot with rows](crate::tables) has.
-fn tag_of(format: FormatNumber) -> u8 {
-    format.0 + u8::from(format >= FormatNumber::FOUR)
-}
 
 /// A decoded snapshot.
 #[doc(alias = "snapshot")]
@@ -85,7 +82,7 @@ impl Header {
     fn encode(&self) -> Result<Vec<u8>, CodecError> {
         let header = Encoding::MessagePack.encode(self)?;
         let len = (header.len() as u64).to_le_bytes();
-        Ok([&MAGIC[..], &[tag_of(self.group.format)], &len, &header].concat())
+        Ok([&MAGIC[..], &[self.group.format.snapshot_tag()], &len, &header].concat())
     }
 
     /// Reads a snapshot up to its state. Returns `None` if the snapshot has no header.
@@ -95,9 +92,8 @@ impl Header {
         if start.first() != Some(&MAGIC[0]) {
             return Ok(None);
         }
-        let mut known = (FormatNumber::TWO.0..=FormatNumber::NEWEST.0).map(FormatNumber);
-        let Some(format) = known.find(|format| start == [MAGIC[0], MAGIC[1], tag_of(*format)])
-        else {
+        let known = |tag: &[u8]| FormatNumber::of_snapshot_tag(*tag.first()?);
+        let Some(format) = start.strip_prefix(&MAGIC).and_then(known) else {
             let reason = "the snapshot has a format that this release of Kontiki does not know";
             return Err(CodecError::new(format!("{reason}; upgrade it")));
         };
@@ -115,6 +111,11 @@ fn read_all(from: &mut dyn Read) -> Result<Vec<u8>, CodecError> {
     let mut bytes = Vec::new();
     from.read_to_end(&mut bytes).map_err(CodecError::decoding)?;
     Ok(bytes)
+}
+
+/// Reads a snapshot up to its state. Returns the shapes to which the commands in the log may refer.
+pub(super) fn read_shapes(from: &mut dyn Read) -> Result<Shapes, CodecError> {
+    Ok(Header::read(from)?.map(|header| header.group.listed).unwrap_or_default())
 }
 
 /// Reads a snapshot up to its state. Returns the encoding and the time of the state, except in format 1.

@@ -5,6 +5,7 @@ mod format;
 mod generated;
 mod group;
 mod laps;
+mod lean;
 mod normalised;
 mod order;
 mod origins;
@@ -12,6 +13,7 @@ mod prefetch;
 mod releases;
 mod replicas;
 mod runs;
+mod shapes;
 mod skips;
 mod stability;
 mod standby;
@@ -203,8 +205,13 @@ fn a_savepoint_is_bounded_by_the_size_of_the_state() {
     for sum in 1..=5000_u64 {
         state.numbers.push(1);
         let response =
-            ResponseHash::of(crate::values::digest::Rules::Fields, &sum).expect("a number");
-        savepoint.add(Step::Command(Encoding::Bincode, response), &context, &append);
+            ResponseHash::of(&crate::values::lean::Hashes::of(&sum).expect("a number"), false);
+        savepoint.add(
+            Step::Command(Encoding::Bincode, response),
+            &context,
+            &append,
+            &Default::default(),
+        );
         savepoint.renew(&state, 0, &copies::pauses::Pauses::default());
         assert!(savepoint.len_bytes() <= BYTES_MIN);
     }

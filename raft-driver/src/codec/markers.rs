@@ -5,6 +5,10 @@
 //! A short map, array or text has no length field: its length is added to its marker.
 
 pub(super) const NIL: u8 = 0xc0;
+/// MessagePack leaves this byte unused. It begins a table of [shapes](super::shapes), or a struct that has one.
+pub(super) const SHAPE: u8 = 0xc1;
+pub(super) const FALSE: u8 = 0xc2;
+pub(super) const TRUE: u8 = 0xc3;
 pub(super) const U8: u8 = 0xcc;
 pub(super) const U16: u8 = 0xcd;
 pub(super) const U32: u8 = 0xce;

@@ -1,8 +1,8 @@
-//! A serde `Serializer` for MessagePack.
+//! A serde `Serializer` for MessagePack. An [`Observer`] may hash the value in the same pass, or instead.
 //!
 //! | value | written as |
 //! |---|---|
-//! | a struct | a map with the names of the fields |
+//! | a struct | a map with the names of the fields, or their values after a [shape](super::shapes) |
 //! | a variant | its name, or a map from its name to its contents |
 //! | `None`, `()` | nil |
 //! | `Some(value)` | the value, unless that would be nil |
@@ -10,37 +10,45 @@
 //! | a 128-bit number | 16 bytes, big-endian |
 //! | a [number of serde_json](super::json) | a number, whatever the features of that crate |
 //!
-//! Apart from the extension and those numbers, these are the bytes of `rmp-serde` with `with_struct_map`. That crate
+//! Apart from shapes, the extension and those numbers, these are the bytes of `rmp-serde` with `with_struct_map`. That crate
 //! has no hook for a `Some` around nil.
+
+mod parts;
 
 use std::io::Write;
 
 use serde::ser::{self, Serialize};
 
-use super::json::{NUMBER_NAME, Number};
+use super::json::NUMBER_NAME;
+use super::observer::{Item, Observer, Step};
 use super::packer::{Collection, EXTENSION_NAME, Length, Packer, somes};
 use super::stack::{Stack, too_deep};
 use super::{CodecError, read_ahead};
+use parts::{Elements, Fields};
 
 /// The size from which the buffer is flushed to the sink.
 const CHUNK_BYTES: usize = 64 << 10;
 
 type Done = Result<(), CodecError>;
 
-/// One pass that encodes a value.
-pub(super) struct Encoder<'a> {
-    packer: Packer<'a>,
+/// One pass over a value.
+pub(crate) struct Encoder<'a, O = ()> {
+    /// The destination of the bytes. Without one, the value is only observed.
+    packer: Option<Packer<'a>>,
+    pub(crate) observer: O,
     /// Takes the buffer whenever it is full. Without it, the buffer keeps all bytes.
     sink: Option<&'a mut dyn Write>,
     /// The number of open collections whose length is not written yet.
     unsized_count: usize,
+    /// The number of `Some`s directly around the present part.
+    somes: u8,
     stack: Stack,
 }
 
 impl<'a> Encoder<'a> {
     #[inline]
     pub(super) fn new(buffer: &'a mut Vec<u8>) -> Self {
-        Self { packer: Packer::new(buffer), sink: None, unsized_count: 0, stack: Stack::default() }
+        Self::observed(Some(Packer::new(buffer)), ())
     }
 
     pub(super) fn streaming(self, sink: &'a mut dyn Write) -> Self {
@@ -49,20 +57,57 @@ impl<'a> Encoder<'a> {
 
     /// Writes a value to the sink, or else appends it to the buffer.
     #[inline]
-    pub(super) fn pack<T: Serialize>(mut self, value: &T) -> Done {
-        self.value(value)?;
+    pub(super) fn pack<T: Serialize + ?Sized>(mut self, value: &T) -> Done {
+        self.visit((), Step::Inside, value)?;
         self.pass_on()
+    }
+}
+
+impl<'a, O: Observer> Encoder<'a, O> {
+    #[inline]
+    pub(crate) fn observed(packer: Option<Packer<'a>>, observer: O) -> Self {
+        Self { packer, observer, sink: None, unsized_count: 0, somes: 0, stack: Stack::default() }
+    }
+
+    /// Visits a part. Unless it is the outermost value, its parent must have called [`descend`](Self::descend).
+    // Without optimisation, each copy would take stack space at each level of a nested value.
+    #[cfg_attr(not(debug_assertions), inline(always))]
+    pub(crate) fn visit<T: Serialize + ?Sized>(
+        &mut self,
+        parent: O::Place,
+        step: Step,
+        part: &T,
+    ) -> Done {
+        let place = self.observer.enter(parent, step, part);
+        self.somes = 0;
+        part.serialize(Value { encoder: self, place })
+    }
+
+    /// Fails if the stack has no space for the parts of a value.
+    #[inline]
+    fn descend(&self) -> Done {
+        if self.stack.is_spent() { Err(too_deep("")) } else { Ok(()) }
+    }
+
+    #[cfg_attr(not(debug_assertions), inline(always))]
+    fn write(&mut self, write: impl FnOnce(&mut Packer<'a>) -> Done) -> Done {
+        let Some(packer) = &mut self.packer else { return Ok(()) };
+        write(packer)
+    }
+
+    #[cfg_attr(not(debug_assertions), inline(always))]
+    fn begin(&mut self, kind: Collection, len: Option<usize>) -> Result<Length, CodecError> {
+        self.descend()?;
+        let Some(packer) = &mut self.packer else { return Ok(Length::Written(0)) };
+        packer.begin(kind, len)
     }
 
     #[inline]
-    fn value<T: Serialize + ?Sized>(&mut self, value: &T) -> Done {
-        if self.stack.is_spent() {
-            return Err(too_deep(""));
-        }
-        value.serialize(Value { encoder: self, somes: 0 })?;
+    fn pass_on_if_full(&mut self) -> Done {
+        let is_full = |packer: &mut Packer<'_>| packer.buffer().len() >= CHUNK_BYTES;
         if self.sink.is_some()
-            && self.packer.buffer().len() >= CHUNK_BYTES
             && self.unsized_count == 0
+            && self.packer.as_mut().is_some_and(is_full)
         {
             self.pass_on()?;
         }
@@ -70,9 +115,9 @@ impl<'a> Encoder<'a> {
     }
 
     fn pass_on(&mut self) -> Done {
-        if let Some(sink) = &mut self.sink {
-            sink.write_all(self.packer.buffer()).map_err(CodecError::encoding)?;
-            self.packer.buffer().clear();
+        if let (Some(sink), Some(packer)) = (&mut self.sink, &mut self.packer) {
+            sink.write_all(packer.buffer()).map_err(CodecError::encoding)?;
+            packer.buffer().clear();
         }
         Ok(())
     }
@@ -81,144 +126,171 @@ impl<'a> Encoder<'a> {
 /// Encodes a part that is not written as it is, such as the input of [`Packer::extension`].
 pub(crate) fn pack_part<T: Serialize + ?Sized>(part: &T) -> Result<Vec<u8>, CodecError> {
     let mut bytes = Vec::new();
-    Encoder::new(&mut bytes).value(part)?;
+    Encoder::new(&mut bytes).pack(part)?;
     Ok(bytes)
 }
 
-/// The serializer of one value.
-struct Value<'a, 'b> {
-    encoder: &'a mut Encoder<'b>,
-    /// The number of `Some`s directly around the value.
-    somes: u8,
+/// The serializer of one value. Its two words are passed in registers.
+struct Value<'a, 'b, O: Observer> {
+    encoder: &'a mut Encoder<'b, O>,
+    place: O::Place,
 }
 
-impl<'a, 'b> Value<'a, 'b> {
-    #[inline]
-    fn begin(self, kind: Collection, len: Option<usize>) -> Result<Parts<'a, 'b>, CodecError> {
-        let encoder = self.encoder;
-        encoder.unsized_count += usize::from(len.is_none());
-        let len = encoder.packer.begin(kind, len)?;
-        Ok(Parts { encoder, kind, len, count: 0, is_number: false })
+impl<O: Observer> Value<'_, '_, O> {
+    #[cfg_attr(not(debug_assertions), inline(always))]
+    fn note(&mut self, item: Item<'_>) {
+        self.encoder.observer.on_item(self.place, item);
+    }
+
+    /// Begins a variant with contents, and returns the serializer of those.
+    #[cfg_attr(not(debug_assertions), inline(always))]
+    fn variant(mut self, owner: &'static str, name: &'static str) -> Result<Self, CodecError> {
+        self.note(Item::Type(owner));
+        self.note(Item::Variant(name));
+        self.encoder.descend()?;
+        self.encoder.write(|packer| packer.variant(name))?;
+        let place = self.encoder.observer.enter(self.place, Step::Name(name), &());
+        Ok(Self { encoder: self.encoder, place })
     }
 }
 
-macro_rules! numbers {
-    ($($method:ident: $type:ty => $write:ident),*) => {$(
-        #[inline]
-        fn $method(self, value: $type) -> Done {
-            self.encoder.packer.$write(value.into());
+macro_rules! scalars {
+    ($($method:ident: $type:ty => $write:ident, $item:ident $(, $bits:literal)?;)*) => {$(
+        #[cfg_attr(not(debug_assertions), inline(always))]
+        fn $method(mut self, value: $type) -> Done {
+            self.note(Item::$item(value.into() $(, $bits)?));
+            if let Some(packer) = &mut self.encoder.packer {
+                packer.$write(value.into());
+            }
             Ok(())
         }
     )*};
 }
 
-impl<'a, 'b> ser::Serializer for Value<'a, 'b> {
+impl<'a, 'b, O: Observer> ser::Serializer for Value<'a, 'b, O> {
     type Ok = ();
     type Error = CodecError;
-    type SerializeSeq = Parts<'a, 'b>;
-    type SerializeTuple = Parts<'a, 'b>;
-    type SerializeTupleStruct = Parts<'a, 'b>;
-    type SerializeTupleVariant = Parts<'a, 'b>;
-    type SerializeMap = Parts<'a, 'b>;
-    type SerializeStruct = Parts<'a, 'b>;
-    type SerializeStructVariant = Parts<'a, 'b>;
+    type SerializeSeq = Elements<'a, 'b, O>;
+    type SerializeMap = Elements<'a, 'b, O>;
+    type SerializeTuple = Fields<'a, 'b, O>;
+    type SerializeTupleStruct = Fields<'a, 'b, O>;
+    type SerializeTupleVariant = Fields<'a, 'b, O>;
+    type SerializeStruct = Fields<'a, 'b, O>;
+    type SerializeStructVariant = Fields<'a, 'b, O>;
 
-    numbers!(serialize_u8: u8 => natural, serialize_u16: u16 => natural);
-    numbers!(serialize_u32: u32 => natural, serialize_u64: u64 => natural);
-    numbers!(serialize_i8: i8 => integer, serialize_i16: i16 => integer);
-    numbers!(serialize_i32: i32 => integer, serialize_i64: i64 => integer);
-    numbers!(serialize_f32: f32 => f32, serialize_f64: f64 => f64);
-    numbers!(serialize_bool: bool => bool, serialize_u128: u128 => wide);
-
-    fn serialize_i128(self, value: i128) -> Done {
-        self.serialize_u128(value.cast_unsigned())
+    scalars! {
+        serialize_u8: u8 => natural, Natural, 8;
+        serialize_u16: u16 => natural, Natural, 16;
+        serialize_u32: u32 => natural, Natural, 32;
+        serialize_u64: u64 => natural, Natural, 64;
+        serialize_i8: i8 => integer, Integer, 8;
+        serialize_i16: i16 => integer, Integer, 16;
+        serialize_i32: i32 => integer, Integer, 32;
+        serialize_i64: i64 => integer, Integer, 64;
+        serialize_f32: f32 => f32, Float, 32;
+        serialize_f64: f64 => f64, Float, 64;
+        serialize_bool: bool => bool, Bool;
+        serialize_u128: u128 => wide, Wide;
     }
 
-    fn serialize_char(self, value: char) -> Done {
-        self.encoder.packer.text(value.encode_utf8(&mut [0; 4]))
-    }
-
-    #[inline]
-    fn serialize_str(self, value: &str) -> Done {
-        self.encoder.packer.text(value)
-    }
-
-    fn serialize_bytes(self, value: &[u8]) -> Done {
-        self.encoder.packer.bytes(value)
-    }
-
-    fn serialize_none(self) -> Done {
-        self.serialize_unit()
-    }
-
-    fn serialize_some<T: Serialize + ?Sized>(self, value: &T) -> Done {
-        value.serialize(Self { somes: somes(u64::from(self.somes) + 1)?, ..self })
-    }
-
-    fn serialize_unit(self) -> Done {
-        self.encoder.packer.nil(self.somes);
+    fn serialize_i128(mut self, value: i128) -> Done {
+        let wide = value.cast_unsigned();
+        self.note(
+            i64::try_from(value).map_or(Item::Wide(wide), |narrow| Item::Integer(narrow, 128)),
+        );
+        self.encoder.packer.iter_mut().for_each(|packer| packer.wide(wide));
         Ok(())
     }
 
-    fn serialize_unit_struct(self, _: &'static str) -> Done {
-        self.serialize_tuple(0).map(drop)
+    fn serialize_char(mut self, value: char) -> Done {
+        self.note(Item::Char(value));
+        self.encoder.write(|packer| packer.text(value.encode_utf8(&mut [0; 4])))
     }
 
-    fn serialize_unit_variant(self, _: &'static str, _: u32, variant: &'static str) -> Done {
-        self.encoder.packer.text(variant)
+    #[inline]
+    fn serialize_str(mut self, value: &str) -> Done {
+        self.note(Item::Text(value));
+        self.encoder.write(|packer| packer.text(value))
     }
 
+    #[inline]
+    fn serialize_bytes(mut self, value: &[u8]) -> Done {
+        self.note(Item::Bytes(value));
+        self.encoder.write(|packer| packer.bytes(value))
+    }
+
+    #[inline]
+    fn serialize_none(mut self) -> Done {
+        self.note(Item::Presence(0));
+        self.serialize_unit()
+    }
+
+    #[inline]
+    fn serialize_some<T: Serialize + ?Sized>(mut self, value: &T) -> Done {
+        self.note(Item::Presence(1));
+        self.encoder.somes = somes(u64::from(self.encoder.somes) + 1)?;
+        value.serialize(self)
+    }
+
+    #[inline]
+    fn serialize_unit(mut self) -> Done {
+        let somes = self.encoder.somes;
+        self.note(Item::Nothing(somes));
+        if let Some(packer) = &mut self.encoder.packer {
+            packer.nil(somes);
+        }
+        Ok(())
+    }
+
+    fn serialize_unit_struct(mut self, name: &'static str) -> Done {
+        self.note(Item::Type(name));
+        self.note(Item::Nothing(0));
+        self.encoder.begin(Collection::Array, Some(0)).map(drop)
+    }
+
+    #[cfg_attr(not(debug_assertions), inline(always))]
+    fn serialize_unit_variant(mut self, owner: &'static str, _: u32, name: &'static str) -> Done {
+        self.note(Item::Type(owner));
+        self.note(Item::Variant(name));
+        self.encoder.write(|packer| packer.text(name))
+    }
+
+    #[inline]
     fn serialize_newtype_struct<T: Serialize + ?Sized>(
-        self,
+        mut self,
         name: &'static str,
         value: &T,
     ) -> Done {
         if name == EXTENSION_NAME {
-            return self.encoder.packer.extension(&pack_part(value)?);
+            let pair = pack_part(value)?;
+            self.note(Item::Opaque(&pair));
+            return self.encoder.write(|packer| packer.extension(&pair));
         }
-        value.serialize(self)
+        self.note(Item::Type(name));
+        let place = self.encoder.observer.enter(self.place, Step::Inside, value);
+        value.serialize(Self { place, ..self })
     }
 
+    #[cfg_attr(not(debug_assertions), inline(always))]
     fn serialize_newtype_variant<T: Serialize + ?Sized>(
         self,
-        _: &'static str,
+        owner: &'static str,
         _: u32,
-        variant: &'static str,
+        name: &'static str,
         value: &T,
     ) -> Done {
-        self.encoder.packer.variant(variant)?;
-        self.encoder.value(value)
+        let Self { encoder, place } = self.variant(owner, name)?;
+        encoder.visit(place, Step::Inside, value)
     }
 
-    fn serialize_seq(self, len: Option<usize>) -> Result<Parts<'a, 'b>, CodecError> {
-        self.begin(Collection::Array, len)
+    #[inline]
+    fn serialize_seq(self, len: Option<usize>) -> Result<Elements<'a, 'b, O>, CodecError> {
+        Elements::begin(self, Collection::Array, len)
     }
 
-    fn serialize_tuple(self, len: usize) -> Result<Parts<'a, 'b>, CodecError> {
-        self.begin(Collection::Array, Some(len))
-    }
-
-    fn serialize_tuple_struct(
-        self,
-        _: &'static str,
-        len: usize,
-    ) -> Result<Parts<'a, 'b>, CodecError> {
-        self.serialize_tuple(len)
-    }
-
-    fn serialize_tuple_variant(
-        self,
-        _: &'static str,
-        _: u32,
-        variant: &'static str,
-        len: usize,
-    ) -> Result<Parts<'a, 'b>, CodecError> {
-        self.encoder.packer.variant(variant)?;
-        self.serialize_tuple(len)
-    }
-
-    fn serialize_map(self, len: Option<usize>) -> Result<Parts<'a, 'b>, CodecError> {
-        self.begin(Collection::Map, len)
+    #[inline]
+    fn serialize_map(self, len: Option<usize>) -> Result<Elements<'a, 'b, O>, CodecError> {
+        Elements::begin(self, Collection::Map, len)
     }
 
     #[inline]
@@ -229,120 +301,53 @@ impl<'a, 'b> ser::Serializer for Value<'a, 'b> {
         read_ahead::collect_map(self, entries)
     }
 
-    fn serialize_struct(self, name: &'static str, len: usize) -> Result<Parts<'a, 'b>, CodecError> {
-        if name == NUMBER_NAME && len == 1 {
-            let Self { encoder, .. } = self;
-            let len = Length::Written(len);
-            return Ok(Parts { encoder, kind: Collection::Map, len, count: 0, is_number: true });
-        }
-        self.serialize_map(Some(len))
+    #[inline]
+    fn serialize_tuple(self, len: usize) -> Result<Fields<'a, 'b, O>, CodecError> {
+        self.serialize_tuple_struct("", len)
     }
 
+    #[cfg_attr(not(debug_assertions), inline(always))]
+    fn serialize_tuple_struct(
+        mut self,
+        name: &'static str,
+        len: usize,
+    ) -> Result<Fields<'a, 'b, O>, CodecError> {
+        self.note(Item::Type(name));
+        Fields::of_tuple(self, len)
+    }
+
+    #[cfg_attr(not(debug_assertions), inline(always))]
+    fn serialize_tuple_variant(
+        self,
+        owner: &'static str,
+        _: u32,
+        name: &'static str,
+        len: usize,
+    ) -> Result<Fields<'a, 'b, O>, CodecError> {
+        Fields::of_tuple(self.variant(owner, name)?, len)
+    }
+
+    #[cfg_attr(not(debug_assertions), inline(always))]
+    fn serialize_struct(
+        mut self,
+        name: &'static str,
+        len: usize,
+    ) -> Result<Fields<'a, 'b, O>, CodecError> {
+        if name == NUMBER_NAME && len == 1 {
+            return Ok(Fields::of_number(self));
+        }
+        self.note(Item::Type(name));
+        Fields::of_struct(self, len)
+    }
+
+    #[cfg_attr(not(debug_assertions), inline(always))]
     fn serialize_struct_variant(
         self,
-        _: &'static str,
+        owner: &'static str,
         _: u32,
-        variant: &'static str,
+        name: &'static str,
         len: usize,
-    ) -> Result<Parts<'a, 'b>, CodecError> {
-        self.encoder.packer.variant(variant)?;
-        self.serialize_map(Some(len))
-    }
-}
-
-/// The serializer of the elements of an array, or the entries of a map.
-struct Parts<'a, 'b> {
-    encoder: &'a mut Encoder<'b>,
-    kind: Collection,
-    len: Length,
-    count: usize,
-    /// True for a number of serde_json, of which nothing is written yet.
-    is_number: bool,
-}
-
-impl Parts<'_, '_> {
-    #[inline]
-    fn add<T: Serialize + ?Sized>(&mut self, value: &T) -> Done {
-        self.encoder.value(value)?;
-        self.count += 1;
-        Ok(())
-    }
-
-    #[cold]
-    fn add_number<T: Serialize + ?Sized>(&mut self, text: &T) -> Done {
-        if let Some(number) = Number::in_field(text) {
-            return self.add(&number);
-        }
-        self.encoder.packer.variant(NUMBER_NAME)?;
-        self.add(text)
-    }
-
-    fn finish(self) -> Done {
-        if let Length::DueAt(_) = self.len {
-            self.encoder.unsized_count -= 1;
-        }
-        self.encoder.packer.end(self.kind, self.len, self.count)
-    }
-}
-
-macro_rules! arrays {
-    ($($name:ident::$method:ident),*) => {$(
-        impl ser::$name for Parts<'_, '_> {
-            type Ok = ();
-            type Error = CodecError;
-
-            #[inline]
-            fn $method<T: Serialize + ?Sized>(&mut self, value: &T) -> Done {
-                self.add(value)
-            }
-
-            fn end(self) -> Done {
-                self.finish()
-            }
-        }
-    )*};
-}
-
-arrays!(SerializeSeq::serialize_element, SerializeTuple::serialize_element);
-arrays!(SerializeTupleStruct::serialize_field, SerializeTupleVariant::serialize_field);
-
-macro_rules! structs {
-    ($($name:ident),*) => {$(
-        impl ser::$name for Parts<'_, '_> {
-            type Ok = ();
-            type Error = CodecError;
-
-            #[inline]
-            fn serialize_field<T: Serialize + ?Sized>(&mut self, name: &'static str, value: &T) -> Done {
-                if self.is_number {
-                    return self.add_number(value);
-                }
-                self.encoder.packer.text(name)?;
-                self.add(value)
-            }
-
-            fn end(self) -> Done {
-                self.finish()
-            }
-        }
-    )*};
-}
-
-structs!(SerializeStruct, SerializeStructVariant);
-
-impl ser::SerializeMap for Parts<'_, '_> {
-    type Ok = ();
-    type Error = CodecError;
-
-    fn serialize_key<T: Serialize + ?Sized>(&mut self, key: &T) -> Done {
-        self.encoder.value(key)
-    }
-
-    fn serialize_value<T: Serialize + ?Sized>(&mut self, value: &T) -> Done {
-        self.add(value)
-    }
-
-    fn end(self) -> Done {
-        self.finish()
+    ) -> Result<Fields<'a, 'b, O>, CodecError> {
+        Fields::of_struct(self.variant(owner, name)?, len)
     }
 }

@@ -1,6 +1,6 @@
 //! The low-level MessagePack writer: appends single items to a buffer. Two serializers share it, so
-//! that their bytes are equal: [`pack`](super::pack) only encodes a value, and the serializer of
-//! the digests also hashes it.
+//! that their bytes are equal: [`pack`](super::pack), and the serializer of the digests, which writes
+//! states and rows while it computes their sums.
 //!
 //! An integer of up to 64 bits takes its shortest form. A collection of unknown length gets its
 //! header inserted at the end, and one that has announced a wrong length is an error. `Some(None)`
@@ -11,7 +11,8 @@ use std::mem;
 
 use rmp::encode::{self, ByteBuf, ValueWriteError};
 
-use super::markers::{NIL, SHORT_MAP, SHORT_TEXT, U8, U16, U32, U64};
+use super::markers::{NIL, SHAPE, SHORT_ARRAY, SHORT_MAP, SHORT_TEXT, U8, U16, U32, U64};
+use super::shapes::{OpenStruct, Table};
 use super::{CodecError, Encoding};
 
 /// The type of the extension for `Some(None)`. Applications may use only types from 0 on.
@@ -30,6 +31,8 @@ type Done = Result<(), CodecError>;
 pub(crate) struct Packer<'a> {
     buffer: ByteBuf,
     owner: &'a mut Vec<u8>,
+    /// Takes the names of the structs. Without it, a struct is a map.
+    table: Option<&'a mut Table>,
 }
 
 #[derive(Clone, Copy)]
@@ -49,7 +52,14 @@ pub(crate) enum Length {
 impl<'a> Packer<'a> {
     #[inline]
     pub(crate) fn new(bytes: &'a mut Vec<u8>) -> Self {
-        Self { buffer: mem::take(bytes).into(), owner: bytes }
+        Self { buffer: mem::take(bytes).into(), owner: bytes, table: None }
+    }
+
+    /// Returns a writer of one value, whose structs refer to the [shapes](super::shapes) in a table.
+    #[inline]
+    pub(crate) fn with_shapes(bytes: &'a mut Vec<u8>, table: &'a mut Table) -> Self {
+        table.begin_value();
+        Self { buffer: mem::take(bytes).into(), owner: bytes, table: Some(table) }
     }
 
     #[inline]
@@ -67,10 +77,11 @@ impl<'a> Packer<'a> {
             0x1_0000..0x1_0000_0000 => (U32, 4),
             _ => (U64, 8),
         };
-        buffer.push(marker);
+        let mut item = [marker; 9];
+        item[1..].copy_from_slice(&value.rotate_right(8 * len).to_be_bytes());
         // A copy of a fixed size is quicker than one of the exact size.
-        let end = buffer.len() + len as usize;
-        buffer.extend_from_slice(&value.rotate_right(8 * len).to_be_bytes());
+        let end = buffer.len() + 1 + len as usize;
+        buffer.extend_from_slice(&item);
         buffer.truncate(end);
     }
 
@@ -86,6 +97,7 @@ impl<'a> Packer<'a> {
         written(encode::write_f64(&mut self.buffer, value));
     }
 
+    #[inline]
     pub(crate) fn bool(&mut self, value: bool) {
         let Ok(()) = encode::write_bool(&mut self.buffer, value);
     }
@@ -111,10 +123,12 @@ impl<'a> Packer<'a> {
     }
 
     /// Writes nil inside this many `Some`s.
+    #[inline]
     pub(crate) fn nil(&mut self, somes: u8) {
-        if somes == 0 {
-            return self.buffer().push(NIL);
-        }
+        if somes == 0 { self.buffer().push(NIL) } else { self.nested_nil(somes) }
+    }
+
+    fn nested_nil(&mut self, somes: u8) {
         written(encode::write_ext_meta(&mut self.buffer, 1, SOME_NIL));
         self.buffer().push(somes);
     }
@@ -128,6 +142,7 @@ impl<'a> Packer<'a> {
     }
 
     /// Begins the map from the name of a variant to its contents.
+    #[inline]
     pub(crate) fn variant(&mut self, name: &str) -> Done {
         self.begin(Collection::Map, Some(1))?;
         self.text(name)
@@ -139,11 +154,41 @@ impl<'a> Packer<'a> {
         kind: Collection,
         len: Option<usize>,
     ) -> Result<Length, CodecError> {
-        let (Collection::Map, Some(len @ 0..16)) = (kind, len) else {
-            return self.begin_any(kind, len);
+        let Some(len @ 0..16) = len else { return self.begin_any(kind, len) };
+        let marker = match kind {
+            Collection::Array => SHORT_ARRAY,
+            Collection::Map => SHORT_MAP,
         };
-        self.buffer().push(SHORT_MAP + len as u8);
+        self.buffer().push(marker + len as u8);
         Ok(Length::Written(len))
+    }
+
+    /// Begins a struct with `len` fields. Returns `None` if it is written as a map.
+    #[cfg_attr(not(debug_assertions), inline(always))]
+    pub(crate) fn begin_struct(&mut self, len: usize) -> Result<Option<OpenStruct>, CodecError> {
+        let at = self.buffer().len() + 1;
+        let table = self.table.as_mut().filter(|_| len > 0);
+        let Some(open) = table.and_then(|table| table.begin_struct(at)) else {
+            return self.begin(Collection::Map, Some(len)).map(|_| None);
+        };
+        self.buffer().extend_from_slice(&[SHAPE, 0]);
+        Ok(Some(open))
+    }
+
+    /// Writes the name of a field, or adds it to the shape of its struct.
+    #[cfg_attr(not(debug_assertions), inline(always))]
+    pub(crate) fn name(&mut self, open: &mut Option<OpenStruct>, name: &'static str) -> Done {
+        let (Some(open), Some(table)) = (open, &mut self.table) else { return self.text(name) };
+        table.add_name(open, name);
+        Ok(())
+    }
+
+    /// Ends a struct with a shape and `count` fields.
+    #[inline]
+    pub(crate) fn end_struct(&mut self, open: OpenStruct, count: usize) {
+        if let Some(table) = &mut self.table {
+            self.buffer.as_mut_vec()[open.at] = table.end_struct(open, count);
+        }
     }
 
     fn begin_any(&mut self, kind: Collection, len: Option<usize>) -> Result<Length, CodecError> {

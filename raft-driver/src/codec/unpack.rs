@@ -5,61 +5,30 @@
 //! visitor as that crate does. Malformed input is an error: the nesting is limited by its depth and
 //! by its stack use, and a false length of a text allocates no more than the source has.
 
+mod parts;
 mod shortcuts;
+mod source;
 
-use std::io::{self, BufRead, BufReader, Read};
+use std::any::type_name;
 
 use rmp::Marker;
-use serde::de::value::{BytesDeserializer, SeqDeserializer};
-use serde::de::{self, DeserializeSeed, Deserializer, IntoDeserializer, Unexpected, Visitor};
+use serde::de::value::SeqDeserializer;
+use serde::de::{self, Deserializer, Unexpected, Visitor};
 use serde::forward_to_deserialize_any;
 
 use super::CodecError;
 use super::json::{RAW_VALUE_NAME, raw_value};
 use super::packer::{EXTENSION_NAME, SOME_NIL};
+use super::shapes::Shape;
 use super::stack::Stack;
+use parts::{ExtensionPart, Parts, Variant, Wide};
+use source::Data;
+pub(super) use source::Source;
 
 /// The deepest nesting of arrays and maps.
 const DEPTH_MAX: u16 = 1024;
 
 type Names = &'static [&'static str];
-
-/// The bytes of a value.
-pub(super) enum Source<'de> {
-    Slice(&'de [u8]),
-    /// A stream, and the last text or bytes from it.
-    Stream(BufReader<&'de mut dyn Read>, Vec<u8>),
-}
-
-impl Source<'_> {
-    #[inline]
-    fn array<const N: usize>(&mut self) -> Result<[u8; N], CodecError> {
-        if let Self::Slice(slice) = self
-            && let Some((bytes, rest)) = slice.split_first_chunk()
-        {
-            *slice = rest;
-            return Ok(*bytes);
-        }
-        self.read_array()
-    }
-
-    #[inline(never)]
-    fn read_array<const N: usize>(&mut self) -> Result<[u8; N], CodecError> {
-        if let Self::Stream(stream, _) = self
-            && let Some(&bytes) = stream.buffer().first_chunk()
-        {
-            stream.consume(N);
-            return Ok(bytes);
-        }
-        let mut bytes = [0; N];
-        match self {
-            Self::Slice(slice) => slice.read_exact(&mut bytes),
-            Self::Stream(stream, _) => stream.read_exact(&mut bytes),
-        }
-        .map_err(CodecError::decoding)?;
-        Ok(bytes)
-    }
-}
 
 /// The deserializer.
 pub(super) struct Unpacker<'de> {
@@ -68,6 +37,9 @@ pub(super) struct Unpacker<'de> {
     peeked: Option<Head>,
     /// The names of the fields that probably come next. A text that equals one needs no check of its UTF-8.
     expected: Names,
+    /// The shapes of the value's structs, and the name for [`Head::Name`].
+    table: &'de [Shape],
+    name: &'de str,
     depth: u16,
     stack: Stack,
 }
@@ -83,6 +55,10 @@ enum Head {
     Bytes(u32),
     Array(u32),
     Map(u32),
+    /// A struct, with the position of its shape.
+    Struct(u8),
+    /// The name of a field, which comes from a shape.
+    Name,
     Extension(i8, u32),
 }
 
@@ -101,25 +77,17 @@ enum Scalar {
     Reserved,
 }
 
-/// Text or bytes, which last as long as the source, or until the next read.
-enum Data<'de, 'a> {
-    Lasting(&'de [u8]),
-    Passing(&'a [u8]),
-}
-
-impl Data<'_, '_> {
-    fn bytes(&self) -> &[u8] {
-        match self {
-            Self::Lasting(bytes) => bytes,
-            Self::Passing(bytes) => bytes,
-        }
-    }
-}
-
 impl<'de> Unpacker<'de> {
     #[inline]
     pub(super) fn new(source: Source<'de>) -> Self {
-        Self { source, peeked: None, expected: &[], depth: 0, stack: Stack::default() }
+        let stack = Stack::default();
+        Self { source, peeked: None, expected: &[], table: &[], name: "", depth: 0, stack }
+    }
+
+    /// Lets the structs refer to these [shapes](super::shapes).
+    #[inline]
+    pub(super) fn with_shapes(self, table: &'de [Shape]) -> Self {
+        Self { table, ..self }
     }
 
     /// Returns whether the source is a slice without further bytes.
@@ -148,6 +116,9 @@ impl<'de> Unpacker<'de> {
     fn rarer_head(&mut self, marker: Marker) -> Result<Head, CodecError> {
         Ok(match marker {
             Marker::Null => Head::Nil(0),
+            Marker::Reserved if !self.table.is_empty() => {
+                Head::Struct(self.source.array::<1>()?[0])
+            }
             Marker::Str8 => Head::Text(self.length::<1>()?),
             Marker::Str16 => Head::Text(self.length::<2>()?),
             Marker::Str32 => Head::Text(self.length::<4>()?),
@@ -186,19 +157,6 @@ impl<'de> Unpacker<'de> {
             (SOME_NIL, 1) => Head::Nil(u8::from_be_bytes(self.source.array()?)),
             (kind, len) => Head::Extension(kind, len),
         })
-    }
-
-    /// Reads `len` bytes. A false length allocates no more than the source has.
-    #[inline]
-    fn data(&mut self, len: u32) -> Result<Data<'de, '_>, CodecError> {
-        let data = match &mut self.source {
-            Source::Slice(slice) => slice.split_off(..len as usize).map(Data::Lasting),
-            Source::Stream(stream, last) => {
-                fill(last, stream, len)?;
-                (last.len() == len as usize).then_some(Data::Passing(last))
-            }
-        };
-        data.ok_or_else(|| CodecError::decoding(io::ErrorKind::UnexpectedEof))
     }
 
     /// Reads a number or a boolean. Unlike [`scalar`](Self::scalar), this is not compiled for each visitor.
@@ -255,7 +213,7 @@ impl<'de> Unpacker<'de> {
         if self.depth >= DEPTH_MAX || self.stack.is_spent() {
             return Err(nested_too_deeply(self.depth));
         }
-        let mut parts = Parts { unpacker: self, left: len, names: &[] };
+        let mut parts = Parts { unpacker: self, left: len, names: &[], shape: &[] };
         let value = visit(&mut parts);
         let left = parts.left;
         self.depth -= 1;
@@ -269,24 +227,56 @@ impl<'de> Unpacker<'de> {
         self.parts(len, |parts| visitor.visit_seq(parts))
     }
 
-    /// Visits a map, whose keys are probably these names.
-    fn entries<V: Visitor<'de>>(&mut self, len: u32, names: Names, visitor: V) -> Visited<'de, V> {
+    /// Visits a map whose keys are probably `names`, or a struct with this shape.
+    fn entries<V: Visitor<'de>>(
+        &mut self,
+        len: u32,
+        names: Names,
+        shape: &'de [Box<str>],
+        visitor: V,
+    ) -> Visited<'de, V> {
         self.parts(len, |parts| {
             parts.names = names;
+            parts.shape = shape;
             visitor.visit_map(parts)
         })
     }
 
+    /// Visits the struct whose shape has this position, as a map.
+    #[inline]
+    fn fields<V: Visitor<'de>>(&mut self, position: u8, visitor: V) -> Visited<'de, V> {
+        let shape = self.shape(position)?.names();
+        self.entries(shape.len() as u32, &[], shape, visitor)
+    }
+
+    #[inline]
+    fn shape(&self, position: u8) -> Result<&'de Shape, CodecError> {
+        let unknown = || CodecError::decoding("a struct in it has no shape");
+        self.table.get(usize::from(position)).ok_or_else(unknown)
+    }
+
+    /// Makes this name the next value.
+    #[inline]
+    fn present_name(&mut self, name: &'de str) {
+        self.name = name;
+        self.peeked = Some(Head::Name);
+    }
+
     /// Reads the head of the map around a variant with contents. Returns whether there is one.
+    #[inline]
     fn begin_variant(&mut self) -> Result<bool, CodecError> {
-        if let Some(has_contents) = self.short_variant() {
-            return Ok(has_contents);
+        self.short_variant().map_or_else(|| self.begin_any_variant(), Ok)
+    }
+
+    fn begin_any_variant(&mut self) -> Result<bool, CodecError> {
+        match self.peek()? {
+            Head::Map(1) => self.peeked = None,
+            Head::Struct(position) if let [name] = self.shape(position)?.names() => {
+                self.present_name(name)
+            }
+            _ => return Ok(false),
         }
-        let has_contents = matches!(self.peek()?, Head::Map(1));
-        if has_contents {
-            self.peeked = None;
-        }
-        Ok(has_contents)
+        Ok(true)
     }
 
     /// Reads a 128-bit number, which an earlier release of the service may have had as a smaller one.
@@ -336,18 +326,20 @@ impl<'de> Deserializer<'de> for &mut Unpacker<'de> {
                 visitor.visit_some(self)
             }
             Head::Scalar(marker) => self.scalar(marker, visitor),
-            Head::Text(len) => match self.data(len)? {
+            Head::Text(len) => match self.source.data(len)? {
                 Data::Lasting(bytes) => visitor.visit_borrowed_str(text(bytes)?),
                 Data::Passing(bytes) => visitor.visit_str(text(bytes)?),
             },
-            Head::Bytes(len) => match self.data(len)? {
+            Head::Bytes(len) => match self.source.data(len)? {
                 Data::Lasting(bytes) => visitor.visit_borrowed_bytes(bytes),
                 Data::Passing(bytes) => visitor.visit_bytes(bytes),
             },
             Head::Array(len) => self.elements(len, visitor),
-            Head::Map(len) => self.entries(len, &[], visitor),
+            Head::Map(len) => self.entries(len, &[], &[], visitor),
+            Head::Struct(position) => self.fields(position, visitor),
+            Head::Name => visitor.visit_borrowed_str(self.name),
             Head::Extension(kind, len) => {
-                let data = self.data(len)?;
+                let data = self.source.data(len)?;
                 let pair = [ExtensionPart::Kind(kind), ExtensionPart::Data(data.bytes())];
                 visitor.visit_newtype_struct(SeqDeserializer::new(pair.into_iter()))
             }
@@ -399,7 +391,7 @@ impl<'de> Deserializer<'de> for &mut Unpacker<'de> {
         }
         let Head::Bytes(len) = self.peek()? else { return self.deserialize_any(visitor) };
         self.peeked = None;
-        visitor.visit_seq(SeqDeserializer::new(self.data(len)?.bytes().iter().copied()))
+        visitor.visit_seq(SeqDeserializer::new(self.source.data(len)?.bytes().iter().copied()))
     }
 
     #[inline]
@@ -409,8 +401,15 @@ impl<'de> Deserializer<'de> for &mut Unpacker<'de> {
         names: Names,
         visitor: V,
     ) -> Visited<'de, V> {
+        if let Some(position) = self.short_struct() {
+            let shape = self.shape(position)?;
+            if shape.fits(type_name::<V>(), names) {
+                return self.elements(names.len() as u32, visitor);
+            }
+            return self.fields(position, visitor);
+        }
         match self.short_map() {
-            Some(len) => self.entries(len, names, visitor),
+            Some(len) => self.entries(len, names, &[], visitor),
             None => self.deserialize_seq(visitor),
         }
     }
@@ -423,6 +422,7 @@ impl<'de> Deserializer<'de> for &mut Unpacker<'de> {
         }
     }
 
+    #[inline]
     fn deserialize_enum<V: Visitor<'de>>(
         self,
         _: &str,
@@ -432,6 +432,27 @@ impl<'de> Deserializer<'de> for &mut Unpacker<'de> {
         self.expected = names;
         let has_contents = self.begin_variant()?;
         visitor.visit_enum(Variant { unpacker: self, has_contents })
+    }
+
+    #[inline]
+    fn deserialize_bool<V: Visitor<'de>>(self, visitor: V) -> Visited<'de, V> {
+        match self.short_bool() {
+            Some(value) => visitor.visit_bool(value),
+            None => self.deserialize_any(visitor),
+        }
+    }
+
+    #[inline]
+    fn deserialize_str<V: Visitor<'de>>(self, visitor: V) -> Visited<'de, V> {
+        match self.short_text() {
+            Some(bytes) => visitor.visit_borrowed_str(text(bytes)?),
+            None => self.deserialize_any(visitor),
+        }
+    }
+
+    #[inline]
+    fn deserialize_string<V: Visitor<'de>>(self, visitor: V) -> Visited<'de, V> {
+        self.deserialize_str(visitor)
     }
 
     fn deserialize_i128<V: Visitor<'de>>(self, visitor: V) -> Visited<'de, V> {
@@ -445,22 +466,7 @@ impl<'de> Deserializer<'de> for &mut Unpacker<'de> {
     sequences!(deserialize_tuple(usize), deserialize_tuple_struct(&str, usize));
     scalars!(deserialize_u8, deserialize_u16, deserialize_u32, deserialize_u64);
     scalars!(deserialize_i8, deserialize_i16, deserialize_i32, deserialize_i64);
-    forward_to_deserialize_any!(bool f32 f64 char str string bytes byte_buf unit map ignored_any);
-}
-
-/// Replaces `bytes` by the next `len` bytes of a stream, or by fewer at its end.
-fn fill(
-    bytes: &mut Vec<u8>,
-    stream: &mut BufReader<&mut dyn Read>,
-    len: u32,
-) -> Result<(), CodecError> {
-    bytes.clear();
-    if let Some(buffered) = stream.buffer().get(..len as usize) {
-        bytes.extend_from_slice(buffered);
-        stream.consume(bytes.len());
-        return Ok(());
-    }
-    stream.take(len.into()).read_to_end(bytes).map(drop).map_err(CodecError::decoding)
+    forward_to_deserialize_any!(f32 f64 char bytes byte_buf unit map ignored_any);
 }
 
 #[cold]
@@ -471,154 +477,6 @@ fn nested_too_deeply(depth: u16) -> CodecError {
 #[inline]
 fn text(bytes: &[u8]) -> Result<&str, CodecError> {
     str::from_utf8(bytes).map_err(CodecError::decoding)
-}
-
-/// The elements of an array, or the entries of a map.
-struct Parts<'a, 'de> {
-    unpacker: &'a mut Unpacker<'de>,
-    left: u32,
-    names: Names,
-}
-
-impl<'de> de::SeqAccess<'de> for Parts<'_, 'de> {
-    type Error = CodecError;
-
-    #[inline]
-    fn next_element_seed<T: DeserializeSeed<'de>>(
-        &mut self,
-        seed: T,
-    ) -> Result<Option<T::Value>, CodecError> {
-        let Some(left) = self.left.checked_sub(1) else { return Ok(None) };
-        self.left = left;
-        seed.deserialize(&mut *self.unpacker).map(Some)
-    }
-
-    fn size_hint(&self) -> Option<usize> {
-        Some(self.left as usize)
-    }
-}
-
-impl<'de> de::MapAccess<'de> for Parts<'_, 'de> {
-    type Error = CodecError;
-
-    #[inline]
-    fn next_key_seed<K: DeserializeSeed<'de>>(
-        &mut self,
-        seed: K,
-    ) -> Result<Option<K::Value>, CodecError> {
-        self.unpacker.expected = self.names;
-        self.names.split_off_first();
-        de::SeqAccess::next_element_seed(self, seed)
-    }
-
-    #[inline]
-    fn next_value_seed<V: DeserializeSeed<'de>>(
-        &mut self,
-        seed: V,
-    ) -> Result<V::Value, CodecError> {
-        seed.deserialize(&mut *self.unpacker)
-    }
-
-    fn size_hint(&self) -> Option<usize> {
-        Some(self.left as usize)
-    }
-}
-
-/// A variant: its name, and perhaps its contents.
-struct Variant<'a, 'de> {
-    unpacker: &'a mut Unpacker<'de>,
-    has_contents: bool,
-}
-
-impl<'a, 'de> Variant<'a, 'de> {
-    fn contents(self) -> Result<&'a mut Unpacker<'de>, CodecError> {
-        let missing = || de::Error::invalid_type(Unexpected::UnitVariant, &"a variant with data");
-        self.has_contents.then_some(self.unpacker).ok_or_else(missing)
-    }
-}
-
-impl<'de> de::EnumAccess<'de> for Variant<'_, 'de> {
-    type Error = CodecError;
-    type Variant = Self;
-
-    fn variant_seed<V: DeserializeSeed<'de>>(
-        self,
-        seed: V,
-    ) -> Result<(V::Value, Self), CodecError> {
-        Ok((seed.deserialize(&mut *self.unpacker)?, self))
-    }
-}
-
-impl<'de> de::VariantAccess<'de> for Variant<'_, 'de> {
-    type Error = CodecError;
-
-    fn unit_variant(self) -> Result<(), CodecError> {
-        if self.has_contents { de::Deserialize::deserialize(self.unpacker) } else { Ok(()) }
-    }
-
-    fn newtype_variant_seed<T: DeserializeSeed<'de>>(
-        self,
-        seed: T,
-    ) -> Result<T::Value, CodecError> {
-        seed.deserialize(self.contents()?)
-    }
-
-    fn tuple_variant<V: Visitor<'de>>(self, _: usize, visitor: V) -> Visited<'de, V> {
-        self.contents()?.deserialize_seq(visitor)
-    }
-
-    fn struct_variant<V: Visitor<'de>>(self, names: Names, visitor: V) -> Visited<'de, V> {
-        self.contents()?.deserialize_struct("", names, visitor)
-    }
-}
-
-/// Visits an integer of up to 64 bits.
-struct Wide;
-
-impl Visitor<'_> for Wide {
-    type Value = i128;
-
-    fn expecting(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str("a 128-bit integer")
-    }
-
-    fn visit_u64<E>(self, value: u64) -> Result<i128, E> {
-        Ok(value.into())
-    }
-
-    fn visit_i64<E>(self, value: i64) -> Result<i128, E> {
-        Ok(value.into())
-    }
-}
-
-/// One of the two parts in which serde sees an extension.
-enum ExtensionPart<'a> {
-    Kind(i8),
-    Data(&'a [u8]),
-}
-
-impl<'de> Deserializer<'de> for ExtensionPart<'_> {
-    type Error = CodecError;
-
-    fn deserialize_any<V: Visitor<'de>>(self, visitor: V) -> Visited<'de, V> {
-        match self {
-            Self::Kind(kind) => visitor.visit_i8(kind),
-            Self::Data(data) => BytesDeserializer::new(data).deserialize_any(visitor),
-        }
-    }
-
-    forward_to_deserialize_any! {
-        bool u8 u16 u32 u64 i8 i16 i32 i64 f32 f64 char str string bytes byte_buf option unit
-        unit_struct newtype_struct seq tuple tuple_struct map struct enum identifier ignored_any
-    }
-}
-
-impl IntoDeserializer<'_, CodecError> for ExtensionPart<'_> {
-    type Deserializer = Self;
-
-    fn into_deserializer(self) -> Self {
-        self
-    }
 }
 
 #[cfg(test)]

@@ -69,6 +69,16 @@ impl Responses {
         }
     }
 
+    /// Replaces each response for which `convert` returns other bytes.
+    pub(super) fn convert(&mut self, mut convert: impl FnMut(&[u8]) -> Option<Bytes>) {
+        for run in std::mem::take(self).runs {
+            for number in run.numbers() {
+                let response = run.get(number);
+                self.insert_one(number, convert(&response).unwrap_or(response));
+            }
+        }
+    }
+
     /// Removes the responses whose numbers are below `end`.
     pub(super) fn remove_below(&mut self, end: u64) {
         while let Some(run) = self.runs.pop_front_if(|run| run.last() < end) {

@@ -45,7 +45,7 @@ pub(crate) fn check_numbers(sent: &[u8], decoded: &impl Serialize) -> Result<(),
     let kept = Encoding::MessagePack.encode(decoded)?;
     let mut paths = Paths::default();
     paths.add(&kept)?;
-    if !paths.has_number || Digester::default().summarize(decoded)?.has_long_number {
+    if !paths.has_number || Digester::default().add(0, decoded)?.has_long_number {
         return Ok(());
     }
     Err(CodecError::new(

@@ -25,6 +25,7 @@ mod order;
 mod parts;
 mod places;
 mod serializer;
+mod skeleton;
 mod suspects;
 mod walk;
 
@@ -33,11 +34,16 @@ use std::collections::BTreeSet;
 use serde::{Deserialize, Serialize};
 
 use crate::codec::CodecError;
+use crate::codec::packer::Packer;
+use crate::format::FormatNumber;
 pub use fingerprint::Fingerprint;
 use hints::Hints;
-use location::{Aspect, Location, mix};
+pub(crate) use location::mix;
+use location::{Aspect, Location};
 use order::{Order, UnknownSequences};
-pub(crate) use suspects::Suspects;
+use skeleton::Weighing;
+pub(crate) use skeleton::{Skeleton, is_tag};
+pub(crate) use suspects::{Suspects, address_of, is_float, is_steady};
 use walk::Walk;
 pub(crate) use walk::{Identity, Summary};
 
@@ -68,7 +74,7 @@ impl Rules {
         Self::Comparison { version, has_plain_numbers: true }
     }
 
-    fn has_plain_numbers(self) -> bool {
+    pub(crate) fn has_plain_numbers(self) -> bool {
         matches!(self, Self::Fields | Self::Comparison { has_plain_numbers: true, .. })
     }
 
@@ -78,6 +84,24 @@ impl Rules {
             Self::Format2 | Self::Format3 | Self::Fields => 512,
             Self::Comparison { .. } => 1024,
         }
+    }
+}
+
+impl FormatNumber {
+    /// Returns the rules by which replicas of this version are compared.
+    pub(crate) fn comparison(self, version: u32) -> Rules {
+        if !self.values().compares_wholes() {
+            return Rules::Format2;
+        }
+        Rules::Comparison { version, has_plain_numbers: self.has_plain_numbers() }
+    }
+
+    /// Returns the rules by which a snapshot names its fields.
+    pub(crate) fn fields(self) -> Rules {
+        if !self.values().compares_wholes() {
+            return Rules::Format2;
+        }
+        if self.has_plain_numbers() { Rules::Fields } else { Rules::Format3 }
     }
 }
 
@@ -169,6 +193,8 @@ pub(crate) struct Digester {
     pub(crate) suspects: Suspects,
     /// The hash of all that a [round trip](super::fidelity) must keep. `None` if it is not wanted.
     outline: Option<u64>,
+    /// Set while a skeleton is added.
+    weighing: Option<Box<Weighing>>,
     /// The places of the fields that the completed digest leaves out.
     left_out: Box<[u64]>,
     /// The number of the unstable fields and types that were known. Only two digests with the same
@@ -206,7 +232,7 @@ impl Digester {
     /// Returns an empty digester for responses. It ignores the order of lists, because a response
     /// that lists the keys of a hash map does no harm.
     pub(crate) fn for_responses(rules: Rules) -> Self {
-        Self { is_unordered: true, ..Self::new(rules) }.watching()
+        Self { is_unordered: true, ..Self::new(rules) }
     }
 
     /// Returns an empty digester that also finds the suspects and the sequences of unknown types.
@@ -243,18 +269,6 @@ impl Digester {
         self.order.iter().flat_map(|order| &order.unknown).copied()
     }
 
-    /// Forgets all values, and keeps the memory.
-    #[inline]
-    pub(crate) fn clear(&mut self) {
-        self.digest.fields.clear();
-        self.paths.iter_mut().for_each(Vec::clear);
-        self.timers = 0;
-        self.total = 0;
-        self.whole = 0;
-        self.structure = 0;
-        self.bytes = 0;
-    }
-
     /// Adds a value. `number` tells it from the other values.
     #[inline(always)]
     pub(crate) fn add<T: Serialize>(
@@ -265,19 +279,19 @@ impl Digester {
         self.add_and_pack(number, value, None)
     }
 
-    /// Adds a value, and appends it to `bytes` as MessagePack in the same walk. After an error or a panic,
-    /// they may end with a part of it.
+    /// Adds a value, and writes it as MessagePack in the same walk. After an error or a panic, the
+    /// bytes may end with a part of it.
     #[inline(always)]
     pub(crate) fn add_and_pack<T: Serialize>(
         &mut self,
         number: u64,
         value: &T,
-        bytes: Option<&mut Vec<u8>>,
+        packer: Option<Packer<'_>>,
     ) -> Result<Summary, CodecError> {
         let mut own = self.order.take();
         let mut usual = self.order();
         let summary =
-            Walk::add(value, number, self, own.as_deref_mut().unwrap_or(&mut usual), bytes);
+            Walk::add(value, number, self, own.as_deref_mut().unwrap_or(&mut usual), packer);
         self.order = own;
         let summary = summary?;
         self.whole = self.whole.wrapping_add(mix(number, summary.identity.whole));
@@ -327,6 +341,12 @@ impl Digester {
     #[inline]
     fn order(&self) -> Order {
         if self.is_unordered { Order::ignored() } else { Order::default() }
+    }
+
+    /// Returns the amount that a hash adds to the sum of a field.
+    #[inline]
+    fn weigh(&mut self, id: u64, hash: u64) -> u64 {
+        self.weighing.as_mut().map_or(hash, |weighing| weighing.weigh(id, hash))
     }
 
     /// Adds `hash` to the sum of a field.

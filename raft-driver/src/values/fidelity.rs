@@ -8,12 +8,15 @@
 //! lengths, integers and booleans of each field, in any order, and whether a text or a float is empty. And its
 //! texts, bytes and floats must [keep their data](Encoding::keeps_data).
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::digest::{Digester, Identity, Rules, Summary};
+use super::lean::Hashes;
+use crate::codec::packer::Packer;
 use crate::codec::{CodecError, Encoding};
 
 /// The initial capacity of the buffer for a row. The tables keep only a copy.
@@ -32,26 +35,40 @@ pub(crate) enum Fidelity {
 /// A value that is being encoded.
 pub(crate) struct Original<'a, T> {
     pub(crate) value: &'a T,
-    /// The digester to which the value was added, and the summary that it returned.
-    pub(crate) digester: &'a Digester,
-    pub(crate) summary: Summary,
     pub(crate) encoding: Encoding,
 }
 
 impl<T: Serialize + DeserializeOwned> Original<'_, T> {
-    /// Fails unless the value that was `decoded` from these bytes has all data of the original. `own` is the
-    /// encoding that the app has chosen.
-    #[inline(always)]
-    pub(crate) fn check(
+    /// Fails unless the command or the response that was `decoded` from these bytes has all data of the original, which
+    /// has these hashes. `own` is the encoding that the app has chosen.
+    #[inline]
+    pub(crate) fn check<'a>(
         &self,
-        bytes: &[u8],
+        hashes: &Hashes,
+        bytes: impl FnOnce() -> Result<Cow<'a, [u8]>, CodecError>,
         decoded: &T,
         own: Encoding,
     ) -> Result<Fidelity, CodecError> {
-        if self.digester.summarize(decoded)?.identity == self.summary.identity {
+        if Hashes::of(decoded)?.exact() == hashes.exact() {
             return Ok(Fidelity::Exact);
         }
-        self.check_changed(bytes, decoded, own)
+        self.check_changed(&bytes()?, decoded, own)
+    }
+
+    /// Works like [`check`](Self::check) for a state or a row, in which the order of a list counts. The original has
+    /// this summary by the rules of the digester.
+    #[inline(always)]
+    fn check_stored(
+        &self,
+        digester: &Digester,
+        summary: Summary,
+        bytes: &[u8],
+        decoded: &T,
+    ) -> Result<Fidelity, CodecError> {
+        if digester.summarize(decoded)?.identity == summary.identity {
+            return Ok(Fidelity::Exact);
+        }
+        self.check_changed(bytes, decoded, self.encoding)
     }
 
     /// Adds advice to the reason why the round trip fails.
@@ -77,6 +94,49 @@ impl<T: Serialize + DeserializeOwned> Original<'_, T> {
         };
         let checked = original.check(&Outlined::of(decoded)?, has_kept_data);
         checked.map(|()| Fidelity::Changed).map_err(|reason| self.refusal(reason, own))
+    }
+}
+
+/// The hashes by which the reader of a response checks it, without the original.
+#[derive(Clone, Copy)]
+pub(crate) struct Seal {
+    exact: u64,
+    outline: u64,
+}
+
+impl Seal {
+    #[inline]
+    pub(crate) fn of(hashes: &Hashes) -> Self {
+        Self { exact: hashes.exact(), outline: hashes.outline() }
+    }
+
+    #[inline]
+    pub(crate) fn to_bytes(self) -> [u8; 16] {
+        (u128::from(self.exact) << 64 | u128::from(self.outline)).to_le_bytes()
+    }
+
+    #[inline]
+    pub(crate) fn from_bytes(bytes: [u8; 16]) -> Self {
+        let both = u128::from_le_bytes(bytes);
+        Self { exact: (both >> 64) as u64, outline: both as u64 }
+    }
+
+    /// Returns the decoded response if it has all data of the original. `named` returns its bytes in MessagePack.
+    #[inline]
+    pub(crate) fn check<T: Serialize>(
+        self,
+        decoded: Result<T, CodecError>,
+        named: impl FnOnce() -> Result<Vec<u8>, CodecError>,
+    ) -> Result<T, CodecError> {
+        let packed = Encoding::MessagePack;
+        let decoded = decoded.map_err(|error| refusal(packed, packed, &error))?;
+        let hashes = Hashes::of(&decoded)?;
+        if hashes.exact() == self.exact
+            || hashes.outline() == self.outline && has_kept_data(packed, &named()?, &decoded)
+        {
+            return Ok(decoded);
+        }
+        Err(refusal(packed, packed, &"it would come back changed"))
     }
 }
 
@@ -121,9 +181,11 @@ pub(crate) fn changed_places<T: Serialize + DeserializeOwned>(
     encoding: Encoding,
 ) -> Result<BTreeMap<u64, String>, CodecError> {
     let digester = &Digester::without_paths(Rules::Fields);
-    let original = Original { value, digester, summary: digester.summarize(value)?, encoding };
+    let summary = digester.summarize(value)?;
     let decoded = encoding.decode(bytes)?;
-    if original.check(bytes, &decoded, encoding)? == Fidelity::Exact {
+    if (Original { value, encoding }).check_stored(digester, summary, bytes, &decoded)?
+        == Fidelity::Exact
+    {
         return Ok(BTreeMap::new());
     }
     Ok(Outlined::of(value)?.digester.changed_places(&Outlined::of(&decoded)?.digester))
@@ -138,9 +200,10 @@ pub(crate) fn check_row<T: Serialize + DeserializeOwned>(
     let encoding = Encoding::MessagePack;
     let mut row = Vec::with_capacity(USUAL_ROW_BYTES);
     row.resize(gap, 0);
-    let summary = digester.add_and_pack(0, value, Some(&mut row))?;
-    let original = Original { value, digester, summary, encoding };
-    let fidelity = original.check(&row[gap..], &encoding.decode(&row[gap..])?, encoding)?;
+    let summary = digester.add_and_pack(0, value, Some(Packer::new(&mut row)))?;
+    let decoded = encoding.decode(&row[gap..])?;
+    let fidelity =
+        Original { value, encoding }.check_stored(digester, summary, &row[gap..], &decoded)?;
     Ok((row, fidelity))
 }
 

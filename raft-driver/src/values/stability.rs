@@ -19,9 +19,10 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use super::digest::{Digester, Fingerprint, Rules, Summary, Suspects};
+use super::digest::{Digester, Fingerprint, Rules, Suspects};
 use super::fidelity::{Fidelity, check_row};
 use crate::codec::{CodecError, Encoding};
+use crate::format::FormatNumber;
 use crate::panics::without_panic;
 
 /// The round trips that test a value. A map with two entries keeps its order in about half of them.
@@ -142,28 +143,23 @@ pub(crate) struct ResponseStability {
 }
 
 impl ResponseStability {
-    /// Handles a response that was just added to `digester`, and has passed one round trip. Returns whether
-    /// all responses so far are stable.
+    /// Handles a response with these suspects and about this size, which has passed one round trip.
     #[inline]
     pub(crate) fn on_response<T: Serialize + DeserializeOwned>(
         &mut self,
         response: &T,
-        (summary, fidelity): (Summary, Fidelity),
+        (suspects, size_bytes): (Suspects, u64),
+        fidelity: Fidelity,
         encoding: Encoding,
-        digester: &mut Digester,
-    ) -> bool {
-        let suspects = std::mem::take(&mut digester.suspects);
-        let is_new = suspects.exist() && self.tested.insert(suspects, summary.bytes);
+        rules: Rules,
+    ) {
+        let is_new = suspects.exist() && self.tested.insert(suspects, size_bytes);
         // A response that varies may pass the next round trip, so one change is tested as thoroughly.
-        if is_new || fidelity == Fidelity::Changed && !digester.is_partial() {
-            self.test(response, encoding, digester.rules, ROUNDS);
+        if is_new || fidelity == Fidelity::Changed && self.fields.is_empty() {
+            self.test(response, encoding, rules, ROUNDS);
         } else if fidelity == Fidelity::Changed {
-            self.test(response, encoding, digester.rules, 1);
+            self.test(response, encoding, rules, 1);
         }
-        if !self.fields.is_empty() {
-            digester.leave_out(&self.fields);
-        }
-        self.fields.is_empty()
     }
 
     #[cold]
@@ -203,13 +199,13 @@ pub(crate) struct RowStability {
 }
 
 impl RowStability {
-    /// Tells the rows whether their group has format 6. Returns whether that has changed the
+    /// Tells the rows the format of their group. Returns whether that has changed the
     /// [rules](Rules::Format3) for their hashes.
     #[inline]
-    pub(crate) fn set_format_6(&self, has_format_6: bool) -> bool {
-        let is_changed = self.has_plain_numbers.load(Relaxed) != has_format_6;
-        self.has_plain_numbers.store(has_format_6, Relaxed);
-        self.is_strict.store(!has_format_6, Relaxed);
+    pub(crate) fn set_format(&self, format: FormatNumber) -> bool {
+        let is_changed = self.has_plain_numbers.load(Relaxed) != format.has_plain_numbers();
+        self.has_plain_numbers.store(format.has_plain_numbers(), Relaxed);
+        self.is_strict.store(!format.names_unstable_fields(), Relaxed);
         is_changed
     }
 
@@ -315,13 +311,10 @@ impl Fingerprint {
         T: Serialize + DeserializeOwned,
     {
         let mut digester = Digester::for_responses(Rules::newest(version));
-        let summary = digester.add(0, response)?;
-        ResponseStability::default().on_response(
-            response,
-            (summary, Fidelity::Changed),
-            encoding,
-            &mut digester,
-        );
+        digester.add(0, response)?;
+        let mut stability = ResponseStability::default();
+        stability.test(response, encoding, digester.rules, ROUNDS);
+        digester.leave_out(&stability.fields);
         Ok(Self(digester.completed()))
     }
 }

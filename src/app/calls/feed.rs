@@ -8,14 +8,14 @@ use std::pin::Pin;
 
 use futures_util::{FutureExt, Stream, StreamExt, stream};
 use kontiki_driver::App;
-use kontiki_driver::protocol::{FormatNumber, Prepared};
+use kontiki_driver::protocol::FormatNumber;
 use kontiki_driver::sessions::linger::FULL_BYTES;
 use kontiki_driver::sessions::queue::{Commands, Sequence};
 use kontiki_driver::threshold::Threshold;
 use tokio::task::coop::{consume_budget, unconstrained};
 use tokio::time::Instant;
 
-use super::{Destination, Outcome, certain_facts, decode, encode, execute};
+use super::{Destination, Outcome, buffer, certain_facts, decode, encode, execute};
 use crate::error::{ExecuteError, NotExecuted};
 use crate::handle::sessions::Ticket;
 
@@ -131,7 +131,7 @@ impl<'a, S: Stream> Feed<'a, S> {
             }
             let is_lost = result.is_err();
             let outcome = match result {
-                Ok(response) => decode::<A>(format, &response),
+                Ok(response) => decode::<A>(self.to, format, &response),
                 Err(failure) => Ok(Err(failure.explain(&*self.to.sender().route))),
             };
             if let Err(panicked) = outcome.map(|outcome| outcomes.push(outcome)) {
@@ -179,7 +179,7 @@ impl<'a, S: Stream> Feed<'a, S> {
         };
         self.format = Some(group.format);
         let mut commands = Commands::default();
-        let mut prepared = Prepared::default();
+        let mut prepared = buffer(to);
         let mut next = Some(first);
         for taken in 1..=room {
             let Some(command) = next.take() else { break };

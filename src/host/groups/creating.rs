@@ -17,7 +17,7 @@ use std::collections::BTreeSet;
 
 use kontiki_core::{Founding, GroupId, NodeId};
 use kontiki_driver::host::CreateRefused;
-use kontiki_driver::protocol::{FormatNumber, Registered, Registration, Registry};
+use kontiki_driver::protocol::{Registered, Registration, Registry};
 use tokio::time::Instant;
 
 use super::health;
@@ -206,7 +206,7 @@ async fn register(
 ) -> Result<Registered, HostError> {
     let id = cluster.id;
     let is_removal = matches!(record, Registered::Removed(_));
-    let needs_ban = is_removal && cluster.registry().format() >= FormatNumber::THREE;
+    let needs_ban = is_removal && cluster.registry().format().has_placement();
     let lacks_ban =
         |it: &Registry| needs_ban && !it.has_banned(id, cluster.this_host.get(), group.0);
     let decided = |registry: &Registry| match registry.get(id, group.0) {

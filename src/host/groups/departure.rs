@@ -22,7 +22,7 @@ use futures_util::stream::FuturesUnordered;
 use kontiki_core::{Change, ChangeSet, NodeId};
 use kontiki_driver::clock::ReplicatedClock;
 use kontiki_driver::life::{ID_STEP, current_id};
-use kontiki_driver::protocol::{Directive, FormatNumber, Registry};
+use kontiki_driver::protocol::{Directive, Registry};
 use kontiki_platform::Boxed;
 use tokio::time::{timeout, timeout_at};
 
@@ -135,7 +135,7 @@ async fn probe_through(
     let limit = cluster.election_timeout * LEAVING_TIMEOUTS;
     // The other host may have a longer election timeout, so the request carries the time limit.
     let rpc = || {
-        if cluster.registry().format() >= FormatNumber::FIVE {
+        if cluster.registry().format().has_timed_requests() {
             Rpc::ReplicasOnWithin(leaving, limit)
         } else {
             Rpc::ReplicasOn(leaving)

@@ -15,7 +15,7 @@ use futures_util::future::join_all;
 use kontiki_core::{GroupId, MemberState, Membership, NodeId};
 use kontiki_driver::host::placement::on_host;
 use kontiki_driver::host::planner::ReplicaReport;
-use kontiki_driver::protocol::{FormatNumber, Registered};
+use kontiki_driver::protocol::Registered;
 
 use super::locating::Located;
 use super::lost;
@@ -63,8 +63,8 @@ impl Reports {
                         }
                     }
                 }
-                // All hosts support the `Survey` RPC from format 3 on.
-                Ok(_) if cluster.registry().format() < FormatNumber::THREE => {
+                // With placement, all hosts support the `Survey` RPC.
+                Ok(_) if !cluster.registry().format().has_placement() => {
                     reports.earlier_releases.push(host)
                 }
                 _ => {}

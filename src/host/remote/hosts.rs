@@ -18,7 +18,6 @@ use futures_util::StreamExt;
 use futures_util::future::join_all;
 use futures_util::stream::FuturesUnordered;
 use kontiki_core::{Index, NodeId, ReplicaId};
-use kontiki_driver::protocol::FormatNumber;
 use kontiki_driver::sessions::queue::{
     ApplyTimes, Failure, LIFETIME, NoAnswer, Proposal, Retry, Terms,
 };
@@ -79,15 +78,15 @@ impl Route for RemoteCaller {
 
     fn terms(&self) -> Terms {
         let origin = &self.origin;
-        let has_format_5 = origin.format() >= FormatNumber::FIVE;
+        let closes_sessions = origin.format().closes_sessions();
         let lifetime = origin
             .home
             .call_timeout
             .saturating_mul(LIFETIME_TIMEOUTS)
             .clamp(LIFETIME_MIN, LIFETIME);
         Terms {
-            lifetime: (has_format_5 && origin.host().is_none()).then_some(lifetime),
-            can_close: has_format_5 && !origin.has_stopped(),
+            lifetime: (closes_sessions && origin.host().is_none()).then_some(lifetime),
+            can_close: closes_sessions && !origin.has_stopped(),
             clock_ms: origin.host().map(|host| host.root().clock_ms()),
         }
     }
@@ -269,7 +268,7 @@ impl Journey<'_> {
             // The replica gives up a little earlier, so that its reason arrives in time.
             let time_left = (self.deadline - Instant::now()) / 32 * 31;
             let time_left_ms = time_left.as_millis().try_into().unwrap_or(u32::MAX);
-            if origin.format() >= FormatNumber::FIVE {
+            if origin.format().has_timed_requests() {
                 return Request::ProposeTimed { group, app, run: run(), time_left_ms, backlog_max };
             }
             return Request::ProposeWithin { group, app, run: run(), time_left_ms };

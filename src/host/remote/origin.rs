@@ -182,8 +182,7 @@ impl Origin {
 
     /// Asks for the format of the root, until that is the newest one or the caller is dropped.
     pub(super) async fn learn_format(origin: Weak<Self>) {
-        while let Some(this) = origin.upgrade().filter(|this| this.format() < FormatNumber::NEWEST)
-        {
+        while let Some(this) = origin.upgrade().filter(|this| !this.format().is_newest()) {
             let pause =
                 this.election_timeout / if this.awaits_first_format() { PAUSE_DIVISOR } else { 1 };
             drop(this);

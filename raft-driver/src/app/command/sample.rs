@@ -69,7 +69,7 @@ mod tests {
     use serde::{Deserialize, Serialize};
 
     use super::*;
-    use crate::app::entry::format::Format;
+    use crate::format::Format;
     use crate::sessions::Context;
 
     #[derive(Serialize, Deserialize)]

@@ -28,6 +28,7 @@ use super::standby::{Batch, Standby};
 use super::steps::{self, Steps};
 use crate::app::any::{AnyApp, AppType, Step, attach};
 use crate::app::snapshot::{Capture, Encoded};
+use crate::codec::shapes::Shapes;
 use crate::codec::{CodecError, Encoding};
 use crate::sessions::Context;
 use crate::tables::rows::Rows;
@@ -144,9 +145,9 @@ impl Savepoint {
     }
 
     #[inline]
-    pub(crate) fn add(&mut self, step: Step, context: &Context, command: &[u8]) {
+    pub(crate) fn add(&mut self, step: Step, context: &Context, command: &[u8], listed: &Shapes) {
         self.rows_bytes = self.rows.as_deref().map_or(0, Rows::end_command);
-        self.steps.add(step, context, command);
+        self.steps.add(step, context, command, listed);
     }
 
     pub(crate) fn on_digest(&mut self, check: Index, digest: &Digester) {

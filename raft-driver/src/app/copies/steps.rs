@@ -8,6 +8,7 @@ use std::panic::{self, AssertUnwindSafe};
 use std::sync::Arc;
 
 use crate::app::any::{AnyApp, Step, attach};
+use crate::codec::shapes::Shapes;
 use crate::sessions::Context;
 use crate::tables::rows::Rows;
 
@@ -18,19 +19,28 @@ pub(crate) struct Steps {
     commands: Vec<u8>,
     /// Each step with its context, and the number of its bytes.
     steps: Vec<(Step, Context, usize)>,
+    /// The list of the group at the last step. It includes the earlier lists.
+    listed: Shapes,
 }
+
+/// A step with the list of its shapes, its context and its command.
+pub(crate) type Recorded<'a> = ((Step, &'a Shapes), &'a Context, &'a [u8]);
 
 impl Steps {
     #[inline]
-    pub(crate) fn add(&mut self, step: Step, context: &Context, command: &[u8]) {
+    pub(crate) fn add(&mut self, step: Step, context: &Context, command: &[u8], listed: &Shapes) {
+        if !self.listed.is_copy_of(listed) {
+            self.listed = listed.clone();
+        }
         self.commands.extend_from_slice(command);
         self.steps.push((step, *context, command.len()));
     }
 
-    pub(crate) fn iter(&self) -> impl Iterator<Item = (Step, &Context, &[u8])> {
+    pub(crate) fn iter(&self) -> impl Iterator<Item = Recorded<'_>> {
         let mut rest = &self.commands[..];
         self.steps.iter().map(move |(step, context, len)| {
-            (*step, context, rest.split_off(..*len).expect("each step has its bytes"))
+            let command = rest.split_off(..*len).expect("each step has its bytes");
+            ((*step, &self.listed), context, command)
         })
     }
 
@@ -54,7 +64,7 @@ impl Steps {
 /// Replays steps on a copy of the state. Fails with a description of the first difference from the
 /// original.
 pub(crate) fn repeat<'a>(
-    steps: impl Iterator<Item = (Step, &'a Context, &'a [u8])>,
+    steps: impl Iterator<Item = Recorded<'a>>,
     copy: &mut dyn AnyApp,
     rows: Option<&Arc<Rows>>,
 ) -> Result<(), String> {

@@ -16,8 +16,8 @@ use std::ops::Bound;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use crate::app::entry::format::Format;
 use crate::app::entry::registration::{Directive, Registered, Registration};
+use crate::format::{Format, FormatNumber};
 
 /// The groups of all hosts. Empty unless the replica belongs to their root.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -141,7 +141,7 @@ impl Registry {
                 self.record(cluster, group, record.clone());
                 // The members of a root in an earlier format may not know of bans.
                 if let Registered::Removed(host) = record
-                    && format >= Format::Three
+                    && FormatNumber::from(format).has_placement()
                     && self.removed.contains_key(&group)
                 {
                     self.bans.entry(host).or_default().insert(group);

@@ -15,12 +15,13 @@ use super::Replica;
 use super::control::{EFFECTIVE, IGNORED};
 use crate::app::any::AnyApp;
 use crate::app::entry::FirstPart;
-use crate::app::entry::format::{Format, FormatNumber};
 use crate::app::group::{Founding, Group};
 use crate::app::snapshot::{Capture, Image, check_version};
 use crate::codec::CodecError;
+use crate::format::{Format, FormatNumber};
 use crate::sessions::Outcome;
 use crate::values::digest::{Digest, Digester, Rules};
+use crate::values::responses::ResponseSums;
 use crate::values::stability::StateStability;
 
 /// The digests and the size of the state with which this node was started.
@@ -60,7 +61,7 @@ impl InitialState {
     }
 
     fn hash(&self, format: Format) -> u64 {
-        if format < Format::Three { self.total } else { self.whole }
+        if format.compares_wholes() { self.whole } else { self.total }
     }
 }
 
@@ -120,7 +121,7 @@ impl<A: AnyApp + ?Sized> Replica<A> {
             }
         }
         self.found(Group::new(format, version, at.0));
-        self.app.responses = Some(Digester::for_responses(self.comparison_rules()));
+        self.app.responses.sums = Some(ResponseSums::detailed(self.comparison_rules()));
         self.founded_at = at;
         Ok(EFFECTIVE)
     }

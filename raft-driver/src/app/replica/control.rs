@@ -13,14 +13,14 @@
 use kontiki_core::{Entry, Index};
 
 use super::Replica;
-use crate::app::any::AnyApp;
-use crate::app::entry::format::Format;
+use crate::app::any::{AnyApp, Responses};
 use crate::app::entry::{Control, Roster};
 use crate::app::group::{Group, Phase};
 use crate::app::snapshot::check_version;
 use crate::codec::CodecError;
+use crate::format::Format;
 use crate::sessions::Outcome;
-use crate::values::digest::Digester;
+use crate::values::responses::ResponseSums;
 
 /// The outcomes of a control entry, which reuse those of the sessions.
 pub(super) const EFFECTIVE: Outcome = Outcome::Ticked;
@@ -93,8 +93,15 @@ impl<A: AnyApp + ?Sized> Replica<A> {
         self.checked = entry.index;
         self.response_bytes = self.sessions.response_bytes();
         let rules = self.comparison_rules();
-        let responses = self.app.responses.replace(Digester::for_responses(rules));
-        let responses = responses.unwrap_or_default().completed();
+        let Responses { sums, stability, .. } = &mut self.app.responses;
+        // The hash of the whole would cover the unstable fields, so the other fields need their sums.
+        let next = if self.group.format.has_lean_sums() && stability.fields.is_empty() {
+            ResponseSums::lean(rules, entry.index.0)
+        } else {
+            ResponseSums::detailed(rules)
+        };
+        let responses = sums.replace(next).map(|sums| sums.completed(&stability.fields));
+        let responses = responses.unwrap_or_default();
         let state = self.take_digest(entry.index, rules);
         self.tell(|supervisor| supervisor.on_check(entry.index, roster, responses, state));
     }
@@ -110,7 +117,7 @@ impl<A: AnyApp + ?Sized> Replica<A> {
 
     fn force(&mut self, at: Index, node: u64) {
         self.copies.clear();
-        self.app.responses = None;
+        self.app.responses.sums = None;
         self.group.changed_at = at.0;
         self.app.savepoint.restart(self.app.state.erased(), self.app.state_bytes);
         self.tell(|supervisor| supervisor.on_force(at, node));

@@ -19,29 +19,28 @@ use kontiki_core::{GroupId, Index};
 
 use super::Supervision;
 use super::poison::PoisonWatch;
-use crate::app::any::{AnyApp, Call, Execution, ResponseHash, Step};
-use crate::app::command::panic_response;
+use crate::app::any::{AnyApp, Call, Execution, ResponseHash, Responses, Step};
+use crate::app::command::response::{Addressee, panic_response};
 use crate::app::copies::pauses::Pauses;
 use crate::app::copies::savepoint::Savepoint;
-use crate::app::entry::format::Format;
 use crate::app::entry::{Command, Label};
 use crate::app::group::{Group, Phase};
 use crate::app::snapshot::CONVERT_FIRST;
-use crate::codec::{CodecError, Encoding, OWN_VALUE_ADVICE, encode};
+use crate::codec::shapes::Shapes;
+use crate::codec::{CodecError, OWN_VALUE_ADVICE, encode};
+use crate::format::Format;
 use crate::outcome::Rejected;
 use crate::panics::describe;
 use crate::panics::without_panic;
 use crate::sessions::Context;
 use crate::tables::rows::Rows;
-use crate::values::digest::{Digester, Rules};
-use crate::values::stability::ResponseStability;
 
-/// The most shapes of commands that are remembered as complete. Others are checked each time.
-const SHAPES_MAX: usize = 1024;
+/// The most usages of commands that are remembered as complete. Others are checked each time.
+const USAGES_MAX: usize = 1024;
 /// The most rejected commands whose exceeded limit is remembered.
 const EXCEEDED_MAX: usize = 4096;
 const TIMER_PANICKED: &str =
-    "a command panicked; it is that of a timer, which is dropped unless a second attempt succeeds";
+    "a command panicked; it belongs to a timer, which is dropped unless a second attempt succeeds";
 
 /// The state of the app, and the records of its execution.
 pub(super) struct Executor<A: ?Sized> {
@@ -54,13 +53,11 @@ pub(super) struct Executor<A: ?Sized> {
     pub(super) changed_at: Index,
     /// The last entry whose effect a read can see. A command that has panicked has none.
     pub(super) executed_at: Index,
-    /// The responses since the last check. `None` if some of them are unknown.
-    pub(super) responses: Option<Digester>,
-    pub(super) response_stability: ResponseStability,
+    pub(super) responses: Responses,
     /// The commands of this batch that the supervisor forbids to run, in ascending order.
     pub(super) to_skip: Vec<Index>,
-    /// The versions and shapes of commands that this release decodes without a loss.
-    pub(super) complete_shapes: BTreeSet<(u32, u32)>,
+    /// The versions and usages of commands that this release decodes without a loss.
+    pub(super) complete_usages: BTreeSet<(u32, u32)>,
     pub(super) rejected: u64,
     /// The newest commands that have exceeded a limit of the tables. Their replicated response only says
     /// that they have panicked, as in every release.
@@ -83,26 +80,31 @@ impl<A: AnyApp + ?Sized> Executor<A> {
         &mut self,
         group: &mut Group,
         context: Context,
-        Command { key, label, bytes, .. }: Command<'_>,
+        command: Command<'_>,
         responses: &mut Vec<u8>,
     ) -> Result<(), CodecError> {
         let clock_ms = || context.time.as_millis() as u64;
-        let encoding = label.map_or(Encoding::Bincode, |label| label.encoding);
-        let hash =
-            |state: &A| without_panic(|| (state.app_type().hash_command)(encoding, bytes)).ok();
-        if let Some(known) =
-            key.and_then(|key| group.keys.response(key, clock_ms(), || hash(&self.state)))
-        {
+        let Command { key, label, bytes, .. } = command;
+        let encoding = command.encoding();
+        let hash = |state: &A, listed: &Shapes| {
+            without_panic(|| (state.app_type().hash_command)(listed, encoding, bytes)).ok()
+        };
+        if let Some(known) = key.and_then(|key| {
+            group.keys.response(key, clock_ms(), || hash(&self.state, &group.listed))
+        }) {
             responses.extend_from_slice(known);
             return Ok(());
         }
         self.follow_format(group);
         let context = &context.with_version(group.active_version);
-        let is_new = |it: &Label| !self.complete_shapes.contains(&(it.version, it.shape));
+        let is_new = |it: &Label| !self.complete_usages.contains(&(it.version, it.usage));
         let unchecked = label.filter(is_new);
         let format = label.map_or(Format::One, |_| group.format.values().max(Format::Two));
         let start = responses.len();
-        let call = Call { encoding, command: bytes, unchecked, format, responses };
+        let may_check = command.has_shapes() && key.is_none();
+        let addressee = Addressee { format, group: group.format, may_check };
+        let listed = &group.listed;
+        let call = Call { encoding, command: bytes, listed, unchecked, addressee, responses };
         let reason = match self.execute_or_roll_back(context, Some(call))? {
             ExecutionResult::Executed { response, uses_key } => {
                 match label {
@@ -111,18 +113,24 @@ impl<A: AnyApp + ?Sized> Executor<A> {
                     None if group.phase == Phase::Founded => group.changed_at = context.index.0,
                     None => {}
                 }
-                if let Some(label) = unchecked.filter(|_| self.complete_shapes.len() < SHAPES_MAX) {
-                    self.complete_shapes.insert((label.version, label.shape));
+                if let Some(label) = unchecked.filter(|_| self.complete_usages.len() < USAGES_MAX) {
+                    self.complete_usages.insert((label.version, label.usage));
                 }
                 if let Some(key) = key.filter(|_| uses_key) {
-                    group.keys.insert(key, clock_ms(), hash(&self.state), &responses[start..]);
+                    let hash = hash(&self.state, &group.listed);
+                    group.keys.insert(key, clock_ms(), hash, &responses[start..]);
                 }
-                self.record(Step::Command(encoding, response), context, bytes);
+                self.record(Step::Command(encoding, response), context, bytes, group);
                 return Ok(());
             }
             ExecutionResult::Panicked => Rejected::Panicked,
             // Nodes of a founded group propose only labelled commands, so these bytes are junk.
             ExecutionResult::Undecodable(_) if label.is_none() && group.phase == Phase::Founded => {
+                Rejected::Undecodable
+            }
+            // Its proposer has known the group before a restore. Replicas with this log have the same list, and
+            // one that has another is overruled like one that panics alone.
+            ExecutionResult::Undecodable(_) if group.listed.lacks_names_of(bytes) => {
                 Rejected::Undecodable
             }
             ExecutionResult::Undecodable(error) => {
@@ -159,11 +167,11 @@ impl<A: AnyApp + ?Sized> Executor<A> {
         if let ExecutionResult::Executed { response, .. } =
             self.execute_or_roll_back(context, None)?
         {
-            self.record(Step::Timer(response), context, &[]);
+            self.record(Step::Timer(response), context, &[], group);
             return Ok(None);
         }
-        self.state.repeat(Step::DroppedTimer, context, &[])?;
-        self.record(Step::DroppedTimer, context, &[]);
+        self.state.repeat((Step::DroppedTimer, &group.listed), context, &[])?;
+        self.record(Step::DroppedTimer, context, &[], group);
         self.reject(context.index);
         Ok(Some(panic_response(context.index)))
     }
@@ -186,22 +194,9 @@ impl<A: AnyApp + ?Sized> Executor<A> {
         let start = call.as_ref().map_or(0, |call| call.responses.len());
         // A panic that does not repeat has a local cause: the other nodes execute the command.
         for _ in 0..2 {
-            let mut unused;
-            let digester = match &mut self.responses {
-                Some(digester) => digester,
-                None => {
-                    unused = Digester::for_responses(Rules::Fields);
-                    &mut unused
-                }
-            };
             let attempt = call.as_mut().map(|call| Call { responses: call.responses, ..*call });
-            let mut execution = Execution::new(
-                context,
-                attempt,
-                self.rows.as_ref(),
-                digester,
-                &mut self.response_stability,
-            );
+            let mut execution =
+                Execution::new(context, attempt, self.rows.as_ref(), &mut self.responses);
             let run = panic::catch_unwind(AssertUnwindSafe(|| self.state.execute(&mut execution)));
             let Execution { is_responding, response_hash: response, uses_key, .. } = execution;
             if let Some(poison_watch) = &mut self.poison_watch {
@@ -220,7 +215,7 @@ impl<A: AnyApp + ?Sized> Executor<A> {
                         tracing::error!(%index, kind, reason, "a command panicked; rebuilding the state");
                     }
                     self.note_exceeded(index);
-                    self.responses.take_if(|_| is_responding);
+                    self.responses.sums.take_if(|_| is_responding);
                     if let Some(call) = &mut call {
                         call.responses.truncate(start); // The response may be written halfway.
                     }
@@ -243,7 +238,7 @@ impl<A: AnyApp + ?Sized> Executor<A> {
     #[inline]
     fn follow_format(&mut self, group: &Group) {
         if let Some(rows) = &self.rows
-            && rows.stability.set_format_6(group.format.has_plain_numbers())
+            && rows.stability.set_format(group.format)
             && self.savepoint.len_bytes() > 0
         {
             // An undo would repeat the earlier commands by the new rules.
@@ -252,10 +247,10 @@ impl<A: AnyApp + ?Sized> Executor<A> {
     }
 
     #[inline(always)]
-    fn record(&mut self, step: Step, context: &Context, command: &[u8]) {
+    fn record(&mut self, step: Step, context: &Context, command: &[u8], group: &Group) {
         self.changed_at = context.index;
         self.executed_at = context.index;
-        self.savepoint.add(step, context, command);
+        self.savepoint.add(step, context, command, &group.listed);
         self.savepoint.renew(self.state.erased(), self.state_bytes, &self.pauses);
     }
 

@@ -15,7 +15,7 @@ use crate::app::App;
 use crate::app::entry::{Command, Control};
 use crate::app::supervisor::Supervisor;
 use crate::app::supervisor::standing::Standing;
-use crate::codec::{CodecError, Encoding};
+use crate::codec::CodecError;
 use crate::machine::StateMachine;
 
 /// A command that has taken effect.
@@ -93,8 +93,8 @@ impl<A: App> Replica<A> {
         };
         let command = match (timer, called) {
             (Some(bytes), _) if is_executed => A::ENCODING.decode(&bytes?)?,
-            (_, Some(Command { label, bytes, .. })) if is_executed => {
-                label.map_or(Encoding::Bincode, |label| label.encoding).decode(bytes)?
+            (_, Some(command)) if is_executed => {
+                view.look(|replica| replica.group.listed.decode(command.encoding(), command.bytes))?
             }
             _ => return Ok(None),
         };

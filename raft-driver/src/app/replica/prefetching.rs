@@ -40,7 +40,7 @@ impl<A: AnyApp + ?Sized> Replica<A> {
                 && let Payload::Command(entry) = payload
                 && let Some(Command { label: Some(label), bytes, .. }) = Command::decode(entry)
             {
-                let hint = || name_rows(label.encoding, bytes, &mut prefetch);
+                let hint = || name_rows(&self.group.listed, label.encoding, bytes, &mut prefetch);
                 drop(panic::catch_unwind(AssertUnwindSafe(hint)));
             }
         }

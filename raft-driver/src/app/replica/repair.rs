@@ -9,12 +9,12 @@ use kontiki_core::Index;
 
 use super::Replica;
 use crate::app::any::AnyApp;
-use crate::app::entry::format::Format;
 use crate::app::group::Group;
 use crate::app::snapshot::Image;
 use crate::app::supervisor::standing::{Divergence, Remedy, Standing};
 use crate::app::supervisor::{Replacement, Supervisor};
 use crate::codec::CodecError;
+use crate::format::Format;
 
 impl<A: AnyApp + ?Sized> Replica<A> {
     /// Continues after `applied` without a state, until a repair or a snapshot brings one.
@@ -56,7 +56,7 @@ impl<A: AnyApp + ?Sized> Replica<A> {
     pub fn keep_state(&mut self) -> bool {
         let Some(index) = self.tell(Supervisor::keep_state) else { return false };
         self.fetched = index; // A snapshot follows, as after a repair.
-        self.app.responses = None;
+        self.app.responses.sums = None;
         true
     }
 }

@@ -17,12 +17,12 @@ use crate::app::any::{AnyApp, attach};
 use crate::app::command::NEW_FIELD_ADVICE;
 use crate::app::contract::host::Host;
 use crate::app::copies::savepoint::Savepoint;
-use crate::app::entry::format::FormatNumber;
 use crate::app::group::Phase;
 use crate::app::snapshot::{Capture, Image, later};
 use crate::app::supervisor::Replacement;
 use crate::app::supervisor::gate::{Claim, Closed};
 use crate::codec::CodecError;
+use crate::format::FormatNumber;
 use crate::tables::rows::Contents;
 use crate::tables::stream;
 use crate::values::digest::Digester;
@@ -61,6 +61,7 @@ impl<A: AnyApp + ?Sized> Replica<A> {
         group.rejections = self.supervision().look(|supervisor| supervisor.rejections().clone());
         let capture = Capture {
             sessions: self.sessions.clone(),
+            lists: Some(self.shape_lists().clone()),
             group,
             first: self.first.fields.clone(),
             host: threads.cloned(),
@@ -111,9 +112,10 @@ impl<A: AnyApp + ?Sized> Replica<A> {
         self.tell(|supervisor| supervisor.on_replaced(index, replacement, rejections, is_founded));
         self.sessions = sessions;
         self.group = group;
+        self.publish_shapes();
         self.founding = None;
         self.app.executed_at = index;
-        self.app.responses = None; // It would lack the responses that the snapshot covers.
+        self.app.responses.sums = None; // It would lack the responses that the snapshot covers.
         self.copies.clear();
         self.is_news = true;
         self.note_timers();

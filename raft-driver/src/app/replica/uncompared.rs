@@ -21,7 +21,7 @@ impl<A: AnyApp + ?Sized> Replica<A> {
         };
         let state = self.stability().fields();
         let mut parts = Vec::from_iter(state.values().map(|path| describe(path, "the state")));
-        let responses = self.app.response_stability.fields.values();
+        let responses = self.app.responses.stability.fields.values();
         parts.extend(responses.map(|path| describe(path, "the responses")));
         let tables = self.app.rows.iter().flat_map(|rows| rows.stability.unordered_tables());
         parts.extend(tables.map(|table| format!("the text in some rows of the table `{table}`")));

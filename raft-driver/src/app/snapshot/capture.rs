@@ -14,10 +14,13 @@ use bytes::Bytes;
 
 use super::{Header, Image, Unreadable, stream};
 use crate::app::any::{AnyApp, AppType};
+use crate::app::command::lists::ShapeLists;
 use crate::app::contract::host::Host;
-use crate::app::entry::format::{Format, FormatNumber};
 use crate::app::group::Group;
+use crate::codec::packer::Packer;
+use crate::codec::shapes::{Shapes, Table};
 use crate::codec::{CodecError, Encoding};
+use crate::format::{Format, FormatNumber};
 use crate::panics::describe;
 use crate::sessions::Sessions;
 use crate::threshold::Threshold;
@@ -31,6 +34,8 @@ const LARGE_BYTES: Threshold = Threshold { usual: 16 << 20, shrunk: 1 << 10 };
 /// The parts of a snapshot besides the state.
 pub(in crate::app) struct Capture {
     pub(in crate::app) sessions: Sessions,
+    /// The shapes of the responses in those sessions.
+    pub(in crate::app) lists: Option<ShapeLists>,
     pub(in crate::app) group: Group,
     /// The digest of the state with which this node was started.
     pub(in crate::app) first: Digest,
@@ -58,6 +63,7 @@ impl Capture {
         group.begin_format(FormatNumber::NEWEST);
         Self {
             sessions: Sessions::default(),
+            lists: None,
             group,
             first: Digest::default(),
             host,
@@ -96,22 +102,29 @@ impl Capture {
         })
     }
 
-    /// Returns the bytes before the state. Also appends the state to `packed`, as MessagePack.
+    /// Returns the bytes before the items of the state. Also appends those to `packed`, as MessagePack.
     fn head(
         self,
         state: &dyn AnyApp,
         packed: Option<&mut Vec<u8>>,
     ) -> Result<(Vec<u8>, Written), CodecError> {
-        let Self { sessions, group, first, stability, may_change, .. } = self;
+        let Self { mut sessions, lists, group, first, stability, may_change, .. } = self;
         let format = group.format.values();
         let mut digester = Digester::new(group.format.fields()).outlining();
+        let mut table = Table::default();
         let summary = match packed {
-            Some(bytes) => state.add_and_pack(&mut digester, bytes)?,
+            Some(bytes) if group.format.has_shapes() => {
+                state.add_and_pack(&mut digester, Packer::with_shapes(bytes, &mut table))?
+            }
+            Some(bytes) => state.add_and_pack(&mut digester, Packer::new(bytes))?,
             None => state.add_to(&mut digester)?,
         };
         let app = state.app_type();
-        let encoding = format.encoding(app.encoding, &summary);
-        let head = if format == Format::One {
+        let encoding = format.encoding(app.encoding, summary.has_some_nothing);
+        if let Some(lists) = lists {
+            sessions.convert_responses(|response| (app.export)(&lists, response));
+        }
+        let mut head = if !format.has_labels() {
             Encoding::Bincode.encode(&sessions)?
         } else {
             let is_changed = |id: &u64| first.sum(*id) != digester.digest.sum(*id);
@@ -128,6 +141,7 @@ impl Capture {
         }
         let state = Outlined { digester, identity: summary.identity };
         let state_start = head.len();
+        table.insert_into(&mut head, state_start, &Shapes::default())?;
         Ok((head, Written { app, encoding, state, state_start, packed, stability, may_change }))
     }
 }
@@ -156,11 +170,13 @@ impl Written {
             return Ok(state);
         }
         let decoded = Outlined { digester, identity };
+        let written = &snapshot[self.state_start..];
         let (encoding, bytes) = match &self.packed {
-            Some(packed) => (Encoding::MessagePack, &packed[..]),
-            None => (self.encoding, &snapshot[self.state_start..]),
+            Some(packed) => (Encoding::MessagePack, packed.into()),
+            None if self.encoding == Encoding::Bincode => (self.encoding, written.into()),
+            None => (self.encoding, Shapes::default().named(written)?),
         };
-        let has_kept_data = || (self.app.has_kept_data)(encoding, bytes, &*state);
+        let has_kept_data = || (self.app.has_kept_data)(encoding, &bytes, &*state);
         self.state.check(&decoded, has_kept_data).map_err(|reason| self.refusal(&reason))?;
         if !self.may_change {
             return Err(CodecError::new(format!(

@@ -39,8 +39,8 @@ use std::collections::VecDeque;
 use kontiki_core::Index;
 
 use super::standing::{Cause, Divergence, Naming, Remedy, Standing};
-use crate::app::entry::format::Format;
 use crate::app::entry::{Digests, Roster};
+use crate::format::Format;
 use crate::threshold::Threshold;
 use crate::values::digest::{Digest, Digester};
 

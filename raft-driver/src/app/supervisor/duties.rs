@@ -13,9 +13,9 @@ use super::Supervisor;
 use super::gate::Claim;
 use super::standing::{Cause, Divergence};
 use super::veto::RejectReply;
-use crate::app::entry::format::NEWEST_FORMAT_NUMBER;
 use crate::app::entry::skip_vote::SkipVote;
 use crate::app::entry::{Control, Digests, Roster};
+use crate::format::NEWEST_FORMAT_NUMBER;
 
 /// The size of a report without its fields, and of each field, at most.
 const REPORT_BYTES: usize = 40;

@@ -4,12 +4,21 @@
 
 mod types;
 
+use std::io::Read;
+
 use rand::{RngExt, SeedableRng};
 use rand_pcg::Pcg64;
 
 use super::group::{Log, Node};
 use super::*;
-use crate::protocol::{Fingerprint, Format, Prepared, Response};
+use crate::app::command::response::{Addressee, Responder};
+use crate::codec::named::Named;
+use crate::codec::packer::Packer;
+use crate::codec::shapes::{Shapes, Table};
+use crate::protocol::{Fingerprint, Format, FormatNumber, Prepared, Response};
+use crate::values::digest::{Digester, Rules};
+use crate::values::lean::Hashes;
+use crate::values::responses::ResponseSums;
 use types::{Any, Layer, TYPE};
 
 /// Keeps one value, and responds with it.
@@ -100,7 +109,7 @@ fn a_value_comes_back_equal_or_is_refused() {
 fn the_bytes_are_those_of_format_2_unless_an_option_holds_nothing() {
     for_each_type(|_, choices, _| {
         let value = Any::from_choices(choices);
-        let summary = crate::values::digest::Digester::default().summarize(&value);
+        let summary = Digester::default().summarize(&value);
         if summary.is_ok_and(|it| !it.has_some_nothing) {
             let mut bytes = Vec::new();
             let writer = rmp_serde::Serializer::new(&mut bytes).with_struct_map();
@@ -142,6 +151,102 @@ fn values_have_equal_digests_exactly_if_they_are_equal() {
                 is_found == (value != changed) || !is_found && layers.iter().any(Layer::may_hide),
                 "{value:?} and {changed:?}"
             );
+        }
+    });
+}
+
+#[test]
+fn shapes_only_abbreviate_the_names() {
+    for_each_type(|_, choices, random| {
+        crate::threshold::set_shrunk(random.random());
+        let value = Any::from_choices(choices);
+        let Ok(named) = Encoding::MessagePack.encode(&value) else { return };
+        let mut list = Shapes::default();
+        for is_first in [true, false] {
+            let mut bytes = Vec::new();
+            let mut table = Table::default();
+            Hashes::pack(&value, Some(Packer::with_shapes(&mut bytes, &mut table)))
+                .expect("encoded");
+            table.insert_into(&mut bytes, 0, &list).expect("encoded");
+            if is_first {
+                let mut streamed = Vec::new();
+                Named::new(&bytes[..])
+                    .expect("a table")
+                    .read_to_end(&mut streamed)
+                    .expect("a value");
+                assert_eq!(streamed, named);
+            }
+            assert_eq!(list.named(&bytes).as_deref(), Ok(&named[..]));
+            let decoded = list.decode::<Any>(Encoding::MessagePack, &bytes).ok();
+            assert_eq!(decoded, Encoding::MessagePack.decode(&named).ok());
+            list.learn(&bytes);
+        }
+    });
+}
+
+#[test]
+fn the_reader_of_a_response_accepts_the_same_values_as_a_replica() {
+    for_each_type(|_, choices, _| {
+        let value = Any::from_choices(choices);
+        let format = Format::NEWEST;
+        let [checked, unchecked] = [false, true].map(|may_check| {
+            let mut responder = Responder::default();
+            let mut bytes = Vec::new();
+            let to = Addressee { format, group: FormatNumber::NEWEST, may_check };
+            responder.encode::<Keeper<false>>(&value, to, &mut bytes).ok()?;
+            let read = responder.lists.response::<Keeper<false>>(format, &bytes).ok();
+            let exported = responder.lists.export::<Keeper<false>>(&bytes).unwrap_or(bytes.into());
+            assert_eq!(Response::decode::<Keeper<false>>(format, &exported).ok(), read);
+            read
+        });
+        assert_eq!(unchecked, checked);
+    });
+}
+
+/// Returns a few values of the present type. Some are equal, and some differ in one choice.
+fn similar_values(choices: &[u8], random: &mut Pcg64) -> Vec<Any> {
+    let similar = |_| {
+        let mut changed = choices.to_vec();
+        changed[random.random_range(0..8)] = random.random_range(0..12);
+        Any::from_choices(&changed)
+    };
+    (0..6).map(similar).filter(|value| Encoding::MessagePack.encode(value).is_ok()).collect()
+}
+
+#[test]
+fn lean_sums_find_each_difference_that_detailed_sums_find() {
+    let differ = |new: fn() -> ResponseSums, one: &Any, other: &Any| {
+        let [one, other] = [one, other].map(|value| {
+            let mut sums = new();
+            sums.add(1000, value, &Hashes::of(value).expect("hashed")).expect("hashed");
+            sums.completed(&Default::default()).digest
+        });
+        one.difference(&other).is_some()
+    };
+    for_each_type(|layers, choices, random| {
+        for pair in similar_values(choices, random).windows(2) {
+            let lean = differ(|| ResponseSums::lean(Rules::newest(1), 0), &pair[0], &pair[1]);
+            let detailed = differ(|| ResponseSums::detailed(Rules::newest(1)), &pair[0], &pair[1]);
+            assert!(lean == detailed || !lean && layers.iter().any(Layer::may_hide), "{pair:?}");
+        }
+    });
+}
+
+#[test]
+fn the_layout_of_a_value_determines_its_skeleton_and_its_usage() {
+    let structure = |value: &Any| {
+        let mut skeleton = Digester::for_responses(Rules::newest(1));
+        skeleton.add_skeleton(value, 1, false).expect("hashed");
+        let mut fields = Digester::without_paths(Rules::Fields);
+        fields.add(0, value).expect("hashed");
+        (skeleton.structure, skeleton.digest, Vec::from_iter(fields.digest.used()))
+    };
+    for_each_type(|_, choices, random| {
+        for pair in similar_values(choices, random).windows(2) {
+            let [one, other] = [0, 1].map(|at| Hashes::of(&pair[at]).expect("hashed").layout());
+            if one.is_some() && one == other {
+                assert_eq!(structure(&pair[0]), structure(&pair[1]), "{pair:?}");
+            }
         }
     });
 }

@@ -4,8 +4,8 @@ use std::io::Cursor;
 
 use super::*;
 use crate::protocol::{
-    Control, Format, Overview, Prepared, Replica, Response, Roster, Standing, Supervisor,
-    Surroundings,
+    Control, Format, Overview, Prepared, Replica, Response, Roster, ShapeLists, Standing,
+    Supervisor, Surroundings,
 };
 
 /// A log in which the group is founded and a session is open.
@@ -58,7 +58,17 @@ impl Log {
     /// Appends a command of the release `A`.
     pub(super) fn command<A: App>(&mut self, command: A::Command) -> (u64, Prepared) {
         let prepared = Prepared::new::<A>(&command, self.format).expect("encodable");
-        let prepared = prepared.expect("decodable");
+        self.propose(prepared.expect("decodable"))
+    }
+
+    /// Appends a command that a node has encoded with the shapes that it knows.
+    pub(super) fn command_of<A: App>(&mut self, node: &Node<A>, command: &A::Command) -> Prepared {
+        let mut prepared = node.lists().prepare();
+        prepared.encode::<A>(command, self.format).flatten().expect("accepted");
+        self.propose(prepared).1
+    }
+
+    fn propose(&mut self, prepared: Prepared) -> (u64, Prepared) {
         let (session, number) = (self.session, self.entries.len() as u64);
         let command = prepared.command().to_vec().into();
         let request = Request::Execute { session, number, answered: number, command };
@@ -68,6 +78,12 @@ impl Log {
     pub(super) fn check(&mut self) {
         let roster = around().roster;
         self.control(&Control::Check { roster, unix_ms: self.unix_ms, is_start: false });
+    }
+
+    /// Appends a check, and so many entries that the next responses are no longer compared in detail.
+    pub(super) fn begin_heavy_load(&mut self) {
+        self.check();
+        (0..256).for_each(|_| _ = self.push(Bytes::new()));
     }
 
     /// Lets a node apply the log, and appends its report if it has one.
@@ -120,6 +136,31 @@ impl<A: App> Node<A> {
         let (_, prepared) = log.command::<A>(command);
         let Ok(Some(Outcome::Executed(response))) = self.try_follow(log) else { panic!("stopped") };
         prepared.response::<A>(&response).expect("decodable")
+    }
+
+    pub(super) fn lists(&self) -> ShapeLists {
+        self.0.view().look(|replica| replica.shape_lists().clone())
+    }
+
+    /// Applies the log, and returns the bytes of the last response.
+    pub(super) fn last_response(&mut self, log: &Log) -> Bytes {
+        let Ok(Some(Outcome::Executed(response))) = self.try_follow(log) else { panic!("stopped") };
+        response
+    }
+
+    /// Executes a command as the engine does, with shapes.
+    pub(super) fn call(
+        &mut self,
+        log: &mut Log,
+        command: &A::Command,
+    ) -> Result<A::Response, String> {
+        log.command_of(self, command);
+        let response = self.last_response(log);
+        match self.lists().response::<A>(log.format, &response) {
+            Ok(Response::Executed(response)) => Ok(response),
+            Ok(_) => Err("rejected".into()),
+            Err(error) => Err(error.to_string()),
+        }
     }
 
     pub(super) fn snapshot(&self) -> Result<(Index, Vec<u8>), String> {

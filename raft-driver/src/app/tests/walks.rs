@@ -6,7 +6,10 @@ use serde::Serializer;
 use serde::ser::{SerializeSeq, SerializeTuple};
 
 use super::*;
+use crate::codec::packer::Packer;
 use crate::values::digest::{Digester, Rules};
+use crate::values::lean::Hashes;
+use crate::values::responses::ResponseSums;
 use crate::values::stability::RowStability;
 
 const RULES: [Rules; 3] = [Rules::Format2, Rules::Fields, Rules::newest(2)];
@@ -57,7 +60,7 @@ pub(super) fn assert_same_in_one_walk(value: &impl Serialize) {
     for rules in RULES.into_iter().chain([Rules::Format3]) {
         let mut one = Digester::new(rules);
         let mut bytes = vec![7];
-        let packed = one.add_and_pack(1, value, Some(&mut bytes));
+        let packed = one.add_and_pack(1, value, Some(Packer::new(&mut bytes)));
         assert_eq!(
             packed.clone().map(|_| bytes[1..].to_vec()),
             Encoding::MessagePack.encode(value)
@@ -87,13 +90,27 @@ fn the_digests_are_the_recorded_ones() {
     let hashes = RULES.map(|rules| {
         let mut digester = Digester::new(rules);
         for number in 0..3 {
-            digester.add_and_pack(number, &everything(), Some(&mut Vec::new())).expect("encodable");
+            digester
+                .add_and_pack(number, &everything(), Some(Packer::new(&mut Vec::new())))
+                .expect("encodable");
         }
         let facts =
             (digester.total, digester.whole, digester.structure, digester.bytes, &digester.digest);
         xxhash_rust::xxh3::xxh3_64(&encode(&facts).expect("encodable"))
     });
     assert_eq!(hashes, [14539768179493677386, 2934889382872875181, 15619621485502918399]);
+}
+
+#[test]
+fn the_lean_sums_are_the_recorded_ones() {
+    let mut sums = ResponseSums::lean(Rules::newest(2), 0);
+    let value = everything();
+    for index in [1, 1000, 1001] {
+        sums.add(index, &value, &Hashes::of(&value).expect("hashed")).expect("hashed");
+    }
+    let digester = sums.completed(&Default::default());
+    let facts = encode(&(digester.whole, digester.digest)).expect("encodable");
+    assert_eq!(xxhash_rust::xxh3::xxh3_64(&facts), 14096090868432224816);
 }
 
 #[test]
@@ -135,14 +152,21 @@ fn a_value_and_its_decoded_copy_are_each_walked_once() {
         }
     }
     let walks = || WALKS.swap(0, Ordering::Relaxed);
-    let mut log = group::Log::founded(Counted);
+    let mut log = group::Log::newest(Counted);
     let mut node = group::Node::new(1, Counted);
+    log.begin_heavy_load();
     node.execute(&mut log, Counted);
     walks();
     log.command::<Counted>(Counted);
     assert_eq!(walks(), 2, "a command");
     node.follow(&log);
     assert_eq!(walks(), 2, "a response");
+    log.command_of(&node, &Counted);
+    walks();
+    node.follow(&log);
+    assert_eq!(walks(), 1, "a response that its reader checks");
+    node.execute(&mut log, Counted);
+    walks();
     RowStability::default().encode("t", &Counted, 0).expect("encodable");
     assert_eq!(walks(), 2, "a row");
     node.snapshot().expect("encodable");

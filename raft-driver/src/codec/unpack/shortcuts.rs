@@ -4,8 +4,13 @@
 
 use serde::de::{Deserializer, Visitor};
 
-use super::{Source, Unpacker, Visited};
-use crate::codec::markers::{MAP_16, NIL, SHORT_ARRAY, SHORT_MAP, SHORT_TEXT, U8, U16, U32, U64};
+use super::{Head, Source, Unpacker, Visited};
+use crate::codec::markers::{
+    FALSE, MAP_16, NIL, SHAPE, SHORT_ARRAY, SHORT_MAP, SHORT_TEXT, TRUE, U8, U16, U32, U64,
+};
+
+/// The last marker of the short items.
+const SHORT_TEXT_MAX: u8 = NIL - 1;
 
 impl<'de> Unpacker<'de> {
     /// Visits the next value, which is probably a number without a sign.
@@ -37,6 +42,28 @@ impl<'de> Unpacker<'de> {
         }
     }
 
+    /// Reads the head of a struct with a shape, and returns the position of that shape.
+    #[inline]
+    pub(super) fn short_struct(&mut self) -> Option<u8> {
+        take(self.slice()?, 1, |marker| marker == SHAPE).map(|[position]| position)
+    }
+
+    #[inline]
+    pub(super) fn short_bool(&mut self) -> Option<bool> {
+        take(self.slice()?, 0, |marker| matches!(marker, FALSE | TRUE))
+            .map(|[marker]| marker == TRUE)
+    }
+
+    /// Reads a short text, and returns its bytes.
+    #[inline]
+    pub(super) fn short_text(&mut self) -> Option<&'de [u8]> {
+        let slice = self.slice()?;
+        let [marker @ SHORT_TEXT..NIL, rest @ ..] = *slice else { return None };
+        let (text, rest) = rest.split_at_checked((marker - SHORT_TEXT).into())?;
+        *slice = rest;
+        Some(text)
+    }
+
     /// Reads the head of a short array, and returns its length.
     #[inline]
     pub(super) fn short_array(&mut self) -> Option<u32> {
@@ -55,9 +82,13 @@ impl<'de> Unpacker<'de> {
         take::<1>(slice, 0, |marker| marker == SHORT_MAP + 1).map(|_| true)
     }
 
-    /// Reads the next value if it is one of the expected names.
+    /// Reads the next value if it is a name from a shape, or one of the expected names.
     #[inline]
-    pub(super) fn expected_name(&mut self) -> Option<&'static str> {
+    pub(super) fn expected_name(&mut self) -> Option<&'de str> {
+        if let Some(Head::Name) = self.peeked {
+            self.peeked = None;
+            return Some(self.name);
+        }
         let expected = self.expected;
         let slice = self.slice()?;
         let [marker @ SHORT_TEXT..NIL, rest @ ..] = slice else { return None };
@@ -75,7 +106,7 @@ impl<'de> Unpacker<'de> {
     /// Returns true only if the next value is neither nil nor a `Some` around nil.
     #[inline]
     pub(super) fn is_at_plain_value(&mut self) -> bool {
-        matches!(self.slice(), Some([..NIL | U8..=U64 | MAP_16, ..]))
+        matches!(self.slice(), Some([..=SHORT_TEXT_MAX | SHAPE | U8..=U64 | MAP_16, ..]))
     }
 
     /// Returns the bytes from the next value on, unless they are in a stream, or its head was read.

@@ -15,13 +15,11 @@ use bytes::Bytes;
 use kontiki_core::Instant;
 
 use super::{ClientSession, Sequence};
+use crate::format::FormatNumber;
 use crate::sessions::commands::{Commands, Records};
 use crate::sessions::failure::{CommandResult, Failure, NoAnswer, Progress, Retry};
 use crate::sessions::frame::CommandId;
 use crate::sessions::{Answer, Head, Order, Outcome};
-
-/// The first `App` format in which the session table enforces the order of commands.
-const ORDERED_FORMAT: u8 = 4;
 
 pub struct Batch<F> {
     records: Records,
@@ -45,7 +43,11 @@ impl<F: Failure> Batch<F> {
             records: commands.into_records(),
             taken: 0,
             kind,
-            order: if format >= ORDERED_FORMAT { Order::Any } else { Order::BeforeFormat4 },
+            order: if FormatNumber(format).has_order_and_keys() {
+                Order::Any
+            } else {
+                Order::BeforeFormat4
+            },
             head: None,
             last: None,
         }

@@ -19,6 +19,8 @@ pub(super) enum Aspect {
     Variant = 5,
     /// The [`Kind`](super::walk::Kind). The version of the app is added to this number.
     Kind = 6,
+    /// The text of a [tag](super::skeleton::is_tag), in a skeleton.
+    Tag = u64::MAX - 3,
     /// A field that `skip_serializing_if` leaves out, which may stand for a default that is not empty.
     Skipped = u64::MAX - 2,
     /// An option within an option. In a set, the presence of two `Some(None)` equals that of one `Some(Some(_))`.
@@ -102,7 +104,7 @@ impl<'a> Location<'a> {
 
 /// Combines two hashes, with the finalizer of SplitMix64.
 #[inline]
-pub(super) fn mix(first: u64, second: u64) -> u64 {
+pub(crate) fn mix(first: u64, second: u64) -> u64 {
     let hash = (first.rotate_left(31) ^ 0x9e37_79b9_7f4a_7c15).wrapping_mul(0xd605_bbb5_8c8a_bbfd);
     let hash = hash.wrapping_add(second);
     let hash = (hash ^ (hash >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);

@@ -17,6 +17,7 @@ use super::serializer::{Visited, Visitor};
 use super::walk::{Kind, Shape, Walk, Whole};
 use crate::codec::json::{NUMBER_NAME, Number};
 use crate::codec::packer::{Collection, Length};
+use crate::codec::shapes::OpenStruct;
 use crate::codec::{CodecError, pack_part};
 
 type Done = Result<(), CodecError>;
@@ -166,9 +167,9 @@ impl<const HAS_SUMS: bool> ser::SerializeMap for Entries<'_, '_, HAS_SUMS> {
 
     fn serialize_key<T: Serialize + ?Sized>(&mut self, key: &T) -> Done {
         let walk = &mut *self.whole.walk;
-        self.key = walk.visit_key(key)?;
         self.is_key_a_name =
             !self.has_length && (walk.rules == Rules::Format2 || type_name::<T>() == "str");
+        self.key = walk.visit_key(key, self.is_key_a_name)?;
         Ok(())
     }
 
@@ -179,8 +180,7 @@ impl<const HAS_SUMS: bool> ser::SerializeMap for Entries<'_, '_, HAS_SUMS> {
             self.whole.location.named("?", key_sum)
         } else {
             self.kind = Kind::Map;
-            self.whole.walk.add_inexact(self.whole.location, Aspect::Keys, key_sum | 1, 1);
-            self.whole.location.element(0, key_sum)
+            self.whole.location.element(0, self.whole.walk.add_key(self.whole.location, key_sum))
         };
         self.sum.add(key, self.whole.walk.visit(&location, value)?);
         Ok(())
@@ -203,6 +203,8 @@ pub(super) struct Fields<'a, 'w, const HAS_SUMS: bool> {
     kind: Kind,
     collection: Collection,
     len: usize,
+    /// Set for a struct that is written with a shape.
+    open: Option<OpenStruct>,
     count: u64,
     sum: Sum,
     /// Set for a number of serde_json, whose only field decides how it is hashed and written.
@@ -219,7 +221,10 @@ impl<'a, 'w, const HAS_SUMS: bool> Fields<'a, 'w, HAS_SUMS> {
         len: usize,
     ) -> Result<Self, CodecError> {
         walk.descend(location)?;
-        walk.begin(collection, Some(len))?;
+        let open = match collection {
+            Collection::Array => walk.begin(collection, Some(len)).map(|_| None)?,
+            Collection::Map => walk.begin_struct(len)?,
+        };
         let kind = match (variant, collection) {
             (Some(_), _) => Kind::Text,
             (None, Collection::Array) => Kind::Sequence,
@@ -228,7 +233,7 @@ impl<'a, 'w, const HAS_SUMS: bool> Fields<'a, 'w, HAS_SUMS> {
         let location = variant.map_or(*location, |(name, hash)| location.named(name, hash));
         let label = variant.map_or(kind as u64, |(_, hash)| hash);
         let sum = Sum::default();
-        Ok(Self { walk, location, label, kind, collection, len, count: 0, sum, number: None })
+        Ok(Self { walk, location, label, kind, collection, len, open, count: 0, sum, number: None })
     }
 
     /// Begins the struct in which serde_json passes a [`Number`].
@@ -241,6 +246,7 @@ impl<'a, 'w, const HAS_SUMS: bool> Fields<'a, 'w, HAS_SUMS> {
             kind,
             collection: Collection::Map,
             len: 1,
+            open: None,
             count: 0,
             sum: Sum::default(),
             number: Some(Whole { hash: 0, kind }),
@@ -278,6 +284,9 @@ impl<'a, 'w, const HAS_SUMS: bool> Fields<'a, 'w, HAS_SUMS> {
         }
         let len = Length::Written(self.len);
         self.walk.try_pack(|packer| packer.end(self.collection, len, self.count as usize))?;
+        if let Some(open) = self.open {
+            self.walk.pack(|packer| packer.end_struct(open, self.len));
+        }
         Ok(Whole { hash: mix(!self.label, self.sum.0), kind: self.kind })
     }
 
@@ -337,7 +346,9 @@ macro_rules! structs {
                 if name == NUMBER_NAME && self.number.is_some() {
                     return self.number(value);
                 }
-                self.walk.try_pack(|packer| packer.text(name))?;
+                if let Some(packer) = self.walk.packer() {
+                    packer.name(&mut self.open, name)?;
+                }
                 self.field(name, hash_name(name), value)
             }
 

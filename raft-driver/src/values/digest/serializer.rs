@@ -16,7 +16,8 @@ use super::Rules;
 use super::location::{Aspect, Location, hash_name, mix};
 use super::order::is_hashed;
 use super::parts::{Entries, Fields, Sequence};
-use super::suspects::is_float;
+use super::skeleton::is_tag;
+use super::suspects::{address_of, is_float};
 use super::walk::{Kind, Shape, Walk, Whole};
 use crate::codec::json::NUMBER_NAME;
 use crate::codec::packer::{Collection, EXTENSION_NAME, Length, somes};
@@ -75,7 +76,8 @@ impl<'a, 'w, const HAS_SUMS: bool> Visitor<'a, 'w, HAS_SUMS> {
             Scalar::Float => u64::from(value << 1 != 0),
             _ => value,
         };
-        self.walk.add_inexact(self.location, aspect, value, outline);
+        let summed = if self.walk.is_skeletal() { u64::from(value != 0) } else { value };
+        self.walk.add_inexact(self.location, aspect, summed, outline);
         let kind = if value == 0 && kind != Kind::Bytes { Kind::Neutral } else { kind };
         Ok(Whole { hash: mix(class as u64, value), kind })
     }
@@ -113,6 +115,9 @@ impl<'a, 'w, const HAS_SUMS: bool> Visitor<'a, 'w, HAS_SUMS> {
     fn text(self, kind: Kind, value: &[u8]) -> Visited {
         let hash = if value.is_empty() { 0 } else { xxh3_64(value) };
         self.walk.note_type(mix(Scalar::Text as u64, kind as u64));
+        if is_tag(self.type_name) && self.walk.is_skeletal() {
+            self.walk.add_aspect(self.location, Aspect::Tag, hash);
+        }
         if value.len() > 1 && self.walk.is_suspect(self.type_name, self.address) {
             self.walk.note_suspect(self.location, value.len() as u64, hash);
         }
@@ -200,11 +205,6 @@ impl<'a, 'w, const HAS_SUMS: bool> Visitor<'a, 'w, HAS_SUMS> {
     ) -> Result<(), CodecError> {
         self.walk.try_pack(|packer| packer.end(kind, len, count as usize))
     }
-}
-
-#[inline(always)]
-fn address_of<T: ?Sized>(value: &T) -> usize {
-    if type_name::<T>().starts_with('&') { 0 } else { std::ptr::from_ref(value).addr() }
 }
 
 macro_rules! integers {

@@ -4,6 +4,8 @@
 //! bytes. So a part is a suspect if an unknown type writes it, or if it is a temporary that was made during
 //! the walk. So is a float that another type writes, because it may come back rounded. A suspect changes no hash. It only causes the round trips that [test](crate::values::stability) it.
 
+use std::any::type_name;
+
 use super::location::mix;
 
 /// The beginnings of the names of types that write equal values as equal texts or bytes.
@@ -38,7 +40,7 @@ impl Suspects {
         self != Self::default()
     }
 
-    pub(super) fn add(&mut self, field: u64, len: u64, hash: u64) {
+    pub(crate) fn add(&mut self, field: u64, len: u64, hash: u64) {
         self.contents = self.contents.wrapping_add(mix(field, hash));
         self.sizes = self.sizes.wrapping_add(mix(field, len));
     }
@@ -46,7 +48,7 @@ impl Suspects {
 
 /// Returns whether the text or the bytes that this type writes are known to follow from its value.
 #[inline]
-pub(super) fn is_steady(type_name: &str) -> bool {
+pub(crate) fn is_steady(type_name: &str) -> bool {
     if matches!(type_name, "alloc::string::String" | "&alloc::string::String") {
         return true;
     }
@@ -58,7 +60,7 @@ pub(super) fn is_steady(type_name: &str) -> bool {
 
 /// Returns whether this type is a float, or only wraps one.
 #[inline]
-pub(super) fn is_float(type_name: &str) -> bool {
+pub(crate) fn is_float(type_name: &str) -> bool {
     let is_wrapper = |name: &str| {
         ["serde_json::", "ordered_float::"].iter().any(|start| name.starts_with(start))
     };
@@ -66,6 +68,12 @@ pub(super) fn is_float(type_name: &str) -> bool {
         let name = pointee(type_name);
         matches!(name.trim_end_matches('>'), "f32" | "f64") || is_wrapper(name)
     }
+}
+
+/// Returns the address of a value, or zero if the value is a reference.
+#[inline(always)]
+pub(crate) fn address_of<T: ?Sized>(value: &T) -> usize {
+    if type_name::<T>().starts_with('&') { 0 } else { std::ptr::from_ref(value).addr() }
 }
 
 fn pointee(mut type_name: &str) -> &str {

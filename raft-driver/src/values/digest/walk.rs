@@ -17,6 +17,7 @@ use super::suspects::{is_float, is_steady};
 use super::{Digester, Rules};
 use crate::codec::CodecError;
 use crate::codec::packer::{Collection, Length, Packer};
+use crate::codec::shapes::OpenStruct;
 use crate::codec::stack::{Stack, too_deep};
 
 /// The hashes that tell two values of one release apart, if they differ in serde's data model.
@@ -92,6 +93,8 @@ pub(super) struct Walk<'a, const HAS_SUMS: bool> {
     /// True if there is a digester, and it wants the suspects, or the outline.
     is_watched: bool,
     is_outlined: bool,
+    /// True if there is a digester, and it adds only the skeleton.
+    is_skeletal: bool,
     /// The number of temporary collections around the present part.
     pub(super) temporaries: u32,
 }
@@ -104,14 +107,15 @@ impl<'a> Walk<'a, true> {
         number: u64,
         digester: &'a mut Digester,
         order: &'a mut Order,
-        bytes: Option<&'a mut Vec<u8>>,
+        packer: Option<Packer<'a>>,
     ) -> Result<Summary, CodecError> {
         let mut walk = Self::new(digester.rules, order);
         walk.is_compared = matches!(digester.rules, Rules::Comparison { .. });
         walk.is_watched = digester.is_watching;
         walk.is_outlined = digester.outline.is_some();
+        walk.is_skeletal = digester.weighing.is_some();
         walk.digester = Some(digester);
-        walk.packer = bytes.map(Packer::new);
+        walk.packer = packer;
         if walk.is_watched { walk.run_watched(value, number) } else { walk.run(value, number) }
     }
 
@@ -153,6 +157,7 @@ impl<'a, const HAS_SUMS: bool> Walk<'a, HAS_SUMS> {
             stack: Stack::default(),
             is_watched: false,
             is_outlined: false,
+            is_skeletal: false,
             temporaries: 0,
         }
     }
@@ -198,10 +203,16 @@ impl<'a, const HAS_SUMS: bool> Walk<'a, HAS_SUMS> {
         if HAS_SUMS { self.digester.as_deref_mut() } else { None }
     }
 
+    /// Returns the writer, if this walk encodes.
+    #[inline(always)]
+    pub(super) fn packer(&mut self) -> Option<&mut Packer<'a>> {
+        if HAS_SUMS { self.packer.as_mut() } else { None }
+    }
+
     /// Writes an item, if this walk encodes.
     #[inline]
     pub(super) fn pack(&mut self, write: impl FnOnce(&mut Packer<'a>)) {
-        if HAS_SUMS && let Some(packer) = &mut self.packer {
+        if let Some(packer) = self.packer() {
             write(packer);
         }
     }
@@ -211,10 +222,7 @@ impl<'a, const HAS_SUMS: bool> Walk<'a, HAS_SUMS> {
         &mut self,
         write: impl FnOnce(&mut Packer<'a>) -> Result<(), CodecError>,
     ) -> Result<(), CodecError> {
-        match &mut self.packer {
-            Some(packer) if HAS_SUMS => write(packer),
-            _ => Ok(()),
-        }
+        self.packer().map_or(Ok(()), write)
     }
 
     /// Begins to write a collection, if this walk encodes.
@@ -224,20 +232,47 @@ impl<'a, const HAS_SUMS: bool> Walk<'a, HAS_SUMS> {
         kind: Collection,
         len: Option<usize>,
     ) -> Result<Length, CodecError> {
-        match &mut self.packer {
-            Some(packer) if HAS_SUMS => packer.begin(kind, len),
-            _ => Ok(Length::Written(0)),
-        }
+        self.packer().map_or(Ok(Length::Written(0)), |packer| packer.begin(kind, len))
+    }
+
+    /// Begins to write a struct, if this walk encodes.
+    #[inline]
+    pub(super) fn begin_struct(&mut self, len: usize) -> Result<Option<OpenStruct>, CodecError> {
+        self.packer().map_or(Ok(None), |packer| packer.begin_struct(len))
     }
 
     /// Visits the key of a map. Returns the sum over its fields, and its hash as a whole.
     pub(super) fn visit_key<T: Serialize + ?Sized>(
         &mut self,
         key: &T,
+        is_name: bool,
     ) -> Result<[u64; 2], CodecError> {
         let outer = self.key.replace(0);
+        // The text of a name is part of a skeleton.
+        let was_skeletal = self.is_skeletal;
+        self.is_skeletal &= !is_name;
         let whole = self.visit(&Location::root(self.rules, 0), key)?;
+        self.is_skeletal = was_skeletal;
         Ok([std::mem::replace(&mut self.key, outer).unwrap_or_default(), whole])
+    }
+
+    /// Adds a key with this sum to its map. Returns the hash that tells the entry from the others.
+    #[inline]
+    pub(super) fn add_key(&mut self, map: &Location<'_>, key_sum: u64) -> u64 {
+        if !self.is_skeletal() {
+            self.add_inexact(map, Aspect::Keys, key_sum | 1, 1);
+            return key_sum;
+        }
+        // A layout does not show which parts belong to one key, so the sum stays linear.
+        self.add_aspect(map, Aspect::Keys, 1);
+        self.add_to_field(map.field.wrapping_add(Aspect::Keys as u64), key_sum, map);
+        0
+    }
+
+    /// Returns whether the present part adds only its skeleton.
+    #[inline]
+    pub(super) fn is_skeletal(&self) -> bool {
+        HAS_SUMS && self.is_skeletal
     }
 
     /// Records a detail of the type, such as the name of a struct.
@@ -342,13 +377,15 @@ impl<'a, const HAS_SUMS: bool> Walk<'a, HAS_SUMS> {
         let (Rules::Comparison { .. }, Some(digester)) = (self.rules, &mut self.digester) else {
             return;
         };
+        let id = location.field.wrapping_add(aspect as u64);
         // The keys of all maps share their locations, and a release may add a map.
         if self.key.is_none()
-            && let Some(at) = digester.find(location.field.wrapping_add(aspect as u64), location)
+            && let Some(at) = digester.find(id, location)
             && value != 0
         {
+            let hash = digester.weigh(id, mix(location.exact, value));
             let (_, sum) = &mut digester.digest.fields[at];
-            *sum = sum.wrapping_add(mix(location.exact, value));
+            *sum = sum.wrapping_add(hash);
         }
     }
 
@@ -367,6 +404,7 @@ impl<'a, const HAS_SUMS: bool> Walk<'a, HAS_SUMS> {
             return;
         }
         digester.total = digester.total.wrapping_add(hash);
+        let hash = digester.weigh(id, hash);
         digester.add_to_field(id, hash, location);
     }
 }

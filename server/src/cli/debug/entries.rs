@@ -1,5 +1,7 @@
 //! Prints the entries of a log.
 
+use std::borrow::Cow;
+use std::cell::OnceCell;
 use std::fmt::Display;
 use std::io::{self, Write};
 use std::path::Path;
@@ -8,7 +10,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use clap::Args;
 use kontiki::codec::Encoding;
-use kontiki::internal::{Aborts, Control, Files, Listed, SkipVote};
+use kontiki::internal::{Aborts, CommandNames, Control, Files, Listed, SkipVote};
 use kontiki::kontiki_storage::RealDisk;
 use kontiki::kontiki_storage::internal::{Retained, RetainedError};
 use kontiki::machine::{Entry, Payload};
@@ -38,7 +40,11 @@ pub(in crate::cli) struct EntriesArgs {
 
 /// Prints the entries of one group.
 pub(super) struct Printer<'a> {
+    files: &'a Files,
+    group: GroupId,
     retained: &'a Retained,
+    /// The names that commands leave out. They are read when the first command needs them.
+    names: OnceCell<CommandNames>,
     line_start: String,
     contents: Contents,
 }
@@ -116,7 +122,9 @@ impl<'a> Printer<'a> {
         if group != GroupId::ROOT {
             contents = Contents::Sessions;
         }
-        let mut printer = Self { retained, line_start: line_start(files, group), contents };
+        let line_start = line_start(files, group);
+        let names = OnceCell::new();
+        let mut printer = Self { files, group, retained, names, line_start, contents };
         let oldest = retained.entries(Index::ZERO, Index(u64::MAX)).map_err(Failure::new)?;
         oldest.iter().for_each(|entry| printer.look_for_sessions(entry));
         Ok(printer)
@@ -147,6 +155,32 @@ impl<'a> Printer<'a> {
         }
     }
 
+    /// Returns a command in MessagePack with the names of its fields, if the files have them.
+    fn named<'c>(&self, command: &'c [u8]) -> Option<Cow<'c, [u8]>> {
+        let listed = || self.names.get_or_init(|| self.read_names()).named(command);
+        CommandNames::default().named(command).or_else(listed)
+    }
+
+    /// Reads the names in the newest saved state, and in the log after it. Damage only leaves names unknown.
+    fn read_names(&self) -> CommandNames {
+        let saved = self.files.newest_state(self.group).ok().flatten();
+        let saved = saved.and_then(|(index, mut state)| {
+            Some((index.next(), CommandNames::in_snapshot(&mut state).ok()?))
+        });
+        let (mut from, mut names) = saved.unwrap_or_default();
+        while let Ok(entries) = self.retained.entries(from, Index(u64::MAX))
+            && let Some(last) = entries.last()
+        {
+            from = last.index.next();
+            for entry in &entries {
+                if let Payload::Command(bytes) = &entry.payload {
+                    names.learn(bytes);
+                }
+            }
+        }
+        names
+    }
+
     fn print_one(&mut self, entry: &Entry, output: &mut dyn Write) -> io::Result<()> {
         self.look_for_sessions(entry);
         let mut fields = Fields::default();
@@ -158,7 +192,7 @@ impl<'a> Printer<'a> {
             (Payload::Command(bytes), Contents::Unknown) if store::changes_users(bytes) => {
                 fields.of_store(bytes)
             }
-            (Payload::Command(bytes), Contents::Sessions) => fields.in_session(bytes),
+            (Payload::Command(bytes), Contents::Sessions) => fields.in_session(bytes, self),
             (Payload::Command(bytes), Contents::Unknown) => fields.opaque(bytes),
         }
         if entry.index > self.retained.committed {
@@ -205,7 +239,7 @@ impl Fields {
         self.add("learners", json!(Vec::from_iter(learners.map(shown))));
     }
 
-    fn in_session(&mut self, entry: &Bytes) {
+    fn in_session(&mut self, entry: &Bytes, printer: &Printer<'_>) {
         let (listed, clock_ms) = Listed::of(entry);
         if let Some(clock_ms) = clock_ms {
             self.add("time", json::of_time(clock_ms));
@@ -214,7 +248,8 @@ impl Fields {
             Listed::Command { call, key, encoding, bytes } => {
                 let mut command = Vec::new();
                 if encoding == Some(Encoding::MessagePack)
-                    && json::transcode(&mut &bytes[..], &mut command).is_ok()
+                    && let Some(named) = printer.named(bytes)
+                    && json::transcode(&mut &named[..], &mut command).is_ok()
                 {
                     self.kind("command");
                     self.add("command", String::from_utf8_lossy(&command));

@@ -1,0 +1,238 @@
+//! Under a heavy load, responses are compared as a whole, and only their readers check them.
+
+use std::cell::Cell;
+use std::collections::BTreeMap;
+
+use rand::{RngExt, SeedableRng};
+use rand_pcg::Pcg64;
+
+use super::group::{Log, Node, assert_says};
+use super::*;
+use crate::protocol::{Format, Response};
+use crate::threshold::set_shrunk;
+use crate::values::digest::Rules;
+use crate::values::lean::Hashes;
+use crate::values::responses::ResponseSums;
+
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+struct Receipt {
+    total: u64,
+    lines: Vec<(String, u8)>,
+    coupon: Option<Coupon>,
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    notes: BTreeMap<String, u8>,
+}
+
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(tag = "kind")]
+enum Coupon {
+    Percent { percent: u8 },
+    Gift { item: String },
+}
+
+/// A mistake that a node makes in the response to the command 7, without a trace in its state.
+type Mistake = fn(&mut Receipt);
+
+#[derive(Default, Serialize, Deserialize)]
+struct Till {
+    #[serde(skip)]
+    mistake: Option<Mistake>,
+}
+
+fn receipt(number: u8) -> Receipt {
+    let lines = vec![("tea".into(), number), ("jam".into(), 2)];
+    let coupon = Some(Coupon::Percent { percent: 5 });
+    Receipt { total: number.into(), lines, coupon, notes: BTreeMap::new() }
+}
+
+impl App for Till {
+    type Command = u8;
+    type Response = Receipt;
+
+    fn apply(&mut self, _: &Context, number: u8) -> Receipt {
+        let mut receipt = receipt(number);
+        self.mistake.filter(|_| number == 7).inspect(|mistake| mistake(&mut receipt));
+        receipt
+    }
+}
+
+/// Returns the standing of a node that makes this mistake once, among many responses.
+fn standing_after(mistake: Mistake) -> String {
+    let mut log = Log::newest(Till::default());
+    let mut nodes = [None, None, Some(mistake)].map(|mistake| Till { mistake }).into_iter();
+    let mut nodes = [1, 2, 3].map(|id| Node::new(id, nodes.next().expect("three")));
+    log.begin_heavy_load();
+    for number in 1..20 {
+        assert_eq!(nodes[0].call(&mut log, &number), Ok(receipt(number)));
+    }
+    log.compare(&mut nodes);
+    assert_eq!(nodes[0].standing(), "sound");
+    nodes[2].standing()
+}
+
+#[test]
+fn one_wrong_response_among_many_is_found() {
+    assert_eq!(standing_after(|_| {}), "sound");
+    let mistakes: [Mistake; 9] = [
+        |receipt| receipt.total += 1,
+        |receipt| receipt.total = 0,
+        |receipt| receipt.lines[0].0.push('s'),
+        |receipt| receipt.lines = vec![("tea".into(), 2), ("jam".into(), 7)],
+        |receipt| receipt.lines.truncate(1),
+        |receipt| receipt.coupon = None,
+        |receipt| receipt.coupon = Some(Coupon::Percent { percent: 6 }),
+        |receipt| receipt.coupon = Some(Coupon::Gift { item: "jam".into() }),
+        |receipt| receipt.notes.extend([("late".into(), 1)]),
+    ];
+    for (number, mistake) in mistakes.into_iter().enumerate() {
+        assert_says(&format!("{number}: {}", standing_after(mistake)), &["diverged", "responses"]);
+    }
+    assert_eq!(standing_after(|receipt| receipt.lines.reverse()), "sound");
+}
+
+/// The next release, which has the same version. Its response has another name, a new field, and wider types.
+#[derive(Default, Serialize, Deserialize)]
+struct NewTill {}
+
+#[derive(Serialize, Deserialize)]
+struct Invoice {
+    cashier: Option<(String, u8)>,
+    total: Option<u128>,
+    lines: Vec<(String, u64)>,
+    coupon: Option<Coupon>,
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    notes: BTreeMap<String, u8>,
+}
+
+impl App for NewTill {
+    type Command = u8;
+    type Response = Invoice;
+
+    fn apply(&mut self, _: &Context, number: u8) -> Invoice {
+        let Receipt { total, lines, coupon, notes } = receipt(number);
+        let lines = lines.into_iter().map(|(item, count)| (item, count.into())).collect();
+        let cashier = number.is_multiple_of(2).then(|| ("ada".into(), number));
+        Invoice { cashier, total: Some(total.into()), lines, coupon, notes }
+    }
+}
+
+#[test]
+fn a_release_with_a_new_field_in_its_response_agrees_with_the_previous_one() {
+    let mut log = Log::newest(Till::default());
+    let mut old = [1, 2].map(|id| Node::new(id, Till::default()));
+    let mut new = Node::new(3, NewTill {});
+    log.begin_heavy_load();
+    (1..20).for_each(|number| drop(old[0].call(&mut log, &number)));
+    log.compare(&mut old);
+    assert!(log.report(&mut new));
+    new.follow(&log);
+    assert_eq!([old[0].standing(), new.standing()], ["sound", "sound"]);
+}
+
+#[test]
+fn the_sums_do_not_depend_on_the_skeletons_that_a_replica_keeps() {
+    let [usual, few] = [false, true].map(|keeps_few| {
+        set_shrunk(false);
+        let mut sums = ResponseSums::lean(Rules::newest(1), 0);
+        let mut random = Pcg64::seed_from_u64(1);
+        set_shrunk(keeps_few);
+        for index in 1000..1200 {
+            let mut receipt = receipt(random.random_range(0..3));
+            receipt.lines.truncate(random.random_range(0..3));
+            receipt.notes.extend((0..random.random_range(0..3)).map(|key| (key.to_string(), key)));
+            sums.add(index, &receipt, &Hashes::of(&receipt).expect("hashed")).expect("hashed");
+        }
+        set_shrunk(false);
+        sums.completed(&Default::default()).digest
+    });
+    assert_eq!(usual, few);
+}
+
+thread_local! {
+    static DECODED: Cell<u32> = const { Cell::new(0) };
+}
+
+/// A number that is read back clamped, and whose parser panics at 255.
+#[derive(Debug, PartialEq, Serialize, Deserialize)]
+struct Level {
+    #[serde(deserialize_with = "clamped")]
+    level: u8,
+    #[serde(deserialize_with = "rounded")]
+    share: f64,
+}
+
+fn clamped<'de, D: serde::Deserializer<'de>>(deserializer: D) -> Result<u8, D::Error> {
+    DECODED.set(DECODED.get() + 1);
+    let level = u8::deserialize(deserializer)?;
+    assert_ne!(level, u8::MAX, "a trap");
+    Ok(level.min(100))
+}
+
+fn rounded<'de, D: serde::Deserializer<'de>>(deserializer: D) -> Result<f64, D::Error> {
+    f64::deserialize(deserializer).map(|share| (share * 1e12).round() / 1e12)
+}
+
+#[derive(Default, Serialize, Deserialize)]
+struct Gauge(u64);
+
+impl App for Gauge {
+    type Command = (u8, f64);
+    type Response = Level;
+
+    fn apply(&mut self, _: &Context, (level, share): (u8, f64)) -> Level {
+        self.0 += 1;
+        Level { level, share }
+    }
+}
+
+fn gauge(is_heavy: bool) -> (Log, Node<Gauge>) {
+    let mut log = Log::newest(Gauge(0));
+    if is_heavy {
+        log.begin_heavy_load()
+    } else {
+        log.check()
+    }
+    let mut node = Node::new(1, Gauge(0));
+    node.follow(&log);
+    (log, node)
+}
+
+#[test]
+fn only_the_reader_decodes_a_response_under_a_heavy_load() {
+    for (is_heavy, decodings) in [(false, 2), (true, 1)] {
+        let (mut log, mut node) = gauge(is_heavy);
+        DECODED.set(0);
+        assert_eq!(node.call(&mut log, &(7, 0.5)), Ok(Level { level: 7, share: 0.5 }));
+        assert_eq!(DECODED.get(), decodings);
+    }
+}
+
+#[test]
+fn a_response_has_the_same_result_and_effect_whoever_checks_it() {
+    for is_heavy in [false, true] {
+        let (mut log, mut node) = gauge(is_heavy);
+        assert_says(
+            &node.call(&mut log, &(101, 0.5)).expect_err("clamped"),
+            &["come back changed"],
+        );
+        assert_says(&node.call(&mut log, &(255, 0.5)).expect_err("a panic"), &["a trap"]);
+        assert_eq!(node.call(&mut log, &(1, 0.1 + 0.2)), Ok(Level { level: 1, share: 0.3 }));
+        assert_eq!(node.state(|gauge| gauge.0), 3);
+    }
+}
+
+#[test]
+fn a_snapshot_has_responses_that_any_process_can_read() {
+    for (level, expected) in [(7, Some(Level { level: 7, share: 0.5 })), (101, None)] {
+        let (mut log, mut node) = gauge(true);
+        drop(node.call(&mut log, &(level, 0.5)));
+        let mut other = Node::new(2, Gauge(0));
+        other.restore(&node).expect("restored");
+        let Payload::Command(retry) = log.entries.last().expect("a command").payload.clone() else {
+            panic!("a command");
+        };
+        log.push(retry);
+        let response = Response::decode::<Gauge>(Format::NEWEST, &other.last_response(&log));
+        assert_eq!(response.ok(), expected.map(Response::Executed));
+    }
+}
