@@ -46,7 +46,7 @@ pub(crate) async fn watch(cluster: Cluster) {
     }
 }
 
-/// Checks the formula of `docs/embed/on-disk.md`, for a replica that has both its old rows and new ones.
+/// Checks the formula of `docs/embed/disk-space.md`, for a replica that has both its old rows and new ones.
 fn check_space(machine: &Machine, row_bytes: u64) {
     let file = machine.disk().open(Path::new(TABLES), Access::Read);
     let length = file.and_then(|file| file.len()).unwrap_or(0);

@@ -1,5 +1,5 @@
 //! The work that no load may postpone. There is no fault, and each duty must end within the bound that
-//! `docs/learn/guarantees.md` states. Change both together.
+//! `docs/learn/progress.md` states. Change both together.
 
 use std::mem;
 
