@@ -241,8 +241,8 @@ pub enum NotExecuted {
     KeyReused,
     /// The keys have reached [their limit](crate::App::KEY_MEMORY_BYTES). Retry when some have expired.
     #[error(
-        "the command was not executed: the group has no room for another key; retry later, raise \
-         Builder::key_memory_bytes, or lower App::KEY_RETENTION"
+        "the command was not executed: the memory for idempotency keys is full; retry later, \
+         raise Builder::key_memory_bytes, or lower App::KEY_RETENTION"
     )]
     KeysFull,
     /// The call needs a feature that a member may lack: it runs an earlier release of Kontiki, or has not

@@ -82,8 +82,8 @@ pub enum ReplayError {
     },
     /// The condition of [`find`](Replay::find) holds at this index, and after all later entries.
     #[error(
-        "the condition holds from entry {0} on, where the search began; seek to the start of the range, \
-         or {EARLIER}; {RETENTION}"
+        "the condition holds from entry {0} on, where the search began, so no later command has \
+         made it true; seek to the start of the range, or {EARLIER}; {RETENTION}"
     )]
     HoldsAlready(Index),
     /// This program cannot decode or execute the history, or does not get the state that the nodes had.

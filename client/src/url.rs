@@ -58,7 +58,7 @@ pub enum UrlError {
     #[error("{0}: the port is missing or not between 1 and 65535; write it as http://HOST:PORT")]
     Port(String),
     /// There is a path, query or user name.
-    #[error("{0}: leave out what follows the port")]
+    #[error("{0}: the URL has text after its port; write it as http://HOST:PORT")]
     Path(String),
     /// The URL of a Unix socket has no path.
     #[error("{0}: the path of the socket is missing; write it as unix:///PATH")]

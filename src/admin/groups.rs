@@ -26,8 +26,8 @@ pub(super) fn describe(
 }
 
 fn lost_state((id, kind): (GroupId, String)) -> GroupState {
-    let failure = "no host has a replica; restore a backup under another id, and end this one with \
-                   Host::remove";
+    let failure = "no host has a replica; restore a backup under another id, and remove this group with \
+         Host::remove";
     let (role, failure) = ("lost".to_owned(), Some(failure.to_owned()));
     GroupState { id: id.0, kind, role, failure, ..GroupState::default() }
 }

@@ -49,7 +49,10 @@ enum BackupFailure {
     Leaderless(GroupId),
     #[error("group {group} cannot be captured on host {host:#}: {reason}")]
     NotCaptured { group: GroupId, host: NodeId, reason: String },
-    #[error("group {0} does not stand still; check that this host reaches all others, and retry")]
+    #[error(
+        "group {0} kept changing while the backup was taken; check that this host reaches all \
+         others, and retry"
+    )]
     Busy(GroupId),
     #[error("the states were not captured in time; raise the call timeout")]
     Late,

@@ -59,7 +59,10 @@ pub(super) enum NoReply {
     #[error("{0}")]
     Connection(String),
     /// The request was not delivered.
-    #[error("the question exceeds the host's limit; give all hosts the same entry_bytes_max")]
+    #[error(
+        "the request exceeds the size limit of the other host; give all hosts the same \
+         entry_bytes_max"
+    )]
     TooLarge,
     #[error(transparent)]
     Codec(#[from] CodecError),

@@ -96,15 +96,15 @@ pub enum HostError {
     Lost(GroupId),
     /// The root has registered as many ids as it may.
     #[error(
-        "cannot register group {0}: the root has {max} ids, with those of removed groups; use \
-         another set of hosts",
+        "cannot register group {0}: the root group has reached its limit of {max} group ids, \
+         which includes the ids of removed groups; use another set of hosts",
         max = Registry::IDS_MAX
     )]
     TooManyIds(GroupId),
     /// A member of the root may run a release of Kontiki without groups. Nothing was changed.
     #[error(
-        "the root was founded by a release of Kontiki without groups, and not all of its members \
-         run a later one; upgrade or remove them, and repeat the call"
+        "the root was founded by a release of Kontiki without groups, and some of its members may \
+         still run such a release; upgrade or remove them, and repeat the call"
     )]
     EarlierRelease,
     /// A host has removed its replica of this group, so the id cannot be created again.

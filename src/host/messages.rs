@@ -205,13 +205,13 @@ pub(super) enum Absence {
 pub(super) enum Refusal {
     #[error("node {0:#} is not a host; start it with start_host")]
     NotAHost(NodeId),
-    #[error("the host does not know this question ({0}); upgrade it")]
+    #[error("the host does not know this request ({0}); upgrade it")]
     UnknownRpc(CodecError),
     #[error("ask for at most {0} groups")]
     TooManyIds(usize),
     #[error("the replica does not run")]
     NotRunning,
-    #[error("the offer is outdated or invalid")]
+    #[error("the offer of a snapshot is outdated or invalid")]
     InvalidOffer,
     #[error(transparent)]
     InvalidMembership(#[from] MembershipDecodeError),
@@ -221,7 +221,7 @@ pub(super) enum Refusal {
     WrongChecksum,
     #[error("{0}")]
     Transfer(Incident),
-    #[error("its captured state is gone")]
+    #[error("the host no longer has the state that it captured for the backup")]
     NotCaptured,
     #[error(transparent)]
     Host(#[from] HostError),

@@ -91,8 +91,9 @@ impl Source {
         match files.snapshot(group)? {
             Some(state) if (base..=last).contains(&state.index()) => Ok(Some(state)),
             other => Err(ReplayError::Unreadable(format!(
-                "{} ends at entry {}, but the log in {} continues only a state from entry {base} to \
-                 {last}; use such a backup, or replay this one alone; {RETENTION}",
+                "{} ends at entry {}, but the log in {} continues only a state from entry {base} \
+                 to {last}; use a backup that ends in that range, or open this backup without the \
+                 directory; {RETENTION}",
                 backup.display(),
                 other.map_or(Index::ZERO, |state| state.index()),
                 self.path.display()

@@ -122,7 +122,8 @@ pub(super) async fn bind(
             None => (None, address),
         };
         if scheme == Some("https") && !encryption.has_tls {
-            let reason = format!("cannot listen on {address}: https needs certificates; call tls");
+            let reason =
+                format!("cannot listen on {address}: https needs certificates; call Builder::tls");
             return Err(StartError::Settings(reason));
         }
         let listener = listen(authority, limit).await.map_err(|error| {

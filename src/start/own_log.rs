@@ -140,8 +140,8 @@ impl OwnLog {
         self.remember(&probe).map_err(failed("write"))?;
         if self.knowledge() != probe {
             return Err(StartError::Settings(
-                "the log of Builder::log forgets what protects the group from a rolled back disk; \
-                 implement LogStore::remember and LogStore::knowledge"
+                "the log of Builder::log does not store the knowledge that protects the group \
+                 from a rolled back disk; implement LogStore::remember and LogStore::knowledge"
                     .into(),
             ));
         }

@@ -176,7 +176,8 @@ fn check_parts(settings: &Settings, program: Program) -> Result<(), StartError> 
             needs.iter().filter(|(_, is_set)| *is_set).map(|(name, _)| *name).collect();
         if is_replaced && !names.is_empty() {
             return Err(StartError::Settings(format!(
-                "only the built-in {part} supports {}; leave that out, or Builder::{part}",
+                "only the built-in {part} supports {}; remove that setting, or do not call \
+                 Builder::{part}",
                 names.join(", ")
             )));
         }
@@ -271,7 +272,11 @@ fn founders(settings: &Settings, id: NodeId) -> Result<Membership, String> {
         return Err(format!("this node, {id:#}, is not among the members; add it to them"));
     }
     if !addresses.is_empty() && !settings.join.is_empty() {
-        return Err("both members and join were given; a node does only one of them".into());
+        return Err(
+            "both members and join were given; keep members to found a group, or join to enter an \
+             existing one"
+                .into(),
+        );
     }
     if let Some(address) = settings.join.iter().find(|it| !is_address(it, settings.tls.is_some())) {
         return Err(format!(

@@ -31,7 +31,10 @@ pub struct Fence {
 pub enum FencedError {
     /// Nothing was written, because the token is no longer current. Stop: another process may have
     /// taken over.
-    #[error("not written: token {0} is no longer current")]
+    #[error(
+        "not written: token {0} is no longer current, so this holder has lost its lock or its \
+         leadership; stop the work"
+    )]
     Stale(Token),
     /// The call failed. The variant tells whether the write was executed.
     #[error(transparent)]

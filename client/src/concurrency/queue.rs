@@ -44,7 +44,10 @@ pub enum AcquireError {
     Lost(#[from] SessionLost),
     /// Another client deleted the key of this waiter or holder. Campaign or lock again if that was
     /// not intended.
-    #[error("another client deleted the key of this session")]
+    #[error(
+        "another client deleted the key of this session, so it has lost its place in the queue; \
+         campaign or lock again"
+    )]
     Removed,
     /// The store rejected a request.
     #[error(transparent)]

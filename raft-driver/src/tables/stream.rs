@@ -72,7 +72,9 @@ impl Outgoing {
                     return Ok(());
                 }
                 None => {
-                    return Err("the stored rows contradict their sum; replace this replica".into());
+                    return Err(
+                        "the stored rows do not match their checksum; replace this replica".into(),
+                    );
                 }
             }
         }

@@ -92,7 +92,10 @@ pub enum SecretError {
     )]
     Comment,
     /// The text has too many lines.
-    #[error("the secret has more than {LINES_MAX} lines; keep the present one and its successor")]
+    #[error(
+        "the secret has more than {LINES_MAX} lines; keep only the secret in use, and the new one \
+         if you are rotating it"
+    )]
     TooMany,
     /// The text of a caller or an operator is incomplete.
     #[error("the secret of a caller or an operator is damaged; copy its whole line again")]

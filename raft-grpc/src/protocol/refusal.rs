@@ -145,7 +145,7 @@ pub(crate) enum HandshakeError {
          (Handle::change_membership), and let it join with an empty directory"
     )]
     NotMember { from: NodeId, node: NodeId },
-    #[error("the server runs, but its node does not")]
+    #[error("the server runs, but its node does not; start the node, or wait until it has started")]
     Stopped,
     #[error(
         "the caller's certificate is for {named}, not for node {from:#}, says node {node:#}; start \

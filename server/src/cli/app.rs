@@ -88,7 +88,8 @@ async fn force(ForceArgs { member, target, .. }: ForceArgs) -> Result<ExitCode, 
     let is_sound = verdict_on(chosen) == Some(true);
     if is_sound && has(false).is_none() {
         return Err(Failure::new(format!(
-            "no replica of group {group} at these endpoints has diverged; pass all endpoints, and on hosts --group"
+            "no replica of group {group} at these endpoints has diverged; pass all endpoints, and \
+             on hosts also pass --group"
         )));
     }
     if !is_sound && let Some((_, sound)) = has(true) {

@@ -238,7 +238,7 @@ pub enum SnapshotError {
         found: Index,
     },
     /// The bump would leave too few revisions before the limit of 2⁶³.
-    #[error("cannot raise revision {from} that far: choose a smaller bump")]
+    #[error("cannot raise revision {from} that far: choose a smaller bump with --bump-revision")]
     BumpTooFar {
         /// The newest revision in the snapshot.
         from: i64,

@@ -155,7 +155,7 @@ async fn members_elsewhere(cluster: &Cluster, group: GroupId) -> Vec<NodeId> {
 /// The reason why the members on other hosts are unknown.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 enum Unanswered {
-    #[error("the root has no leader")]
+    #[error("the root group has no leader")]
     Root,
     #[error("host {0:#} does not answer")]
     Host(NodeId),

@@ -182,7 +182,9 @@ impl CallerBuilder {
             .unwrap_or(crate::engine::config::Config::default_call_timeout(election_timeout))
             .min(FOREVER);
         if addresses.is_empty() || call_timeout.is_zero() || election_timeout.is_zero() {
-            return Err(ConnectError::Settings("give an address, and timeouts above zero".into()));
+            return Err(ConnectError::Settings(
+                "a caller needs at least one address, and timeouts above zero".into(),
+            ));
         }
         let tls = tls.map_err(ConnectError::Settings)?;
         let config = Config { tls, ..Config::for_timing(election_timeout / 10, election_timeout) };

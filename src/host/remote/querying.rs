@@ -42,7 +42,10 @@ pub enum QueryError {
         reason: String,
     },
     /// The argument cannot be encoded, or the answer cannot be decoded.
-    #[error("the types of the query do not fit: {0}")]
+    #[error(
+        "cannot encode the argument of the query, or decode its answer: {0}; use the same types \
+         as the group"
+    )]
     Codec(CodecError),
     /// The group was never created, or was removed.
     #[error("{}", no_group(*.0))]

@@ -205,7 +205,8 @@ impl View {
                  it answers or gone_after has passed"
             )),
             (None, _) if !self.is_calm => Some(
-                "balancing waits while a host misses another one, starts, or takes a backup"
+                "balancing waits while a host cannot reach another one, is starting, or takes a \
+                 backup"
                     .to_owned(),
             ),
             (None, _) => self.hosts_of(|group| &group.down).first().map(|host| {

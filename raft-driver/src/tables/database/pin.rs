@@ -77,8 +77,8 @@ impl Pin {
         let state = lock(&self.state);
         if state.is_abandoned {
             return Err(format!(
-                "reading the tables was abandoned to keep {} bytes of the disk free; make room, or \
-                 write less meanwhile",
+                "reading the tables was abandoned to keep {} bytes of the disk free; free some \
+                 disk space, or write less meanwhile",
                 self.reserve_bytes
             ));
         }

@@ -106,7 +106,8 @@ fn print_aborted(
     );
     if named.is_empty() {
         return Err(Failure::new(format!(
-            "{} names no entry; a node names a command only when that ends its process again after a restart",
+            "{} names no entry; a node records a command only if the command crashes it again \
+             after a restart, so start the node once more",
             dir.display()
         )));
     }

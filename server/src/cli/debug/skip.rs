@@ -50,20 +50,20 @@ pub(super) fn run(args: &SkipArgs, output: &mut dyn Write) -> Result<(), Failure
     match aborts.named(group).filter(|named| named.is_repeated()) {
         Some(named) if named.index == index && named.has_aborted => {}
         Some(named) if named.index == index => print_warning(
-            "the node has recorded no abort in this entry; if it was only stopped during a slow replay, \
-             undo this skip, and let it finish",
+            "the node has recorded no abort in this entry; if the node was only stopped during a \
+             slow replay, undo this skip, and let the replay finish",
         ),
         None if args.named_elsewhere => {}
         Some(Named { index: named, .. }) => {
             return Err(Failure::new(format!(
-                "this node keeps ending in entry {named}, not in {index}; correct the index"
+                "this node keeps crashing in entry {named}, not in {index}; correct the index"
             )));
         }
         None => {
             return Err(Failure::new(format!(
-                "this node has not ended twice while it replayed entry {index}, and skipping an \
-                 acknowledged command can lose it; start the node again, or, if another node has \
-                 accepted this index, pass --named-elsewhere"
+                "this node has not crashed twice while it replayed entry {index}, and skipping an \
+                 acknowledged command can lose it; start the node again, or pass \
+                 --named-elsewhere if kontiki debug skip has accepted this index on another node"
             )));
         }
     }

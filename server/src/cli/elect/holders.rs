@@ -57,7 +57,7 @@ fn warn_of_plain_key(name: &str, seen: &Observation) {
         let key = holder.fence.key().escape_ascii();
         print_warning(format!(
             "the key \"{key}\" has no lease, and holds {name} until it is deleted; delete it, or \
-             choose a name that is no folder of other keys"
+             choose a name under which no other keys are stored"
         ));
     }
 }

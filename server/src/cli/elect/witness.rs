@@ -54,7 +54,8 @@ pub(super) enum Reach {
 
 impl Witness {
     pub(super) async fn start() -> Result<Self, Failure> {
-        let failed = |error| Failure::new(format!("cannot start the witness: {error}"));
+        let failed =
+            |error| Failure::new(format!("cannot start the helper process elect-witness: {error}"));
         let has_terminal = has_terminal();
         let mut command = Command::new("/proc/self/exe");
         command.arg0(NAME).arg("witness");
@@ -67,7 +68,7 @@ impl Witness {
         let mut answers = BufReader::new(child.stdout.take().expect("a pipe")).lines();
         let is_ready = answers.next_line().await.map_err(failed)?.is_some();
         if !is_ready {
-            return Err(failed(io::Error::other("it has ended at once")));
+            return Err(failed(io::Error::other("it exited immediately")));
         }
         if has_terminal && getpid().is_init() {
             pid.and_then(Pid::from_raw)

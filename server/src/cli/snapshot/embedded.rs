@@ -42,7 +42,10 @@ pub(super) fn extract(
     let name = file.display();
     let Some(archive) = archive(file)? else {
         Backup::verify(file).map_err(Failure::new)?;
-        return Err(Failure::usage(format!("{name} has a single group; restore it as it is")));
+        return Err(Failure::usage(format!(
+            "{name} has a single group, so there is nothing to extract; restore this file \
+             directly"
+        )));
     };
     let unknown = || Failure::new(format!("{name} has no group {group}; correct the id"));
     let state = archive.state_of(GroupId(*group)).ok_or_else(unknown)?;

@@ -148,11 +148,11 @@ async fn skips_only_the_command_that_a_node_has_named() {
     debug("skip", dir, &[&second]).await.failed(1, "pass --named-elsewhere");
     debug("skip", dir, &["1", "--named-elsewhere"]).await.failed(1, "has no command");
     std::fs::write(dir.join("executing-0"), format!("{second:0>20}\n")).expect("written");
-    debug("skip", dir, &[&second]).await.failed(1, "has not ended twice");
+    debug("skip", dir, &[&second]).await.failed(1, "has not crashed twice");
     std::fs::write(dir.join("aborted-0"), format!("{second} 1\n")).expect("written");
     debug("skip", dir, &[&first, "--named-elsewhere"])
         .await
-        .failed(1, &format!("ending in entry {second}"));
+        .failed(1, &format!("crashing in entry {second}"));
     assert_eq!(marks(), 0);
     assert_eq!(lines(&debug("entries", dir, &["--aborted"]).await.succeeded()), all[1..]);
     assert_eq!(lines(&debug("skip", dir, &[&second]).await.succeeded()), all[1..]);
@@ -167,7 +167,7 @@ async fn skips_only_the_command_that_a_node_has_named() {
     let folder = &group.dir.path().join("kontiki-log-1");
     std::fs::create_dir(folder).expect("created");
     std::fs::write(folder.join("aborted-0"), "5 2\n").expect("written");
-    debug("skip", folder, &["4"]).await.failed(1, "ending in entry 5");
+    debug("skip", folder, &["4"]).await.failed(1, "crashing in entry 5");
     debug("skip", folder, &["5"]).await.succeeded();
     assert!(folder.join("skip-0-5").exists(), "beside a log of the user's");
 }

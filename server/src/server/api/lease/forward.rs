@@ -25,7 +25,10 @@ pub(super) enum ForwardError {
     Question(#[from] QuestionError),
     #[error(transparent)]
     ClientPort(#[from] ClientPortError),
-    #[error("the leader has to write to its log first; check its disk")]
+    #[error(
+        "the leader cannot answer for the lease until it has written to its log; check the disk \
+         of the leader"
+    )]
     Undecided,
 }
 
