@@ -148,7 +148,8 @@ impl Aborts {
 
     fn report(&self, group: GroupId, Named { index, crashes, has_aborted }: Named) {
         if !has_aborted {
-            return tracing::warn!(%group, %index, runs = crashes, "an earlier run ended while it executed a command");
+            return tracing::warn!(%group, %index, runs = crashes,
+                "an earlier process died while it executed a command");
         }
         let flag =
             if group == GroupId::ROOT { String::new() } else { format!(" --group {}", group.0) };

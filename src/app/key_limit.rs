@@ -40,8 +40,8 @@ impl Service {
             tracing::warn!(
                 bytes,
                 bytes_max,
-                "the keys of commands are near their limit, at which new ones are refused; raise \
-                 Builder::key_memory_bytes, or lower App::KEY_RETENTION"
+                "the memory for idempotency keys is nearly full, and new keys are refused once it \
+                 is full; raise Builder::key_memory_bytes, or lower App::KEY_RETENTION"
             );
         }
     }

@@ -56,17 +56,20 @@ impl SetAside {
                 {
                     Ok(btree) => btree,
                     Err(fault) => {
-                        tracing::warn!(%file, %fault, "cannot take states back");
+                        tracing::warn!(%file, %fault,
+                            "cannot open a quarantined file of the tables");
                         break;
                     }
                 };
                 match database.copy_from(&*btree.view(), log.replica, log.base, log.snapshot) {
-                    Ok(true) => tracing::warn!(%group, %file, "took a state back"),
+                    Ok(true) => tracing::warn!(%group, %file,
+                        "recovered a group's rows from a quarantined file"),
                     Ok(false) => {}
                     // The first fault of an open file is final, so the next replica opens it again.
                     Err(error) => {
                         database.check()?;
-                        tracing::warn!(%group, error, "cannot take a state back");
+                        tracing::warn!(%group, error,
+                            "cannot recover a group's rows from a quarantined file");
                         continue;
                     }
                 }

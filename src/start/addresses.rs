@@ -110,7 +110,10 @@ impl<R: Send + 'static> Addresses<R> {
                 }
                 Err(error) if last_error.as_ref() == Some(&error) => {}
                 Err(error) => {
-                    tracing::warn!(error, "the address of this node does not lead to it");
+                    tracing::warn!(
+                        error,
+                        "cannot listen on the address that the group has for this node"
+                    );
                     last_error = Some(error);
                 }
             }

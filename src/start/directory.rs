@@ -143,7 +143,8 @@ impl Directory {
             None => {}
             Some((OldLog::Keep, log)) => return Ok(log),
             Some((OldLog::Delete { shared }, (log, recovered))) => {
-                tracing::warn!(identity = %recovered.identity, "deleting a log that was begun in vain");
+                tracing::warn!(identity = %recovered.identity,
+                    "deleting a provisional log that the group will never count");
                 let tables = log.dir().join(FILE_NAME);
                 match log {
                     Log::BuiltIn(log) => log.delete().map_err(storage_error)?,

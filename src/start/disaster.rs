@@ -111,7 +111,7 @@ pub(super) async fn recover_log(
         None => tracing::warn!(
             cluster_id,
             lost_cluster_id,
-            "ignored recover: the log no longer belongs to the lost group"
+            "ignored Builder::recover, because the log no longer belongs to the lost group"
         ),
     }
     Ok(())

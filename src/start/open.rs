@@ -326,8 +326,9 @@ fn finish(plan: &Plan, intent: Intent, entered: Entered) -> Result<Opened, Start
 fn note_removal(discovery: &Discovery, Recovered { identity, .. }: &Recovered) {
     let mut groups = discovery.replies.iter().filter(|group| group.cluster == identity.cluster_id);
     if let Some(group) = groups.find(|group| group.membership.was_removed(identity.node_id)) {
-        tracing::warn!(witness = %group.node.display(), "a group has removed this node, but cannot be \
-            told from a foreign one; if it is this node's group, start with an empty directory");
+        tracing::warn!(witness = %group.node.display(), "a group says that it has removed this \
+             node, but it may be a foreign group; if it is this node's group, start the node with \
+             an empty directory");
     }
 }
 
@@ -335,7 +336,8 @@ fn note_removal(discovery: &Discovery, Recovered { identity, .. }: &Recovered) {
 fn note_founders(plan: &Plan, recovered: &Recovered) {
     let settings = &plan.settings;
     if let Err(error) = plan.founders() {
-        tracing::warn!(%error, "these settings would be refused with an empty directory");
+        tracing::warn!(%error,
+            "the settings are invalid for a new node, so a start with an empty directory would fail");
     }
     let Some((_, newest)) = recovered.memberships.last() else { return };
     let given: BTreeMap<u64, &str> =

@@ -89,7 +89,7 @@ impl<'a> Requester<'a> {
             }
         };
         if !retry_after.is_zero() && !std::mem::replace(&mut self.has_waited, true) {
-            tracing::warn!(obstacle = cause, "waiting for a place in the group");
+            tracing::warn!(obstacle = cause, "waiting for the group to add this node");
         }
         Ok(RequestOutcome { error: self.error(node, need, &cause), retry_after })
     }

@@ -162,8 +162,9 @@ fn each_node_warns_and_refuses_at_its_own_limit_and_keeps_the_keys_of_the_others
         let site = Site::new(3);
         let start = |id, bytes| site.founder(id).key_memory_bytes(bytes).start(Counter(0));
         let (small, large) = tokio::try_join!(start(1, 160), start(2, 10_000)).expect("they start");
-        let warnings =
-            || world().timeline().iter().filter(|line| line.contains("near their limit")).count();
+        let warnings = || {
+            world().timeline().iter().filter(|line| line.contains("keys is nearly full")).count()
+        };
         assert_eq!(small.execute_with_key("a", Command::Plain).await, Ok(1));
         sleep(Duration::from_secs(1)).await;
         let app = small.status().app.expect("an app");

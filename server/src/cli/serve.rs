@@ -242,7 +242,7 @@ async fn stdin_ended() {
     let mut stdin = tokio::io::stdin();
     let mut ignored = [0; 64];
     while matches!(stdin.read(&mut ignored).await, Ok(1..)) {}
-    tracing::warn!("supervisor has exited");
+    tracing::warn!("the supervisor has exited, so this node stops");
     std::thread::spawn(|| {
         std::thread::sleep(ORPHAN_STOP_MAX);
         print_error(format!("the node did not stop within {ORPHAN_STOP_MAX:?}"));

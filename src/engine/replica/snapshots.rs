@@ -174,7 +174,7 @@ impl<R: Send + 'static> Replica<R> {
             stuck.join(" and ")
         );
         if self.status().snapshot_failure.replace(reason.clone()).as_ref() != Some(&reason) {
-            tracing::error!(reason, "a member stays behind");
+            tracing::error!(reason, "a member cannot catch up");
         }
     }
 

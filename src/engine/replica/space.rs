@@ -50,7 +50,8 @@ impl<R: Send + 'static> Replica<R> {
     /// Cancels all transfers, so that the log can be compacted.
     pub(super) fn abort_transfers(&mut self, now: Instant) {
         tracing::warn!(
-            "the disk is nearly full, so transfers begin again; make room, or write less"
+            "the disk is nearly full, so snapshot transfers are aborted and retried; free some \
+             disk space, or write less"
         );
         self.space_watch = None;
         self.transfers.cancel();

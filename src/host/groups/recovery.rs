@@ -143,7 +143,8 @@ async fn members_elsewhere(cluster: &Cluster, group: GroupId) -> Vec<NodeId> {
             Ok(members) => earlier = Some(members),
             Err(reason) => {
                 if logged.as_ref() != Some(&reason) {
-                    tracing::warn!(%group, %reason, "a restored or damaged replica waits for all other hosts");
+                    tracing::warn!(%group, %reason,
+                        "a restored or damaged replica waits until all other hosts have answered");
                 }
                 logged = Some(reason);
                 sleep(cluster.election_timeout).await;

@@ -159,7 +159,8 @@ async fn check_every(
                 raise_alarms(backend, corrupt).await;
                 // New members get their data from the leader.
                 if must_leave && let Err(status) = backend.transfer(None).await {
-                    tracing::error!(%status, "this member is corrupt, but cannot resign");
+                    tracing::error!(%status,
+                        "this member is corrupt, but cannot transfer its leadership");
                 }
             }
             Err(status) => tracing::warn!(%status, "cannot compare the members"),

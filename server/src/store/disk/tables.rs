@@ -141,7 +141,7 @@ impl Tables {
         let tables = self.all().into_iter().chain([&self.catalog.table]);
         let seal = Seal(tables.map(|table| (table.id, table.version())).collect());
         if let Err(error) = seal.write(&self.directory.path) {
-            tracing::warn!(%error, "cannot update the seal of the store");
+            tracing::warn!(%error, "cannot record the versions of the store's tables");
         }
     }
 

@@ -106,7 +106,9 @@ impl Output {
         if (gap > 0 || written.is_err()) && is_warning_due {
             self.warned_at = Some(Instant::now());
             match &written {
-                Ok(()) => tracing::warn!(gap, "too much for the audit log, some lines are lost"),
+                Ok(()) => {
+                    tracing::warn!(gap, "the audit log cannot keep up, so some lines are lost")
+                }
                 Err(error) => tracing::error!(%error, "cannot write the audit log"),
             }
         }
