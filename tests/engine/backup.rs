@@ -41,7 +41,7 @@ async fn a_group_is_restored_from_the_backup_of_a_follower_and_grows() {
     stop(old).await;
     (1..=3).for_each(|number| site.lose_disk(number));
 
-    let new = site.found(|it| it.cluster_id(7).restore(&file)).await;
+    let new = site.found(|it| it.cluster_id(7).found_from_backup(&file)).await;
     new[0].add("b").await;
     assert_eq!(new[2].read().await, ["a", "b"]);
     assert!(new[2].term() >= old_term + TERM_JUMP_MIN);
@@ -53,7 +53,7 @@ async fn a_group_is_restored_from_the_backup_of_a_follower_and_grows() {
     stop(new).await;
 
     std::fs::remove_file(&file).expect("removed");
-    let again = site.found(|it| it.cluster_id(7).restore(&file)).await;
+    let again = site.found(|it| it.cluster_id(7).found_from_backup(&file)).await;
     assert_eq!(again[1].read().await, ["a", "b"], "an existing log takes precedence");
 }
 
@@ -78,7 +78,8 @@ fn a_durable_state_machine_is_backed_up_although_its_first_snapshots_fail() {
         stop(vec![one]).await;
         site.lose_disk(1);
         let one =
-            Running::start_with(site.founder(1).restore(site.path("backup")), durable()).await;
+            Running::start_with(site.founder(1).found_from_backup(site.path("backup")), durable())
+                .await;
         assert_eq!(one.read().await, ["a", "b"]);
     });
 }
@@ -104,7 +105,12 @@ fn the_token_of_an_app_grows_with_each_restore_of_one_backup() {
             let before = node.fencing_token().expect("leads");
             node.shutdown().await;
             site.lose_disk(1);
-            node = site.founder(1).restore(&file).start(Journal::default()).await.expect("starts");
+            node = site
+                .founder(1)
+                .found_from_backup(&file)
+                .start(Journal::default())
+                .await
+                .expect("starts");
             assert_eq!(node.execute(note("b")).await.expect("executed").0, 2);
             assert!(node.fencing_token().expect("leads") > before);
         }
@@ -118,11 +124,11 @@ async fn only_founders_with_the_same_backup_share_a_cluster_id() {
     backup_of(&["a"], &first).await;
     backup_of(&["b"], &second).await;
     let (one, two, other_backup, no_backup, other_id) = tokio::join!(
-        cluster_id(site.founder(1).restore(&first)),
-        cluster_id(site.founder(2).restore(&first)),
-        cluster_id(site.founder(3).restore(&second)),
+        cluster_id(site.founder(1).found_from_backup(&first)),
+        cluster_id(site.founder(2).found_from_backup(&first)),
+        cluster_id(site.founder(3).found_from_backup(&second)),
         cluster_id(site.founder(4)),
-        cluster_id(site.founder(5).restore(&first).cluster_id(7)),
+        cluster_id(site.founder(5).found_from_backup(&first).cluster_id(7)),
     );
     assert_eq!(one, two);
     assert!(![other_backup, no_backup, other_id].contains(&one));
@@ -137,13 +143,13 @@ async fn two_restores_of_one_backup_do_not_mix() {
     let site = Site::new(2);
     let file = site.path("backup");
     backup_of(&["a"], &file).await;
-    let first = site.found(|it| it.restore(&file)).await;
+    let first = site.found(|it| it.found_from_backup(&file)).await;
     first[0].add("only in the first").await;
     first[1].settle(2).await;
     stop(first).await;
     site.lose_disk(1);
 
-    let mixed = site.found(|it| it.restore(&file)).await;
+    let mixed = site.found(|it| it.found_from_backup(&file)).await;
     let reason = timeout(LIMIT, mixed[0].node.stopped()).await.expect("refused");
     assert!(matches!(reason, StopReason::WrongDisk(_)), "{reason}");
     assert!(mixed[0].list.contents().len() <= 1);

@@ -124,7 +124,7 @@ fn a_node_of_a_restored_group_rejoins_with_or_without_the_old_backup() {
         site.share(1, &file);
         stop(old).await;
         (1..=3).for_each(|number| site.lose_disk(number));
-        let with = |builder: Builder| builder.rejoin().restore(&file);
+        let with = |builder: Builder| builder.rejoin().found_from_backup(&file);
         let mut nodes = site.establish("b", with).await;
 
         for (round, has_setting) in [(1, true), (2, true), (3, false)] {
@@ -148,7 +148,7 @@ fn a_node_that_has_joined_a_founder_in_vain_rejoins_the_restored_group() {
         site.share(1, &file);
         stop(old).await;
         (1..=5).for_each(|number| site.lose_disk(number));
-        stop(site.establish("b", |builder| builder.rejoin().restore(&file)).await).await;
+        stop(site.establish("b", |builder| builder.rejoin().found_from_backup(&file)).await).await;
 
         [4, 5].into_iter().for_each(|number| site.lose_disk(number));
         let _founder = Running::start(site.founder(5).rejoin()).await;

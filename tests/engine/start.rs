@@ -28,10 +28,10 @@ async fn start_errors_keep_their_variants_and_tell_their_causes() {
     let cases = [
         (site.node(0), "Settings", Kind::Settings),
         (site.node(2).never_found(), "Settings", Kind::NoLog),
-        (site.node(2).restored(), "Settings", Kind::NoLog),
+        (site.node(2).rolled_back(), "Settings", Kind::NoLog),
         (site.node(2).recover(1, 0), "Settings", Kind::NoLog),
         (site.founder(1), "Storage", Kind::Locked),
-        (site.node(2).restore(site.path("text")), "Storage", Kind::Backup),
+        (site.node(2).found_from_backup(site.path("text")), "Storage", Kind::Backup),
         (site.node(2).listen(&site.addresses[0]), "Transport", Kind::AddressInUse),
         (site.node(2).listen("no port"), "Transport", Kind::Transport),
         (joining(2).cluster_id(8), "Join", Kind::WrongCluster),

@@ -91,7 +91,9 @@ async fn tables_open_from_their_directory_and_from_a_backup_of_all_groups() {
     for release in Release::keeping("data").iter().filter(|release| release.has_tables()) {
         let dir = release.unpack("tables");
         let in_dir = |name| Node::builder(1).data_dir(dir.path().join(name)).call_timeout(DEADLINE);
-        for builder in [in_dir("host"), in_dir("restored").restore(dir.path().join("backup"))] {
+        for builder in
+            [in_dir("host"), in_dir("restored").found_from_backup(dir.path().join("backup"))]
+        {
             let host = shelves::start(builder).await.expect("starts");
             assert_eq!(host.root().execute(("bolts".into(), 1)).await, Ok(8));
             let group = host.remote::<Shelves>(shelves::GROUP, []);

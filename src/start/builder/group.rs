@@ -95,6 +95,7 @@ impl Builder {
     }
 
     /// The earlier name of [`rolled_back`](Self::rolled_back).
+    #[deprecated(note = "use `rolled_back`, which is for a directory that comes from a copy")]
     #[must_use]
     pub fn restored(self) -> Self {
         self.rolled_back()
@@ -216,6 +217,7 @@ impl Builder {
     }
 
     /// The earlier name of [`found_from_backup`](Self::found_from_backup).
+    #[deprecated(note = "use `found_from_backup`, which begins a new group")]
     #[must_use]
     pub fn restore(self, backup: impl Into<PathBuf>) -> Self {
         self.found_from_backup(backup)

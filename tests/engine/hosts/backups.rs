@@ -29,7 +29,9 @@ async fn restore(world: &World, file: &[u8], count: u64) -> Host<Root> {
         machine.disk().put_file(Path::new(FILE), file);
     }
     let program = |it: Builder| {
-        it.restore(FILE).serve_callers(CallerLimits::default()).start_host(Root, start_group)
+        it.found_from_backup(FILE)
+            .serve_callers(CallerLimits::default())
+            .start_host(Root, start_group)
     };
     world.start(count, program).await.get(1).await
 }
@@ -132,11 +134,17 @@ fn a_restore_that_loses_its_power_at_any_write_is_finished_by_the_next_start() {
             machine.lose_disk();
             machine.disk().put_file(Path::new(FILE), FORMAT_1);
             machine.disk().cut_after(operations);
-            if machine.builder(1).restore(FILE).start_host(Root, start_group).await.is_ok() {
+            if machine
+                .builder(1)
+                .found_from_backup(FILE)
+                .start_host(Root, start_group)
+                .await
+                .is_ok()
+            {
                 return assert!(operations > 30);
             }
             machine.cut_power();
-            let host = start(machine.builder(1).restore(FILE)).await;
+            let host = start(machine.builder(1).found_from_backup(FILE)).await;
             host.create(GroupId(3), [3], "texts").await.expect("it exists");
             assert_eq!(all(&host, 3).await, ["3"], "after {operations} operations");
         }
@@ -160,8 +168,10 @@ fn a_founder_without_the_file_gets_its_replicas_from_others_and_never_serves_an_
         }
         let members = [1, 2, 3].map(|id| (id, world.machine(id).address()));
         let founder = |id| world.machine(id).builder(id).members(members.clone());
-        let restored =
-            [start(founder(1).restore(FILE)).await, start(founder(2).restore(FILE)).await];
+        let restored = [
+            start(founder(1).found_from_backup(FILE)).await,
+            start(founder(2).found_from_backup(FILE)).await,
+        ];
         restored[0].root().execute(()).await.expect("executed");
 
         let three = start(founder(3)).await;
@@ -180,7 +190,8 @@ fn a_host_that_restores_a_second_time_serves_nothing_and_rejoins() {
         let with_backup = |id| world.machine(id).disk().put_file(Path::new(FILE), FORMAT_1);
         (1..=3).for_each(with_backup);
         let hosts = world.start(3, |builder: Builder| {
-            let builder = builder.restore(FILE).rejoin().serve_callers(CallerLimits::default());
+            let builder =
+                builder.found_from_backup(FILE).rejoin().serve_callers(CallerLimits::default());
             builder.start_host(Root, start_group)
         });
         let hosts = hosts.await;

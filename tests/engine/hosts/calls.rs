@@ -198,7 +198,8 @@ fn a_new_group_takes_its_time_from_the_root_and_has_tokens_metrics_and_backups()
         node.execute("kept".into()).await.expect("executed");
         node.backup(site.path("backup")).await.expect("saved");
         stop([host]).await;
-        let restored = site.founder(1).data_dir(site.path("new")).restore(site.path("backup"));
+        let restored =
+            site.founder(1).data_dir(site.path("new")).found_from_backup(site.path("backup"));
         let node = restored.start(Texts::default()).await.expect("starts");
         assert_eq!(node.read(|texts| texts.0.clone()).await, Ok(vec!["kept".to_owned()]));
         node.shutdown().await;

@@ -174,7 +174,7 @@ fn after_a_restore_of_the_root_each_group_is_restored_under_its_old_id() {
         stop([host]).await;
         site.lose_disk(1);
 
-        let host = start(site.founder(1).restore(site.path("root"))).await;
+        let host = start(site.founder(1).found_from_backup(site.path("root"))).await;
         host.restore(GroupId(7), [1], "texts", site.path("group")).await.expect("restored");
         assert_eq!(texts(&host, 7).await, ["a"]);
         stop([host]).await;

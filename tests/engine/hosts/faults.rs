@@ -49,7 +49,8 @@ fn a_restored_host_and_a_stale_one_do_not_lose_a_write_of_any_group() {
         site.lose_disk(2);
         image.iter().for_each(|(path, bytes)| machine.disk().put_file(path, bytes));
 
-        let (two, three) = (start(site.founder(2).restored()).await, start(site.founder(3)).await);
+        let (two, three) =
+            (start(site.founder(2).rolled_back()).await, start(site.founder(3)).await);
         let node = open(&two, 7).await;
         let awaited =
             || node.status().awaited_voters.map(|ids| ids.iter().map(|id| id.get()).collect());
@@ -88,7 +89,7 @@ fn a_restored_sole_voter_waits_for_the_hosts_to_which_its_group_may_have_spread(
         site.lose_disk(2);
         image.iter().for_each(|(path, bytes)| machine.disk().put_file(path, bytes));
 
-        let two = start(site.founder(2).restored()).await;
+        let two = start(site.founder(2).rolled_back()).await;
         let mut reads = JoinSet::new();
         for group in [moved, grown, alone] {
             let node = open(&two, group).await;

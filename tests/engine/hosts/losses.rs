@@ -139,7 +139,7 @@ fn a_restored_replica_stops_waiting_for_a_member_that_leaves() {
         open(&five, 7).await.execute("a".into()).await.expect("executed");
         four.remove(GROUP).await.expect("removed");
         stop([five]).await;
-        let five = start(site.founder(5).restored()).await;
+        let five = start(site.founder(5).rolled_back()).await;
         sleep(5 * ELECTION).await;
         assert_eq!(open(&five, 7).await.status().awaited_voters, Some(vec![id(4)]));
         open(&one, 7).await.change_membership(Change::Remove(id(4)).into()).await.expect("removed");
@@ -161,7 +161,7 @@ fn a_group_that_is_newer_than_the_image_of_its_host_refuses_until_its_loss_is_ac
         image.iter().for_each(|(path, bytes)| machine.disk().put_file(path, bytes));
 
         // The host is killed when its root has just resumed, and restarts without the setting.
-        let two = start(site.founder(2).restored()).await;
+        let two = start(site.founder(2).rolled_back()).await;
         two.root().leader().await.expect("runs");
         machine.kill();
         let two = start(site.founder(2)).await;
@@ -191,7 +191,7 @@ fn a_restored_replica_whose_other_voters_have_left_cannot_continue() {
         one.create(GROUP, [1, 2], "").await.expect("created");
         one.remove(GROUP).await.expect("removed");
         stop([two]).await;
-        let two = start(site.founder(2).restored()).await;
+        let two = start(site.founder(2).rolled_back()).await;
         let refused = two.accept_loss(GROUP).await.expect_err("it has no majority");
         assert!(refused.to_string().ends_with("what Host::salvage saves"), "{refused}");
     });

@@ -79,7 +79,7 @@ async fn serve<A: App>(app: A, arguments: &[String]) -> Result<(), Failure> {
     };
     let mut builder = Node::builder(id.parse()?).members((1..).zip(addresses.split(',')));
     if let [backup] = backup {
-        builder = builder.restore(backup);
+        builder = builder.found_from_backup(backup);
     }
     run(app, builder, dir).await
 }

@@ -44,7 +44,7 @@ async fn a_backup_of_several_chunks_is_saved_verified_and_restored() {
     let volume = group.dir.path().join("volume");
     fs::create_dir_all(volume.join("lost+found")).expect("created");
     std::os::unix::fs::symlink(volume, &dir).expect("linked");
-    let restored = Node::builder(2).data_dir(dir).restore(&path).start(Text::default());
+    let restored = Node::builder(2).data_dir(dir).found_from_backup(&path).start(Text::default());
     let restored = restored.await.expect("restores");
     assert!(until("it serves", async || restored.read(|it| it.0 == text).await.ok()).await);
 
@@ -64,6 +64,7 @@ async fn a_backup_has_the_last_command_although_an_endpoint_is_down() {
     group.nodes[2].execute(5).await.expect("executed");
     group.run(&save).await.succeeded();
 
-    let restored = group.builder(4).restore(&path).start(Sum::default()).await.expect("restores");
+    let restored =
+        group.builder(4).found_from_backup(&path).start(Sum::default()).await.expect("restores");
     assert_eq!(restored.execute(1).await, Ok(6));
 }
