@@ -6,7 +6,7 @@
 //! safe.
 //!
 //! This module is public only so that the store can describe its nodes with the same function,
-//! [`describe`]. It is not part of the stable API.
+//! [`describe`].
 
 mod groups;
 mod placement;

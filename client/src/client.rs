@@ -110,7 +110,7 @@ impl Client {
         Self { retries_disabled: true, ..self.clone() }
     }
 
-    /// Returns a client whose errors include this advice. It is not a stable API.
+    /// Returns a client whose errors include this advice. Only Kontiki's own crates need it.
     #[doc(hidden)]
     #[must_use]
     pub fn with_tls_advice(&self, advice: fn(TlsMismatch) -> &'static str) -> Self {

@@ -45,7 +45,7 @@ const HEALTH: &str = "/grpc.health.v1.Health/Check";
 /// The first bytes of an alert of TLS. No server begins HTTP/2 with them.
 const TLS_ALERT: [u8; 2] = [21, 3];
 
-/// A difference between the settings of TLS on both sides. It is not a stable API.
+/// A difference between the settings of TLS on both sides. Only Kontiki's own crates need it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TlsMismatch {
     /// The server uses TLS, and the client does not.

@@ -1,5 +1,5 @@
 //! The runtime abstraction for deterministic simulation: the interface between Kontiki and the
-//! machine that runs it. It is not part of the stable API.
+//! machine that runs it. Programs do not use this crate directly.
 //!
 //! The engine and the transport get tasks, threads, randomness, the time of day, the disk and
 //! sockets from a [`Platform`]. Their timers come from tokio. The default platform is the real

@@ -1,4 +1,4 @@
-//! The rules by which a transport admits a peer. It is not a stable API.
+//! The rules by which a transport admits a peer. Only Kontiki's own crates need it.
 //!
 //! Raft assumes that a member keeps its votes and entries (Raft §5.2). A member that returns with
 //! an empty disk could vote twice in one term, and so could a node of another group with the same

@@ -1,6 +1,6 @@
 //! InstallSnapshot (Raft §7) as a resumable transfer in chunks: the state machines of the sender
 //! and the receiver. The transport, the hosts and the simulators share them, and only carry their
-//! messages. This is not a stable API.
+//! messages.
 //!
 //! ```text
 //!   Sender                     Receiver

@@ -48,7 +48,7 @@ pub use contract::query::{Queries, Query};
 pub(crate) use entry::{fired_at, head_in};
 pub use replica::runner::{Runner, View};
 
-/// The interface between a [`Runner`] and the engine or the simulator. It is not a stable API.
+/// The interface between a [`Runner`] and the engine or the simulator.
 pub mod protocol {
     pub use super::any::{AnyApp, AppType};
     pub use super::command::lists::ShapeLists;

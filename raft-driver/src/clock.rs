@@ -1,5 +1,5 @@
 //! Leader-assigned timestamps: a replica's view of the [replicated
-//! clock](crate::sessions::Context::time). It is not a stable API.
+//! clock](crate::sessions::Context::time). Only Kontiki's own crates need it.
 //!
 //! Invariant: the clock never runs ahead of elapsed real time. Two rules ensure that:
 //!

@@ -1,5 +1,5 @@
 //! Crash recovery: restores the core and the driver of a replica from its log and its snapshots,
-//! for the engine and the simulators. It is not a stable API.
+//! for the engine and the simulators.
 //!
 //! The state machine first previews the entries that it has not applied. The start fails if a
 //! snapshot that the state machine needs is missing or unreadable, if the saved state is invalid,

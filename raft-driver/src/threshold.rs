@@ -1,5 +1,5 @@
 //! Tuning constants that a simulation can shrink: the sizes at which the engine splits, defers or
-//! refuses work. It is not a stable API.
+//! refuses work. Only Kontiki's own crates need it.
 //!
 //! A simulated load is too small to reach most of them, so a randomized test shrinks them for some
 //! of its seeds. That needs the feature `shrink-thresholds`. Without it, each size is a constant.

@@ -1,5 +1,4 @@
-//! Chunked snapshot transfer (InstallSnapshot), for the engine and the simulators. It is not a
-//! stable API.
+//! Chunked snapshot transfer (InstallSnapshot), for the engine and the simulators.
 //!
 //! | part | job |
 //! |---|---|

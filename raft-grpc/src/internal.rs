@@ -1,4 +1,4 @@
-//! The transport's unstable interface for the engine, the command line and our tests: re-exports,
+//! The transport's internal interface for the engine, the command line and our tests: re-exports,
 //! and hidden methods of `GrpcTransport` that delegate to its parts. Other programs should not use
 //! it.
 //!

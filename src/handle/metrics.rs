@@ -2,7 +2,7 @@
 //!
 //! Nearly all values are read from the [`Status`] when the page is requested, so they cost nothing
 //! in between. The store publishes the same values under etcd's names. This module is public only
-//! for that purpose, and is not part of the stable API.
+//! for that purpose.
 
 #[cfg(feature = "tls")]
 pub mod certificates;

@@ -10,7 +10,7 @@ use kontiki_core::{Index, Instant, NodeId, Term};
 use super::snapshots::SnapshotRequest;
 use super::{Driver, Input, Work};
 
-/// The calls of the engine, which are not a stable API.
+/// The calls that only the engine needs.
 impl<W> Driver<W> {
     /// Lets [`SnapshotJob::Send`](super::SnapshotJob::Send) ask for a stream where no file is needed.
     #[must_use]

@@ -1,4 +1,5 @@
-//! Group commit, like Nagle's algorithm: decides when the next batch leaves. It is not a stable API.
+//! Group commit, like Nagle's algorithm: decides when the next batch leaves.
+//! Only Kontiki's own crates need it.
 //!
 //! A batch costs every node a sync or a message, however small it is. So it lingers while an earlier one is
 //! unanswered and eight requests are in flight, in all groups of a host. It always leaves when it is full, or

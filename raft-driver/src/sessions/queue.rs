@@ -1,5 +1,5 @@
 //! The send queue of a session, as in Kafka's idempotent producer. It decides batching, admission, order
-//! and retries for a node, a remote and a caller alike. It is not a stable API.
+//! and retries for a node, a remote and a caller alike. Only Kontiki's own crates need it.
 //!
 //! ```text
 //!   calls, lists, streams ──▶ waiting ──admit──▶ batches, numbered and in flight ──▶ outcomes

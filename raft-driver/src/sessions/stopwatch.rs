@@ -1,5 +1,5 @@
-//! Times the commands in a task of a state machine, so that each source is charged only for its own. It is
-//! not a stable API.
+//! Times the commands in a task of a state machine, so that each source is charged only for its own.
+//! Only Kontiki's own crates need it.
 //!
 //! A user's state machine owns its session table, so the engine cannot hand that table a clock. It lends one to
 //! the thread instead, for the length of a task. The times decide only when later commands are admitted, and

@@ -51,7 +51,7 @@ impl PeerTls {
         Tls::load(self).map(drop)
     }
 
-    /// Also checks that other members will accept the key usages. It is not a stable API.
+    /// Also checks that other members will accept the key usages. Only Kontiki's own crates need it.
     ///
     /// # Errors
     /// Fails like [`check`](Self::check), or if a usage is missing.

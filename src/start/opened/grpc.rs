@@ -146,7 +146,7 @@ impl Grpc {
 }
 
 impl Opened {
-    /// Lets the built-in transport refuse peers of a lower revision. It is not a stable API.
+    /// Lets the built-in transport refuse peers of a lower revision. Only Kontiki's own crates need it.
     #[doc(hidden)]
     pub fn require_revision(&mut self, revision: Revision) {
         self.grpc.network.revision_min = Some(revision);
