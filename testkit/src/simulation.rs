@@ -1,8 +1,11 @@
 //! Tests your own service deterministically: by a script, or by a random search that shrinks a
 //! failure to a script.
 //!
-//! The nodes run Kontiki's real core, driver, log and sessions in one thread. Disks, clocks and the
-//! network are simulated, so a minute takes milliseconds, and a seed always gives the same run.
+//! The nodes run Kontiki's real core, driver, log and session table in one thread. Disks, clocks and
+//! the network are simulated, so a minute takes milliseconds, and a seed always gives the same run.
+//!
+//! The simulated clients bypass the send queue of a session, which batches, admits and retries the
+//! calls of a real node. A [`World`](crate::world::World) runs that queue too.
 //!
 //! ```
 //! use kontiki_driver::{App, sessions::Context};
