@@ -115,8 +115,13 @@ pub enum Effect {
         /// The last index.
         last: Index,
     },
-    /// Restore the state machine from the newest snapshot, which ends at `last` or later, and
-    /// report [`Event::Applied`]. Keep its place among the [`Apply`](Effect::Apply) effects.
+    /// Replace the state by the snapshot that ends exactly at `last`, and report [`Event::Applied`]
+    /// with that index. Finish all earlier [`Apply`](Effect::Apply) effects first, and begin no later
+    /// one meanwhile.
+    ///
+    /// The next `Apply` begins right after `last`. The store may hold a newer snapshot by now, and a
+    /// state that is restored from the newer one would get some entries twice. `AppliedState` in
+    /// `kontiki-storage` performs both effects, and checks their order.
     Install {
         /// The last entry of the snapshot.
         last: LogPosition,
@@ -165,7 +170,12 @@ pub enum Effect {
         /// The new leader.
         leader: NodeId,
     },
-    /// Another configuration is in force: the members changed, or a change was reverted.
+    /// Another configuration is in force: the members changed, a disk was recorded, or a change was
+    /// reverted.
+    ///
+    /// Pass it to the transport before any later message is sent. The transport must refuse a peer
+    /// whose disk differs from the recorded one, or a member that has lost its disk can elect a leader
+    /// that lacks committed entries. `CoreTransport` in `kontiki-grpc` does that by itself.
     MembershipChanged {
         /// The index of the configuration.
         index: Index,
