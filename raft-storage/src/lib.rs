@@ -57,6 +57,7 @@
 //!
 //! | layer | responsibility |
 //! |---|---|
+//! | `applied` | [`AppliedState`]: feeds a state in memory from the log and the snapshots, for an event loop of your own |
 //! | `retained` | reads a log or a backup without changing it, for the tools that debug a service |
 //! | `backup` | writes and restores backups, and starts a new cluster from the log of one member |
 //! | `wal` | [`Wal`] and its reader: creates, opens, writes and inspects a log of either format |
@@ -194,6 +195,7 @@
 //! permanently lost, [`force_new_cluster`] starts a new cluster from one member's log. When all
 //! members are lost, [`Wal::restore`] starts a new cluster from a [`Backup`].
 
+mod applied;
 mod backup;
 mod disk;
 mod error;
@@ -208,6 +210,7 @@ mod retained;
 mod snapshots;
 mod wal;
 
+pub use applied::{AppliedState, ApplyError, MemoryState};
 pub use backup::recover::{Forced, force_new_cluster, force_new_cluster_at, recover_once};
 pub use backup::restore::Restore;
 pub use backup::successor::{TERM_JUMP_MIN, is_successor};

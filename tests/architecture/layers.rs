@@ -191,6 +191,7 @@ const LOG: Layers = Layers {
     folder: "",
     order: &[
         "internal",
+        "applied",
         "retained",
         "backup",
         "wal",

@@ -1,5 +1,6 @@
 //! The write-ahead log on a simulated disk that loses writes, fails and corrupts data.
 
+mod applied;
 mod backup;
 mod compaction;
 mod copies;

@@ -1,0 +1,168 @@
+//! `AppliedState` gives a state each command once, or refuses.
+
+use std::io::{self, Read};
+use std::sync::Arc;
+
+use kontiki_core::{
+    Entry, Event, Index, LogPosition, LogStore, Membership, NodeId, Payload, Snapshot,
+    SnapshotMark, SnapshotStore, Term, Ticket, Write,
+};
+use kontiki_storage::{
+    AppliedState, ApplyError, Identity, MemoryState, Options, SnapshotError, Wal, WalError,
+};
+use tempfile::TempDir;
+
+/// The applied commands. The command at index 1 is `a`, and so on.
+#[derive(Debug, Default)]
+struct Text(String);
+
+impl MemoryState for Text {
+    type Response = usize;
+
+    fn apply(&mut self, command: &[u8]) -> usize {
+        self.0 += &String::from_utf8_lossy(command);
+        self.0.len()
+    }
+
+    fn decode(snapshot: &mut dyn Read) -> io::Result<Self> {
+        io::read_to_string(snapshot).map(Self)
+    }
+}
+
+struct Node {
+    wal: Wal,
+    applied: AppliedState<Text>,
+    _dir: TempDir,
+}
+
+fn at(index: u64) -> LogPosition {
+    LogPosition { term: Term(1), index: Index(index) }
+}
+
+impl Node {
+    /// Returns a node whose log has the commands `a` to `f`, and which has applied none.
+    fn new() -> Self {
+        let dir = tempfile::tempdir().expect("a directory");
+        let node_id = NodeId::new(1).expect("not zero");
+        let identity = Identity { cluster_id: 7, node_id, incarnation: 1 };
+        let members = Membership::new([node_id]).expect("a voter");
+        let (wal, recovered) =
+            Wal::create(dir.path(), identity, &members, &Options::default()).expect("created");
+        let (applied, saved) = AppliedState::start(&wal, recovered);
+        assert_eq!(saved.applied, applied.index());
+        let mut node = Self { wal, applied, _dir: dir };
+        node.persist(1..7, None);
+        node
+    }
+
+    fn persist(&mut self, indexes: std::ops::Range<u8>, snapshot: Option<Box<SnapshotMark>>) {
+        let entry = |index: u8| {
+            let payload = Payload::Command(vec![b'a' + index - 1].into());
+            Entry { index: Index(index.into()), term: Term(1), payload }
+        };
+        let entries = indexes.map(entry).collect();
+        let write =
+            Write { ticket: Ticket(1), truncate: None, entries, hard_state: None, snapshot };
+        self.wal.persist(&[write]).expect("written");
+    }
+
+    /// Writes a snapshot whose last index is the length of `state`.
+    fn publish(&self, state: &[u8]) -> Snapshot {
+        let membership = Arc::new(self.wal.founders().clone());
+        let last = at(state.len() as u64);
+        let snapshot = Snapshot { last, membership, membership_index: Index::ZERO };
+        let mut sink = self.wal.snapshots().build(&snapshot).expect("begun");
+        sink.write(state).expect("written");
+        sink.publish().expect("published");
+        snapshot
+    }
+
+    /// Replaces the log and all older snapshots, as after a snapshot from the leader.
+    fn receive(&mut self, state: &[u8]) {
+        let snapshot = self.publish(state);
+        let base = snapshot.last;
+        self.persist(0..0, Some(Box::new(SnapshotMark { snapshot, base })));
+        self.wal.snapshots().retain(base).expect("removed");
+    }
+
+    fn apply(&mut self, first: u64, last: u64) -> Result<Event, ApplyError> {
+        self.applied.apply(Index(first), Index(last), |_, _| {})
+    }
+
+    fn state(&self) -> (&str, u64) {
+        (&self.applied.state().0, self.applied.index().0)
+    }
+}
+
+#[test]
+fn an_install_takes_the_named_snapshot_and_its_index_although_a_newer_one_exists() {
+    let mut node = Node::new();
+    node.publish(b"ab");
+    node.publish(b"abcd");
+    assert_eq!(node.applied.install(at(2)).expect("installed"), Event::Applied(Index(2)));
+    assert_eq!(node.state(), ("ab", 2));
+    let mut responses = Vec::new();
+    let respond = |index, length| responses.push((index, length));
+    let event = node.applied.apply(Index(3), Index(4), respond).expect("applied");
+    assert_eq!(event, Event::Applied(Index(4)));
+    assert_eq!(responses, [(Index(3), 3), (Index(4), 4)]);
+    assert_eq!(node.state(), ("abcd", 4));
+}
+
+#[test]
+fn effects_out_of_order_are_refused_and_change_nothing() {
+    let mut node = Node::new();
+    node.publish(b"ab");
+    node.publish(b"abcd");
+    node.apply(1, 2).expect("applied");
+    // An `Apply` that overtakes an `Install`, one that is repeated, and an `Install` that is late.
+    for result in [node.apply(5, 6), node.apply(2, 3), node.applied.install(at(2))] {
+        assert!(matches!(result, Err(ApplyError::OutOfOrder { .. })), "{result:?}");
+    }
+    assert_eq!(node.state(), ("ab", 2));
+    node.applied.install(at(4)).expect("installed");
+    let overtaken = node.apply(3, 3);
+    assert!(matches!(overtaken, Err(ApplyError::OutOfOrder { .. })), "{overtaken:?}");
+    node.apply(5, 6).expect("applied");
+    assert_eq!(node.state(), ("abcdef", 6));
+}
+
+#[test]
+fn effects_that_a_later_snapshot_has_replaced_are_skipped() {
+    let mut node = Node::new();
+    node.apply(1, 1).expect("applied");
+    node.receive(b"abcdefg");
+    node.persist(8..9, None);
+    node.receive(b"abcdefghij");
+    node.persist(11..12, None);
+    for result in [node.apply(2, 3), node.applied.install(at(7)), node.apply(8, 8)] {
+        assert_eq!(result.expect("skipped"), Event::Applied(Index(1)));
+    }
+    assert_eq!(node.state(), ("a", 1));
+    node.applied.install(at(10)).expect("installed");
+    node.apply(11, 11).expect("applied");
+    assert_eq!(node.state(), ("abcdefghijk", 11));
+}
+
+#[test]
+fn a_snapshot_that_is_missing_damaged_or_undecodable_is_an_error() {
+    let mut node = Node::new();
+    node.receive(b"abcdefg\xff");
+    let undecodable = node.applied.install(at(8));
+    assert!(matches!(undecodable, Err(ApplyError::Decode { .. })), "{undecodable:?}");
+
+    let path = node.wal.snapshots().at(at(8)).expect("present").path().to_owned();
+    let mut bytes = std::fs::read(&path).expect("readable");
+    let data = bytes.windows(7).position(|window| window == b"abcdefg").expect("the state");
+    bytes[data] ^= 1;
+    std::fs::write(&path, bytes).expect("written");
+    let cause = |result| match result {
+        Err(ApplyError::Storage(WalError::Snapshot(error))) => error,
+        other => panic!("{other:?}"),
+    };
+    assert!(matches!(cause(node.applied.install(at(8))), SnapshotError::Damaged(_)));
+
+    std::fs::remove_file(path).expect("removed");
+    assert!(matches!(cause(node.applied.install(at(8))), SnapshotError::Missing { .. }));
+    assert_eq!(node.state(), ("", 0));
+}
