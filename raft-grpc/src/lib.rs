@@ -25,7 +25,8 @@
 //! address or read the network. Use a [`Secret`] or [certificates](PeerTls) in that case.
 //!
 //! The crate uses the message types of the core, but does not interpret the messages. It depends on
-//! neither the engine nor the storage.
+//! neither the engine nor the storage. If you drive the core from an event loop of your own, use
+//! [`CoreTransport`], which keeps the peers up to date.
 //!
 //! # Layers
 //!
@@ -125,6 +126,7 @@ pub use services::messages::{HostInbound, Inbound};
 pub use services::snapshots::{SnapshotSendError, SnapshotSending};
 pub use stats::{LaneStats, PeerStats, RoundTrips, TransferStats};
 pub use transport::GrpcTransport;
+pub use transport::for_core::CoreTransport;
 pub use transport::port::PeerPort;
 #[cfg(feature = "tls")]
 pub use {

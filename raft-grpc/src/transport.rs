@@ -4,6 +4,7 @@
 //! membership in the log, committed or not. A removed node is rejected only once its removal is
 //! committed, because it then stops for good.
 
+pub(crate) mod for_core;
 mod hosts;
 pub(crate) mod joining;
 pub(crate) mod outside;

@@ -6,6 +6,7 @@ mod common;
 mod conformance;
 mod discovery;
 mod duplicates;
+mod for_core;
 mod handshake;
 mod hosts;
 mod impersonation;
