@@ -15,9 +15,10 @@
 //!
 //! | | Unless the test says otherwise | Control |
 //! |---|---|---|
-//! | messages | stay in flight | [`deliver`], [`drop`], [`duplicate`], [`settle`], [`hold`], [`cut`] |
-//! | writes | are durable at once | [`hold_writes`], [`sync`], [`crash`], [`restart`] |
+//! | messages | stay in flight | [`deliver`], [`drop`], [`duplicate`], [`settle`], [`hold`], [`cut`], [`narrow`] |
+//! | writes | are durable at once | [`hold_writes`], [`sync`], [`crash`], [`restart`], [`restart_with_empty_state`] |
 //! | timers | do not fire | [`time_out`], [`elect`], [`run_for`] |
+//! | crashes | are not reported to the peers | [`peer_gone`] |
 //!
 //! [`Cores::setup`] starts from given terms and logs, and takes a seed. [`Cores::ballots`] lists the votes,
 //! with the reason for each refusal. A test can also [change the members](Cores::add_voter),
@@ -51,10 +52,13 @@
 //! [`settle`]: Cores::settle
 //! [`hold`]: Cores::hold
 //! [`cut`]: Cores::cut
+//! [`narrow`]: Cores::narrow
 //! [`hold_writes`]: Cores::hold_writes
 //! [`sync`]: Cores::sync
 //! [`crash`]: Cores::crash
 //! [`restart`]: Cores::restart
+//! [`restart_with_empty_state`]: Cores::restart_with_empty_state
+//! [`peer_gone`]: Cores::peer_gone
 //! [`time_out`]: Cores::time_out
 //! [`elect`]: Cores::elect
 //! [`run_for`]: Cores::run_for
@@ -174,6 +178,14 @@ impl Cores {
     pub fn read(&mut self, node: u64) -> RequestId {
         self.cluster.read(self.running(node)).expect("the node runs").first
     }
+
+    /// Requests a read for which a [lease](Config::lease) suffices. A leader with a valid lease sends
+    /// no message, and [`Effect::ReadReady`] has the end of the lease. Any other node treats the
+    /// request like a [`read`](Self::read).
+    #[track_caller]
+    pub fn lease_read(&mut self, node: u64) -> RequestId {
+        self.cluster.lease_read(self.running(node)).expect("the node runs").first
+    }
 }
 
 /// Disks and crashes.
@@ -212,10 +224,24 @@ impl Cores {
     /// Starts a crashed node from its durable writes. Its state machine keeps what it has applied.
     #[track_caller]
     pub fn restart(&mut self, node: u64) {
-        if self.member(node).raft().is_some() {
-            self.fail(format!("N{node} is running; crash it first"));
-        }
-        self.cluster.restart(id_of(node));
+        self.cluster.restart(self.crashed(node));
+    }
+
+    /// Starts a crashed node from its durable writes, with an empty state machine, like one that lives
+    /// in memory. At its next event, the node begins to rebuild the state from its snapshot and its log.
+    #[track_caller]
+    pub fn restart_with_empty_state(&mut self, node: u64) {
+        self.cluster.forget_applied(self.crashed(node), 0);
+        self.restart(node);
+    }
+
+    /// Tells `node` that the process of `peer` has ended, as a transport does with
+    /// [`Event::PeerGone`](kontiki_core::Event::PeerGone). The report may be false. If `peer` was its
+    /// leader, the node does not wait for an election timeout before it campaigns.
+    #[track_caller]
+    pub fn peer_gone(&mut self, node: u64, peer: u64) {
+        self.cluster.report_gone(self.running(node), self.id(peer));
+        self.cluster.settle_disks();
     }
 }
 
@@ -295,6 +321,14 @@ impl Cores {
     fn running(&self, node: u64) -> NodeId {
         if self.member(node).raft().is_none() {
             self.fail(format!("N{node} has crashed; restart it first"));
+        }
+        id_of(node)
+    }
+
+    #[track_caller]
+    fn crashed(&self, node: u64) -> NodeId {
+        if self.member(node).raft().is_some() {
+            self.fail(format!("N{node} is running; crash it first"));
         }
         id_of(node)
     }

@@ -73,7 +73,15 @@ impl Cores {
         self.links(links).into_iter().for_each(|link| self.cluster.network().cut(link));
     }
 
-    /// Repairs links that are held or cut. `*` names all of them.
+    /// Gives these links a wrong MTU: they lose all future appends that carry commands, and deliver
+    /// everything else, such as heartbeats and votes. The links are written as for [`cut`](Self::cut).
+    #[doc(alias = "MTU")]
+    #[track_caller]
+    pub fn narrow(&mut self, links: &str) {
+        self.links(links).into_iter().for_each(|link| self.cluster.network().narrow(link));
+    }
+
+    /// Repairs links that are held, cut or narrow. `*` names all of them.
     #[track_caller]
     pub fn heal(&mut self, links: &str) {
         self.links(links).into_iter().for_each(|link| self.cluster.network().heal(link));

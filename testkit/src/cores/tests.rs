@@ -1,6 +1,6 @@
 //! The controls of [`Cores`], and its messages for a test that makes a mistake.
 
-use kontiki_core::{Index, Message, Outcome, Requests, Term};
+use kontiki_core::{Index, Lease, Message, Outcome, Requests, Term};
 
 use super::*;
 use crate::conformance::writes::at;
@@ -47,6 +47,9 @@ messages in flight: 2
     fails("N3 has crashed", |it| it.time_out(3));
     fails("N3 has crashed", |it| _ = it.raft(3));
     fails("N2 is running", |it| it.restart(2));
+    fails("N2 is running", |it| it.restart_with_empty_state(2));
+    fails("N3 has crashed", |it| it.peer_gone(3, 1));
+    fails("there is no node 4", |it| it.peer_gone(2, 4));
     fails("N2 has no pending write", |it| it.sync(2));
     let text = panics::catch(|| cores.elect(2)).expect_err("N1 does not answer");
     assert!(text.contains("N2 has not won in 3 campaigns"), "{text}");
@@ -103,6 +106,69 @@ fn each_timeout_is_one_heartbeat_or_one_campaign() {
     }
     cores.elect(2);
     assert_eq!(cores.raft(2).term(), Term(2));
+}
+
+#[test]
+fn a_lease_read_needs_no_message_until_the_lease_ends() {
+    let lease = Lease { clock_error_ppm: 500, margin: Duration::from_millis(50) };
+    let mut cores = Cores::with_config(3, |config| config.lease = Some(lease));
+    cores.run_for(Duration::from_secs(5));
+    let leader = cores.leader().expect("elected");
+    let is_served = |cores: &mut Cores| {
+        cores.take_effects();
+        cores.lease_read(leader);
+        matches!(cores.take_effects()[..], [(_, Effect::ReadReady { until: Some(_), .. })])
+    };
+    cores.cut("*");
+    assert!(is_served(&mut cores));
+    cores.run_for(Duration::from_secs(1));
+    assert!(!is_served(&mut cores));
+}
+
+#[test]
+fn a_report_that_the_leader_is_gone_shortens_the_failover() {
+    let mut silent = led();
+    silent.crash(1);
+    let mut reported = silent.clone();
+    reported.peer_gone(2, 1);
+    reported.peer_gone(3, 1);
+    for cores in [&mut silent, &mut reported] {
+        cores.run_for(Duration::from_millis(400));
+    }
+    assert_eq!(silent.leader(), None);
+    assert!(reported.leader().is_some(), "{reported}");
+}
+
+#[test]
+fn a_narrow_link_loses_commands_and_delivers_heartbeats() {
+    let mut cores = led();
+    cores.narrow("N1>N3");
+    cores.propose(1, "x");
+    cores.run_for(Duration::from_secs(5));
+    assert_eq!([2, 3].map(|node| cores.commands(node).len()), [1, 0]);
+    assert_eq!(cores.raft(3).leader().map(NodeId::get), Some(1));
+    cores.heal("*");
+    cores.run_for(Duration::from_secs(5));
+    assert_eq!(cores.applied(3), ["x"]);
+}
+
+#[test]
+fn an_empty_state_machine_is_rebuilt_from_the_snapshot_and_the_log() {
+    let mut cores = Cores::with_config(3, |config| config.log_retention = Duration::ZERO);
+    cores.elect(1);
+    cores.propose(1, "x");
+    cores.run_for(Duration::from_secs(5));
+    cores.snapshot(2);
+    cores.propose(1, "y");
+    cores.settle();
+    cores.crash(2);
+    cores.take_effects();
+    cores.restart_with_empty_state(2);
+    assert!(cores.applied(2).is_empty());
+    cores.run_for(Duration::from_secs(1));
+    let last = cores.raft(2).snapshot();
+    assert!(cores.take_effects().contains(&(2, Effect::Install { last })));
+    assert_eq!(cores.applied(2), ["x", "y"]);
 }
 
 #[test]
