@@ -48,6 +48,7 @@ const DEPENDENCIES: &[(&str, &[&str])] = &[
     ("kontiki-protocol-tests", &[]),
     ("kontiki-service-tests", &["kontiki"]),
     ("kv", &["kontiki"]),
+    ("own-loop", &["kontiki-core", "kontiki-grpc", "kontiki-storage"]),
 ];
 
 /// Additional workspace crates that a crate's tests and benchmarks may depend on. All may use

@@ -1,0 +1,272 @@
+//! Real processes keep every acknowledged increment through kills, lost disks and changes of members.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io::{self, Write};
+use std::net::TcpStream;
+use std::path::PathBuf;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::SeqCst};
+use std::{fs, thread};
+
+use kontiki_harness::{DEADLINE, Process, command, free_address, poll, run_to_end};
+use tempfile::TempDir;
+
+const PROGRAM: &str = env!("CARGO_BIN_EXE_own-loop");
+
+/// The founders 1 to 3, and an address for a fourth node.
+struct Group {
+    running: BTreeMap<usize, Process>,
+    /// The addresses by node id. The first ones are unused.
+    clients: [String; 5],
+    peers: [String; 5],
+    dir: TempDir,
+}
+
+/// Sends one request. Returns an error if it has certainly not reached the node.
+fn send(address: &str, request: &str) -> io::Result<String> {
+    let mut stream = TcpStream::connect(address)?;
+    stream.set_read_timeout(Some(DEADLINE))?;
+    let reply = writeln!(stream, "{request}").and_then(|()| io::read_to_string(stream));
+    Ok(reply.ok().and_then(|reply| reply.strip_suffix('\n').map(Into::into)).unwrap_or_default())
+}
+
+impl Group {
+    fn found() -> Self {
+        let addresses = || std::array::from_fn(|_| free_address());
+        let dir = tempfile::tempdir().expect("a directory");
+        let mut group =
+            Self { running: BTreeMap::new(), clients: addresses(), peers: addresses(), dir };
+        for node in 1..=3 {
+            group.start(node);
+        }
+        // Each node leads once, so that the group has met all three disks before a test begins.
+        for node in [3, 2, 1] {
+            group.lead(node);
+            group.get(node);
+        }
+        group
+    }
+
+    fn path(&self, name: impl ToString) -> PathBuf {
+        self.dir.path().join(name.to_string())
+    }
+
+    /// Starts a node. A founder always gets `--found`, which is the worst case after a lost disk.
+    fn start(&mut self, node: usize) {
+        let mut serve = command(PROGRAM);
+        serve.arg("serve").arg(self.path(node)).args([&node.to_string(), &self.clients[node]]);
+        if node <= 3 {
+            serve.arg("--found");
+        }
+        serve.args((1..=node.max(3)).map(|peer| format!("{peer}={}", self.peers[peer])));
+        let log = self.path(format!("{node}.log"));
+        self.running.insert(node, Process::spawn_logging(&mut serve, &log));
+    }
+
+    fn kill(&mut self, node: usize) {
+        self.running.remove(&node).expect("the node runs");
+    }
+
+    fn log(&self, node: usize) -> String {
+        fs::read_to_string(self.path(format!("{node}.log"))).unwrap_or_default()
+    }
+
+    /// Repeats a request until its reply is wanted, and returns that reply.
+    #[track_caller]
+    fn until(&self, node: usize, request: &str, is_wanted: impl Fn(&str) -> bool) -> String {
+        let mut last = Ok(String::new());
+        let reply = poll(|| {
+            last = send(&self.clients[node], request);
+            last.as_ref().ok().filter(|reply| is_wanted(reply)).cloned()
+        });
+        reply.unwrap_or_else(|| panic!("`{request}` at node {node}: {last:?}"))
+    }
+
+    #[track_caller]
+    fn get(&self, node: usize) -> u64 {
+        let reply = self.until(node, "get", |reply| reply.starts_with("ok "));
+        reply[3..].parse().expect("a number")
+    }
+
+    #[track_caller]
+    fn lead(&self, node: usize) {
+        let leads = poll(|| {
+            send(&self.clients[node], &format!("transfer {node}")).ok()?;
+            send(&self.clients[node], "status").ok()?.starts_with("ok Leader").then_some(())
+        });
+        assert!(leads.is_some(), "node {node} does not become the leader");
+    }
+
+    /// Gets `count` increments acknowledged, and returns the value after them.
+    #[track_caller]
+    fn increment(&self, node: usize, count: u64) -> u64 {
+        let before = self.get(node);
+        for _ in 0..count {
+            self.until(node, "increment", |reply| reply.starts_with("ok"));
+        }
+        let after = self.get(node);
+        assert!(after >= before + count, "{count} increments led from {before} to {after}");
+        after
+    }
+
+    /// Requests a change until the node has these members.
+    #[track_caller]
+    fn change(&self, node: usize, request: &str, members: &str) {
+        self.until(node, request, |reply| {
+            let status = send(&self.clients[node], "status").unwrap_or_default();
+            reply == "ok" || status.ends_with(members)
+        });
+        self.until(node, "status", |status| status.ends_with(members));
+    }
+
+    /// Waits until a node exits with this error.
+    #[track_caller]
+    fn expect_exit(&mut self, node: usize, error: &str) {
+        let status = self.running.remove(&node).expect("the node was started").wait();
+        assert_eq!(status.and_then(|status| status.code()), Some(1));
+        assert!(self.log(node).contains(error), "node {node} has not printed `{error}`");
+    }
+}
+
+impl Drop for Group {
+    fn drop(&mut self) {
+        if thread::panicking() {
+            (1..=4).for_each(|node| eprintln!("node {node}:\n{}", self.log(node)));
+        }
+    }
+}
+
+/// The increments of all clients, by their outcomes.
+#[derive(Default)]
+struct Tally {
+    acknowledged: AtomicU64,
+    unknown: AtomicU64,
+    /// The highest value that a client has seen.
+    highest: AtomicU64,
+    is_over: AtomicBool,
+}
+
+impl Tally {
+    /// Increments and reads at one node until the test is over. Returns the values of the increments.
+    fn run_client(&self, address: &str) -> Vec<u64> {
+        let mut values = Vec::new();
+        let check = |least: u64, reply: &str| {
+            let value: u64 = reply.strip_prefix("ok ")?.parse().expect("a number");
+            assert!(value >= least, "the counter went back from {least} to {value}");
+            self.highest.fetch_max(value, SeqCst);
+            Some(value)
+        };
+        poll(|| {
+            let least = self.highest.load(SeqCst) + 1;
+            if let Ok(reply) = send(address, "increment") {
+                values.extend(check(least, &reply));
+                if reply.starts_with("ok") {
+                    self.acknowledged.fetch_add(1, SeqCst);
+                } else if !reply.starts_with("retry") {
+                    self.unknown.fetch_add(1, SeqCst);
+                }
+                check(self.highest.load(SeqCst), &send(address, "get").unwrap_or_default());
+            }
+            self.is_over.load(SeqCst).then_some(())
+        });
+        values
+    }
+
+    fn wait_for(&self, count: u64) {
+        let target = self.acknowledged.load(SeqCst) + count;
+        poll(|| (self.acknowledged.load(SeqCst) >= target).then_some(())).expect("progress");
+    }
+}
+
+#[test]
+fn kills_under_load_lose_and_repeat_no_increment() {
+    let mut group = Group::found();
+    let tally = Tally::default();
+    let addresses = group.clients.clone();
+    let values: Vec<u64> = thread::scope(|scope| {
+        let clients = [1, 1, 2, 2, 3, 3].map(|node| {
+            let (tally, address) = (&tally, &addresses[node]);
+            scope.spawn(move || tally.run_client(address))
+        });
+        // The first victim is the leader. Each misses more entries than the others keep in their logs.
+        for victims in [&[1][..], &[2], &[3], &[1, 2, 3]] {
+            tally.wait_for(50);
+            victims.iter().for_each(|node| group.kill(*node));
+            if victims.len() == 1 {
+                tally.wait_for(220);
+            }
+            victims.iter().for_each(|node| group.start(*node));
+            victims.iter().for_each(|node| _ = group.get(*node));
+        }
+        tally.wait_for(50);
+        tally.is_over.store(true, SeqCst);
+        clients.into_iter().flat_map(|client| client.join().expect("no violation")).collect()
+    });
+    assert_eq!(BTreeSet::from_iter(&values).len(), values.len(), "two increments had one value");
+    let least = tally.acknowledged.into_inner();
+    let most = least + tally.unknown.into_inner();
+    for node in 1..=3 {
+        let value = group.get(node);
+        assert!((least..=most).contains(&value), "node {node} has {value}, not {least} to {most}");
+    }
+}
+
+#[test]
+fn a_node_that_has_lost_its_disk_is_refused_and_replaced() {
+    let mut group = Group::found();
+    group.increment(1, 5);
+    group.get(3);
+    group.kill(3);
+    let value = group.increment(1, 120);
+    group.kill(1);
+    group.kill(2);
+    fs::remove_dir_all(group.path(2)).expect("removed");
+
+    // Together these two would be a majority that knows only the first five increments.
+    group.start(3);
+    group.start(2);
+    group.expect_exit(2, "another data directory");
+    group.start(1);
+    assert_eq!(group.get(3), value);
+
+    group.change(1, "remove 2", "members 1, 3");
+    group.start(4);
+    group.change(3, &format!("add 4={}", group.peers[4]), "members 1, 3, 4");
+    group.lead(4);
+    assert_eq!(group.get(4), value);
+    group.kill(1);
+    assert!(group.increment(4, 1) > value);
+}
+
+#[test]
+fn a_removed_leader_exits_and_the_others_continue() {
+    let mut group = Group::found();
+    let value = group.increment(2, 3);
+    group.change(2, "remove 1", "members 2, 3");
+    group.expect_exit(1, "node 1 was removed");
+    assert_eq!(group.get(3), value);
+}
+
+#[test]
+fn wrong_input_is_refused_with_advice() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let (client, peer) = (free_address(), format!("1={}", free_address()));
+    let program = |line: &str| {
+        let mut program = command(PROGRAM);
+        program.current_dir(&dir).args(line.split(' '));
+        program
+    };
+    let fails = |line: &str, error| _ = run_to_end(&mut program(line)).failed(1, error);
+    fails("serve data", "usage");
+    fails(&format!("serve data 0 {client} {peer}"), "`0` is no node id");
+    fails(&format!("serve data 2 {client} {peer}"), "node 2 has no peer address");
+    fails(&format!("serve data 1 {client} {peer} {peer}"), "node 1 is listed twice");
+    fails(&format!("serve data 1 {client} --found 1=nowhere"), "write ID=HOST:PORT");
+    assert!(!dir.path().join("data").exists());
+
+    let mut serve = program(&format!("serve data 1 {client} --found {peer}"));
+    let _node = Process::spawn_logging(&mut serve, &dir.path().join("log"));
+    poll(|| send(&client, "get").ok().filter(|reply| reply == "ok 0")).expect("the node serves");
+    fails(&format!("ask {client} decrement"), "send increment, get");
+    fails(&format!("ask {client} remove 1"), "refused");
+    assert_eq!(run_to_end(&mut program(&format!("ask {client} increment"))).succeeded(), "ok 1\n");
+}
