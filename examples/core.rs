@@ -1,8 +1,10 @@
 //! cargo run --example core
 //!
-//! The Raft core in an event loop of your own. `Node` is the complete loop of one member; replace
-//! `Disk` by your storage, and `Group` by your network and clock. Three nodes commit a command, lose
-//! power, and restart from their disks. docs/test/drive-the-core.md explains the loop.
+//! The Raft core in an event loop of your own. `Node` is the smallest loop of one member, `Disk`
+//! its storage, and `Group` the network and the clock. Three nodes commit a command, lose power, and
+//! restart from their disks. docs/test/drive-the-core.md explains the loop.
+//!
+//! This loop has no snapshots, and does not survive a lost disk. examples/own-loop handles both.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
