@@ -139,7 +139,8 @@ impl<S: MemoryState> AppliedState<S> {
     ///
     /// # Errors
     /// Returns an error if an earlier effect has reached `last`, or if the snapshot is missing or
-    /// cannot be read or decoded. The state is unchanged then.
+    /// cannot be read or decoded. The state is unchanged then. [Set a damaged snapshot
+    /// aside](Snapshots::set_aside) before the next start, or that start fails in the same way.
     pub fn install(&mut self, last: LogPosition) -> Result<Event, ApplyError> {
         if last.index <= self.requested {
             return Err(ApplyError::OutOfOrder { previous: self.requested, found: last.index });

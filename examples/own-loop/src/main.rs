@@ -23,7 +23,7 @@ use std::time::Duration;
 
 use kontiki_core::{Config, Incarnation, Instant, LogStore, Membership, NodeId, Raft};
 use kontiki_grpc::ClusterId;
-use kontiki_storage::{AppliedState, Identity, Options, Recovered, Wal};
+use kontiki_storage::{AppliedState, Identity, Options, Recovered, SnapshotError, Wal};
 
 use crate::node::{Node, Parts};
 
@@ -104,6 +104,14 @@ fn open_log(settings: &Settings) -> Result<(Wal, Recovered)> {
         let (wal, recovered) = Wal::open(&settings.dir, new.owner(), &options)?;
         for repair in &recovered.repairs {
             eprintln!("repaired the log: {repair}");
+        }
+        // Opening reads only the ends of a snapshot. If the rest is damaged, the log must be repaired
+        // too, so that the leader sends the state again.
+        if let Err(SnapshotError::Damaged(damage)) = wal.snapshots().verify(recovered.snapshot) {
+            eprintln!("setting a snapshot aside: {damage}");
+            wal.snapshots().set_aside(recovered.snapshot)?;
+            wal.close()?;
+            return open_log(settings);
         }
         return Ok((wal, recovered));
     }

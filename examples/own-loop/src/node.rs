@@ -289,7 +289,11 @@ impl Node {
         };
         let runtime = Handle::current();
         spawn(self.parts.inbox.clone(), move |inbox| {
-            let last = sending.and_then(|sending| runtime.block_on(sending).ok());
+            let result = sending.map(|sending| runtime.block_on(sending));
+            if let Some(Err(error)) = &result {
+                eprintln!("cannot send a snapshot to node {peer:#}: {error}");
+            }
+            let last = result.and_then(std::result::Result::ok);
             Ok(inbox.send(Input::TransferEnded { number, peer, last })?)
         });
         Ok(())

@@ -145,6 +145,15 @@ struct Tally {
     is_over: AtomicBool,
 }
 
+/// Stops the clients when it is dropped, so that a failed test does not wait for them.
+struct StopClients<'a>(&'a Tally);
+
+impl Drop for StopClients<'_> {
+    fn drop(&mut self) {
+        self.0.is_over.store(true, SeqCst);
+    }
+}
+
 impl Tally {
     /// Increments and reads at one node until the test is over. Returns the values of the increments.
     fn run_client(&self, address: &str) -> Vec<u64> {
@@ -183,6 +192,7 @@ fn kills_under_load_lose_and_repeat_no_increment() {
     let tally = Tally::default();
     let addresses = group.clients.clone();
     let values: Vec<u64> = thread::scope(|scope| {
+        let stop = StopClients(&tally);
         let clients = [1, 1, 2, 2, 3, 3].map(|node| {
             let (tally, address) = (&tally, &addresses[node]);
             scope.spawn(move || tally.run_client(address))
@@ -194,11 +204,14 @@ fn kills_under_load_lose_and_repeat_no_increment() {
             if victims.len() == 1 {
                 tally.wait_for(220);
             }
+            let least = tally.highest.load(SeqCst);
             victims.iter().for_each(|node| group.start(*node));
-            victims.iter().for_each(|node| _ = group.get(*node));
+            for &node in victims {
+                assert!(group.get(node) >= least, "node {node} was read before it had caught up");
+            }
         }
         tally.wait_for(50);
-        tally.is_over.store(true, SeqCst);
+        drop(stop);
         clients.into_iter().flat_map(|client| client.join().expect("no violation")).collect()
     });
     assert_eq!(BTreeSet::from_iter(&values).len(), values.len(), "two increments had one value");
@@ -235,6 +248,25 @@ fn a_node_that_has_lost_its_disk_is_refused_and_replaced() {
     assert_eq!(group.get(4), value);
     group.kill(1);
     assert!(group.increment(4, 1) > value);
+}
+
+#[test]
+fn a_damaged_snapshot_is_replaced_from_the_leader() {
+    let mut group = Group::found();
+    let value = group.increment(1, 120);
+    group.until(3, "status", |status| !status.contains("snapshot 0,"));
+    group.kill(3);
+    for file in fs::read_dir(group.path(3)).expect("a directory") {
+        let path = file.expect("a file").path();
+        if path.extension().is_some_and(|extension| extension == "snap") {
+            let mut bytes = fs::read(&path).expect("readable");
+            let last_of_state = bytes.len() - 25; // The trailer has 24 bytes.
+            bytes[last_of_state] ^= 1;
+            fs::write(path, bytes).expect("written");
+        }
+    }
+    group.start(3);
+    assert_eq!(group.get(3), value);
 }
 
 #[test]
