@@ -5,23 +5,14 @@
 //!   … commands … │ Check │ … │ Report of 1 │ … │ Report of 3 │ … │ Report of 2 │ …
 //!                    └─ every replica takes its digests here
 //! ```
-//! Every replica compares the reports with its own digests, also when it replays the log:
+//! Every replica compares the reports with its own digests, also when it replays the log. This module keeps the
+//! recent checks, and [`check`] judges each of them.
 //!
-//! | the reports of the voters | standing |
-//! |---|---|
-//! | a majority agrees | sound |
-//! | otherwise, a majority differs, or the replica's own report does | diverged |
-//! | otherwise, one differs | disputed, until a later report or check has a majority |
+//! A replica reports only on its newest check. If a majority differs at a check that it has passed over, its later
+//! reports still decide whether it differs from its previous run, which no repair would help. It counts as
+//! disputed while it computes the digests for those reports.
 //!
-//! A later agreement does not end a divergence: after the same mistake in all nodes, they would
-//! agree with each other, but not with the state that was acknowledged.
-//!
-//! A voter that has not reported yet counts itself as agreeing. A replica reports only on its newest check. If a
-//! majority differs at a check that it has passed over, its later reports still decide whether it differs from
-//! its previous run, which no repair would help. It counts as disputed while it computes the digests for those
-//! reports.
-//!
-//! Three kinds of report say less than the table assumes:
+//! Three kinds of report say less than that judgement assumes:
 //!
 //! - **A late report.** A member may execute a command, and report before it learns of the rejection. So at the
 //!   checks between a command and its rejection, a report that differs does not count.
@@ -30,9 +21,11 @@
 //! - **An own report that was wrong.** If no voter has sided with it, and a majority of the others agrees with the
 //!   replay at a later check, the mistake was in the previous run.
 //!
-//! Two operator actions override the table. After a `Force` entry, every replica except the named one has
+//! Two operator actions override the checks. After a `Force` entry, every replica except the named one has
 //! diverged. While the group has not decided on a command that this replica has skipped, a sound replica counts
 //! as disputed.
+
+mod check;
 
 use std::collections::VecDeque;
 
@@ -43,6 +36,8 @@ use crate::app::entry::{Digests, Roster};
 use crate::format::Format;
 use crate::threshold::Threshold;
 use crate::values::digest::{Digest, Digester};
+pub(crate) use check::OwnDigest;
+use check::{Check, Verdict};
 
 /// The number of checks whose reports are still compared.
 const CHECKS_MAX: Threshold = Threshold { usual: 16, shrunk: 3 };
@@ -71,37 +66,6 @@ pub(super) struct Comparison {
     pub(super) naming: Naming,
     /// True for a replay outside of a node, which can fetch no state.
     pub(super) is_offline_replay: bool,
-}
-
-/// A standing, and the last check at which a majority agreed with this replica.
-type Verdict = (Standing, Index);
-
-/// A check entry, with this replica's digests and the reports that have followed it.
-#[derive(Debug)]
-#[cfg_attr(test, derive(Clone, Hash))]
-struct Check {
-    index: Index,
-    /// The index of the snapshot from which this replica has started, or zero.
-    base: Index,
-    /// True if replicas may differ here by a command on which the log has decided.
-    excuses_differences: bool,
-    roster: Roster,
-    responses: Digester,
-    state: OwnDigest,
-    /// The first report of each node, in the order of their ids. A map would take several times the
-    /// memory, in every replica of a host.
-    reports: Vec<(u64, Digests)>,
-}
-
-/// The digest of this replica's state at a check.
-#[derive(Debug)]
-#[cfg_attr(test, derive(Clone, Hash))]
-pub(crate) enum OwnDigest {
-    /// The check is old, so only its responses are compared.
-    Skipped,
-    /// Another thread computes it.
-    Pending,
-    Taken(Digester),
 }
 
 impl Comparison {
@@ -324,117 +288,6 @@ impl Comparison {
         let known =
             |id| Some(check.report(id)?.responses.named_format().unwrap_or(Format::Two as u8));
         check.roster.members().map(known).min().flatten()
-    }
-}
-
-impl Check {
-    fn report(&self, node: u64) -> Option<&Digests> {
-        self.reports.iter().find(|(id, _)| *id == node).map(|(_, digests)| digests)
-    }
-
-    fn has_report(&self, node: u64) -> bool {
-        self.report(node).is_some()
-    }
-
-    fn has_own_report(&self, node: Option<u64>) -> bool {
-        node.is_some_and(|id| self.has_report(id))
-    }
-
-    fn is_pending(&self) -> bool {
-        matches!(self.state, OwnDigest::Pending)
-    }
-
-    /// Returns the standing and the last confirmed check after this check.
-    fn evaluate(&self, node: Option<u64>, naming: Naming, before: Verdict) -> Verdict {
-        let Standing::Diverged(earlier) = &before.0 else {
-            return self.compare(node, naming, before);
-        };
-        if earlier.cause == Cause::Unwitnessed {
-            return self.review(node, earlier.clone(), before.1);
-        }
-        if earlier.lacks_own_report
-            && let (Standing::Diverged(later), confirmed) =
-                self.compare(node, naming, (Standing::Sound, before.1))
-            && later.remedy == Remedy::Release
-        {
-            return (Standing::Diverged(later.by(Cause::Other)), confirmed);
-        }
-        before
-    }
-
-    /// Decides whether the other voters side with a replay that differs from its previous run.
-    fn review(&self, node: Option<u64>, divergence: Divergence, confirmed: Index) -> Verdict {
-        let (agreeing, differing) = self.votes();
-        if differing.iter().any(|id| Some(*id) != node) {
-            return (Standing::Diverged(divergence.by(Cause::Other)), confirmed);
-        }
-        let agrees = |id| Some(id) != node && agreeing.contains(&id);
-        if matches!(self.state, OwnDigest::Taken(_)) && self.roster.is_majority(agrees) {
-            return (Standing::Sound, self.index);
-        }
-        (Standing::Diverged(divergence), confirmed)
-    }
-
-    /// Applies the table of this module to a replica that has not diverged yet.
-    fn compare(&self, node: Option<u64>, naming: Naming, before: Verdict) -> Verdict {
-        let (standing, confirmed) = before;
-        if self.is_pending() {
-            return (standing, confirmed);
-        }
-        let (agreeing, differing) = self.votes();
-        let agrees = |id| agreeing.contains(&id) || (Some(id) == node && !self.has_report(id));
-        if self.roster.is_majority(agrees) {
-            return match self.state {
-                OwnDigest::Taken(_) => (Standing::Sound, confirmed.max(self.index)),
-                OwnDigest::Skipped | OwnDigest::Pending => (standing, confirmed),
-            };
-        }
-        let difference =
-            |id| self.difference(self.report(id)?).filter(|_| !self.excuses_differences);
-        let found = |what: String, from: String, remedy| {
-            let (first, last) = (confirmed.max(self.base).next(), self.index);
-            let finding = format!("after entries {first} to {last}, {what} from {from}");
-            Divergence::new(finding, remedy)
-        };
-        if let Some(what) = node.and_then(difference) {
-            let has_witness = differing.iter().any(|id| Some(*id) != node);
-            let cause = if has_witness { Cause::Other } else { Cause::Unwitnessed };
-            let divergence = found(what, "its previous run".into(), Remedy::Release);
-            return (Standing::Diverged(divergence.by(cause)), confirmed);
-        }
-        let Some(what) = differing.first().copied().and_then(difference) else {
-            return (standing, confirmed);
-        };
-        let others: Vec<String> = differing.iter().map(|id| naming.of(*id)).collect();
-        let mut divergence = found(what, others.join(" and "), Remedy::Repair);
-        divergence.lacks_own_report = !self.has_own_report(node);
-        if self.roster.is_majority(|id| differing.contains(&id)) {
-            return (Standing::Diverged(divergence.by(Cause::Outvoted)), confirmed);
-        }
-        (Standing::Disputed(divergence), confirmed)
-    }
-
-    /// Returns the voters whose reports agree with this replica, and those whose reports count against it.
-    fn votes(&self) -> (Vec<u64>, Vec<u64>) {
-        let reporters = self.roster.voters.iter().copied().filter(|id| self.has_report(*id));
-        let (agreeing, differing) =
-            reporters.partition(|id| self.report(*id).and_then(|it| self.difference(it)).is_none());
-        (agreeing, if self.excuses_differences { Vec::new() } else { differing })
-    }
-
-    /// Describes how a report differs from this replica.
-    fn difference(&self, report: &Digests) -> Option<String> {
-        let describe = |what: &str, own: &Digester, other| {
-            Some(match own.path(own.digest.difference(other)?) {
-                "" => format!("this node differs in its {what}"),
-                path => format!("this node differs in `{path}` of its {what}"),
-            })
-        };
-        let state = match &self.state {
-            OwnDigest::Taken(state) => describe("state", state, &report.state),
-            OwnDigest::Skipped | OwnDigest::Pending => None,
-        };
-        state.or_else(|| describe("responses", &self.responses, &report.responses))
     }
 }
 
