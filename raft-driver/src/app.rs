@@ -71,6 +71,7 @@ pub mod protocol {
     pub use super::snapshot::Image;
     pub use super::supervisor::Supervisor;
     pub use super::supervisor::duties::{Duty, Effect, Outcome, Pause, Surroundings};
+    pub use super::supervisor::evidence::Evidence;
     pub use super::supervisor::gate::{Claim, Closed, Held};
     pub use super::supervisor::standing::{Cause, Divergence, Remedy, Standing};
     pub use super::supervisor::veto::RejectReply;

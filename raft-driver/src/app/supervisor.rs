@@ -25,12 +25,23 @@
 //! 1. **A released result stays**, apart from the exceptions in `docs/learn/guarantees.md`.
 //! 2. **A minority never overrules a majority.** A command is rejected only with the consent of a majority of
 //!    the voters, and silence is no consent.
-//! 3. **While a majority has the same state, all replicas serve again without an operator.**
+//! 3. **While a majority has the same state, all replicas serve again without an operator**, unless
+//!    that state lacks a result that a caller may have got. The log must then have decided a command against the
+//!    majority, and no member may offer a state that follows that decision:
+//!    - The majority has executed a rejected command, which a caller may know as rejected. The member that has
+//!      rejected it keeps the right state, unless the log rejects one of its own executions too. A
+//!      [confirmation](veto) prevents that, except if a member breaks its promise to skip by a restart, or if
+//!      the member runs release 0.1.5, which ignores a crossing veto.
+//!    - The majority lacks a command that a member has executed. It [keeps its state](repair) only if that member
+//!      is known to be wrong, because a result of a right member must stay. Release 0.1.5 gives no evidence of
+//!      that. A member that only differs from its previous run may have been right in that run, whose release
+//!      brings its state back. A skip never gives up a command that a member can execute.
 //!
 //! | module | job |
 //! |---|---|
 //! | `duties` | turns the state into effects, and lets a replica join and report |
 //! | `repair` | decides when a diverged replica fetches a state |
+//! | `evidence` | explains the refusal of a state, and replaces a vote that a snapshot has lost |
 //! | `veto` | polls the members before a command is rejected, and answers their polls |
 //! | `gate` | releases responses, reads and snapshots |
 //! | `replay` | knows the reports ahead in the log, and verifies a replay by them |
@@ -41,6 +52,7 @@
 
 mod comparison;
 pub(super) mod duties;
+pub(super) mod evidence;
 pub(super) mod gate;
 mod rejections;
 mod repair;
@@ -79,6 +91,9 @@ pub struct Supervisor {
     fetched: Index,
     /// False while the group may have members that neither report nor reject.
     is_founded: bool,
+    /// True if no check has followed the replacement of the state. Another member may wait for the vote that the
+    /// old state did not give.
+    owes_check: bool,
     /// The number of states that were replaced while their responses could still be held.
     epoch: u64,
     /// The commands that have a `Reject` ahead in the log, or that this replica has promised to skip.
@@ -180,6 +195,7 @@ impl Supervisor {
         responses: Digester,
         state: OwnDigest,
     ) {
+        self.owes_check = false;
         self.comparison.on_check(index, roster, responses, state);
     }
 
@@ -246,6 +262,7 @@ impl Supervisor {
         self.epoch += u64::from(self.admits(self.responses_since(self.epoch)).is_err());
         self.rejections = rejections;
         self.is_founded = is_founded;
+        self.owes_check = self.joining != Joining::CatchingUp; // A check follows each start anyway.
         self.comparison.reset(index);
         self.note_open_skip();
         if replacement == Replacement::Repair {
@@ -263,8 +280,11 @@ impl Supervisor {
                 Control::Reject { index } if index > reported.max(self.applied.0) => {
                     self.to_skip.insert(Index(index));
                 }
-                Control::Report { node, check, .. } => {
-                    self.replay.on_report_ahead(node, Index(check), self.applied);
+                Control::Report { node, check, digests, .. } => {
+                    // A confirmation has no digests, so the earlier report of its node still verifies the replay.
+                    if digests != Digests::default() {
+                        self.replay.on_report_ahead(node, Index(check), self.applied);
+                    }
                     reported = reported.max(check);
                 }
                 _ => {}

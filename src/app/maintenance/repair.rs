@@ -74,8 +74,8 @@ impl Service {
                 }
                 Err(reason) => {
                     tracing::debug!(peer = %peer.display(), %reason, "cannot fetch the state");
-                    if let NotFetched::Refused(Refused { cause: Some(cause), .. }) = reason {
-                        refusals.push((member.get(), cause));
+                    if let NotFetched::Refused(Refused { evidence: Some(evidence), .. }) = reason {
+                        refusals.push((member.get(), *evidence));
                     }
                 }
             }

@@ -8,16 +8,15 @@
 //! ```text
 //!   reply:     0 │ the contents
 //!              1 │ the reason for a refusal
-//!              2 │ the same, from a replica that is outvoted
-//!              3 │ the same, from a replica that is overruled
+//!              2 │ that reason, and the `Evidence` of a replica that is not sound, in bincode
 //! ```
 
 use std::sync::{Arc, Mutex};
 
 use bytes::{Buf, Bytes};
 use kontiki_core::{Index, NodeId};
-use kontiki_driver::codec::CodecError;
-use kontiki_driver::protocol::{Cause, Supervisor};
+use kontiki_driver::codec::{CodecError, decode, encode};
+use kontiki_driver::protocol::{Evidence, Supervisor};
 use kontiki_driver::transfer::{PATIENCE, STALL_TIMEOUT, Stream, Window, checksum};
 use tokio::sync::Notify;
 use tokio::task::JoinError;
@@ -32,8 +31,7 @@ use crate::sync::lock;
 
 const GRANTED: u8 = 0;
 const REFUSED: u8 = 1;
-const OUTVOTED: u8 = 2;
-const OVERRULED: u8 = 3;
+const REFUSED_WITH_EVIDENCE: u8 = 2;
 
 /// The size of a part for a replica of an earlier release, which must get it within its call timeout.
 const PART_BYTES: usize = 256 << 10;
@@ -79,19 +77,21 @@ enum Refusal {
 #[error("{text}")]
 pub(super) struct Refused {
     text: String,
-    /// The cause for which that replica has diverged, if the reply names one.
-    pub(super) cause: Option<Cause>,
+    /// `None` if that replica is sound, or runs an earlier release.
+    pub(super) evidence: Option<Box<Evidence>>,
 }
 
 /// Returns the contents of a reply, or the reason why there are none.
 pub(super) fn granted(mut answer: Bytes) -> Result<Bytes, Refused> {
-    let cause = match answer.try_get_u8() {
+    let explained = match answer.try_get_u8() {
         Ok(GRANTED) => return Ok(answer),
-        Ok(OUTVOTED) => Some(Cause::Outvoted),
-        Ok(OVERRULED) => Some(Cause::Overruled),
+        Ok(REFUSED_WITH_EVIDENCE) => decode(&answer).ok(),
         _ => None,
     };
-    Err(Refused { text: String::from_utf8_lossy(&answer).into_owned(), cause })
+    Err(match explained {
+        Some((text, evidence)) => Refused { text, evidence: Some(evidence) },
+        None => Refused { text: String::from_utf8_lossy(&answer).into_owned(), evidence: None },
+    })
 }
 
 impl Source {
@@ -130,12 +130,12 @@ impl Source {
         match answer {
             Ok(answer) => [&[GRANTED], &answer[..]].concat().into(),
             Err(reason) => {
-                let kind = match service.supervision.look(Supervisor::cause) {
-                    Some(Cause::Outvoted) => OUTVOTED,
-                    Some(Cause::Overruled) => OVERRULED,
-                    Some(Cause::Unwitnessed | Cause::Other) | None => REFUSED,
-                };
-                [&[kind], reason.to_string().as_bytes()].concat().into()
+                let text = reason.to_string();
+                let evidence = service.supervision.look(Supervisor::evidence);
+                match evidence.and_then(|evidence| encode(&(&text, evidence)).ok()) {
+                    Some(explained) => [&[REFUSED_WITH_EVIDENCE], &explained[..]].concat().into(),
+                    None => [&[REFUSED], text.as_bytes()].concat().into(),
+                }
             }
         }
     }

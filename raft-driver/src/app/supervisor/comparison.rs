@@ -31,6 +31,7 @@ use std::collections::VecDeque;
 
 use kontiki_core::Index;
 
+use super::evidence::Dispute;
 use super::standing::{Cause, Divergence, Naming, Remedy, Standing};
 use crate::app::entry::{Digests, Roster};
 use crate::format::Format;
@@ -85,9 +86,12 @@ impl Comparison {
         responses: Digester,
         state: OwnDigest,
     ) {
-        // A check that waits for its digest is kept: it may be the only evidence of the past.
+        // A check that waits for its digest is kept: it may be the only evidence of the past. So is the check of
+        // a dispute, because the missing voter may be unable to report on a later one.
+        let disputed = self.disputed_check().map(|check| check.index);
+        let may_go = |check: &Check| !check.is_pending() && Some(check.index) != disputed;
         if self.checks.len() >= CHECKS_MAX.get()
-            && let Some(at) = self.checks.iter().position(|check| !check.is_pending())
+            && let Some(at) = self.checks.iter().position(may_go)
             && let Some(oldest) = self.checks.remove(at)
         {
             self.earlier = oldest.evaluate(self.node, self.naming, self.earlier.clone());
@@ -265,14 +269,41 @@ impl Comparison {
         let missed = self.overruled.as_ref().map(|overruled| overruled.0).or(undecided);
         let is_before = |check: &&Check| missed.is_none_or(|command| check.index < command);
         let mut checks = self.checks.iter().rev().filter(is_before);
-        let (check, state) = checks.find_map(|check| match &check.state {
-            OwnDigest::Taken(state) => Some((check, state)),
-            OwnDigest::Skipped | OwnDigest::Pending => None,
-        })?;
+        let (check, state) = checks.find_map(|check| Some((check, check.own_state()?)))?;
         let is_due = check.roster.members().any(|id| id == node)
             && !check.has_report(node)
             && !matches!(self.result_before(check.index).0, Standing::Diverged(_));
-        is_due.then_some((check.index, &check.responses.digest, &state.digest))
+        is_due.then_some((check.index, &check.responses.digest, state))
+    }
+
+    pub(super) fn is_overruled(&self) -> bool {
+        self.overruled.is_some()
+    }
+
+    /// Returns the newest check with a digest of the state, and that digest.
+    pub(super) fn newest_digest(&self) -> Option<(Index, &Digest)> {
+        self.checks.iter().rev().find_map(|check| Some((check.index, check.own_state()?)))
+    }
+
+    /// Returns the votes at the check that keeps this replica disputed.
+    pub(super) fn dispute(&self) -> Option<Dispute> {
+        let check = self.disputed_check()?;
+        let vote = |id: &u64| (*id, check.report(*id).map(|report| report.state.clone()));
+        Some(Dispute {
+            check: check.index.0,
+            votes: check.roster.voters.iter().map(vote).collect(),
+        })
+    }
+
+    /// Returns the last check at which a voter differs, or on which an overruled replica has reported.
+    fn disputed_check(&self) -> Option<&Check> {
+        if self.result.0 == Standing::Sound
+            || !matches!(self.result_before(Index(u64::MAX)).0, Standing::Disputed(_))
+        {
+            return None;
+        }
+        let is_last_vote = |check: &Check| self.is_overruled() && check.has_own_report(self.node);
+        self.checks.iter().rfind(|check| check.has_opponent() || is_last_vote(check))
     }
 
     /// Returns the nodes that have reported on the newest check.
@@ -325,6 +356,22 @@ mod tests {
         comparison.on_report(Index(5), 3, report());
         comparison.on_report(Index(6), 1, report());
         comparison
+    }
+
+    #[test]
+    fn the_check_of_a_dispute_outlasts_any_number_of_checks_without_votes() {
+        let roster = || Roster { voters: vec![1, 2, 3], learners: Vec::new() };
+        let report = || Digests { responses: digester(0).digest, state: digester(0).digest };
+        let mut comparison = Comparison::default();
+        comparison.identify(1);
+        for index in (1..100).map(Index) {
+            comparison.on_check(index, roster(), digester(0), OwnDigest::Taken(digester(1)));
+            comparison.on_report(Index(1), 2, report());
+        }
+        assert_eq!(comparison.checks.len(), CHECKS_MAX.get());
+        assert_eq!(comparison.dispute().map(|dispute| dispute.check), Some(1));
+        comparison.on_report(Index(1), 3, report());
+        assert_eq!(remedy(&comparison), Some(Remedy::Repair));
     }
 
     fn remedy(comparison: &Comparison) -> Option<Remedy> {

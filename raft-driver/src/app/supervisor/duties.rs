@@ -10,8 +10,9 @@ use bytes::Bytes;
 use kontiki_core::Index;
 
 use super::Supervisor;
+use super::evidence::Evidence;
 use super::gate::Claim;
-use super::standing::{Cause, Divergence};
+use super::standing::Divergence;
 use super::veto::RejectReply;
 use crate::app::entry::skip_vote::SkipVote;
 use crate::app::entry::{Control, Digests, Roster};
@@ -29,7 +30,7 @@ const REPORT_TIMEOUT: Duration = Duration::from_secs(2);
 pub enum Duty {
     /// Lets a started replica serve once it was compared with the group.
     Join,
-    /// Proposes the digests of the replica.
+    /// Proposes the digests of the replica, and a check for a new state.
     Report,
     /// Rejects the commands that have panicked.
     Reject,
@@ -83,7 +84,8 @@ pub enum Pause {
 }
 
 /// The result of an effect.
-#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[cfg_attr(test, derive(Hash))]
 #[doc(hidden)]
 pub enum Outcome {
     Done,
@@ -91,8 +93,8 @@ pub enum Outcome {
     Failed,
     /// The replies that have arrived in time, by member.
     Polled(Vec<(u64, RejectReply)>),
-    /// No member has sent its state. These have refused because they have diverged too.
-    NotFetched(Vec<(u64, Cause)>),
+    /// No member has sent its state. These have refused because they are not sound either.
+    NotFetched(Vec<(u64, Evidence)>),
 }
 
 /// The facts of the engine on which effects depend.
@@ -165,6 +167,7 @@ impl Supervisor {
         self.admits(Claim::StaleRead).is_err()
             || self.undecided().next().is_some()
             || self.unreported().is_some()
+            || self.owes_check
             || !self.repairing.is_idle()
     }
 
@@ -180,11 +183,12 @@ impl Supervisor {
         }
         let effect = match duty {
             Duty::Join => self.next_to_join(lane),
+            Duty::Report if self.owes_check => Some(Effect::Check),
             Duty::Report => {
                 let report = self.report(around.version, around.entry_bytes_max);
                 report.map(|report| Effect::Propose(vec![report.encode()]))
             }
-            Duty::Reject => self.next_to_reject(&mut lane),
+            Duty::Reject => self.next_to_reject(&mut lane, around.version),
             Duty::Skip => self.next_to_skip(lane, &around.roster),
             Duty::Repair => self.next_to_repair(lane),
             Duty::Rest => self.repairing.next_to_rest(lane),
@@ -207,9 +211,8 @@ impl Supervisor {
             (Duty::Reject, Outcome::Failed) => self.polling.on_failed(),
             (Duty::Reject, _) if has_paused => self.polling.on_paused(),
             (Duty::Repair, Outcome::NotFetched(refusals)) => {
-                self.on_not_fetched(&refusals, &around.roster);
+                self.on_not_fetched(&refusals, around);
             }
-            (Duty::Repair, Outcome::Failed) => self.repairing.on_failed(),
             (Duty::Repair, _) => self.repairing.on_done(),
             (Duty::Rest, _) => self.repairing.on_rested(),
             (Duty::Report | Duty::Reject | Duty::Skip, _) => {}
@@ -227,12 +230,22 @@ impl Supervisor {
     /// check before the first undecided panic.
     pub(in crate::app) fn report(&self, version: u32, bytes_max: usize) -> Option<Control> {
         let (check, responses, state) = self.comparison.unreported(self.undecided().next())?;
-        let mut digests = Digests { responses: responses.clone(), state: state.clone() };
+        let digests = Digests { responses: responses.clone(), state: state.clone() };
+        self.report_on(check.0, digests, version, bytes_max)
+    }
+
+    pub(super) fn report_on(
+        &self,
+        check: u64,
+        mut digests: Digests,
+        version: u32,
+        bytes_max: usize,
+    ) -> Option<Control> {
         let fields_max = bytes_max.saturating_sub(REPORT_BYTES) / FIELD_BYTES / 2;
         digests.responses.name_format(NEWEST_FORMAT_NUMBER, self.fetched.0);
         digests.state.truncate(fields_max);
         digests.responses.truncate(fields_max);
-        Some(Control::Report { node: self.comparison.node()?, version, check: check.0, digests })
+        Some(Control::Report { node: self.comparison.node()?, version, check, digests })
     }
 
     fn next_to_join(&mut self, lane: Lane) -> Option<Effect> {

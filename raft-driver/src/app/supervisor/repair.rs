@@ -5,19 +5,18 @@
 //! - `Adopt` (the group has decided for another outcome) and `Rebuild` (its state is lost): at once.
 //! - `Release` (this release executes old entries differently): never, because no state would help.
 //!
-//! A check follows each repair. Another member may wait for the vote that the old state could not give.
-//!
 //! One race leaves no sound member. A replica with a wrong state executes a command on which the others panic.
 //! Its report *overrules* them, while their earlier reports *outvote* it. **The overruled replicas keep their
 //! state if they are a majority, and every other member says that it is outvoted.** No member that serves has
-//! executed the command then.
+//! executed the command then. A vote that is missing for that comes from the [evidence](super::evidence).
 
+use bytes::Bytes;
 use kontiki_core::Index;
 
-use super::duties::{Effect, Lane, Pause};
+use super::duties::{Effect, Lane, Pause, Surroundings};
+use super::evidence::Evidence;
 use super::standing::{Cause, Remedy, Standing};
 use super::{Replacement, Supervisor};
-use crate::app::entry::Roster;
 
 #[derive(Clone, Debug, Default, Hash)]
 pub(super) struct Repairing {
@@ -25,7 +24,7 @@ pub(super) struct Repairing {
     rest: Rest,
 }
 
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 enum Stage {
     /// The replica has not stepped down for a divergence.
     #[default]
@@ -34,10 +33,9 @@ enum Stage {
     Replacing {
         needs_rest: bool,
     },
-    /// The new state was not compared yet.
-    Replaced,
-    Checking,
     Refused,
+    /// No member has sent its state, and a dispute lacks this report.
+    Seconding(Box<Bytes>),
     /// No member has a better state.
     Keeping,
 }
@@ -73,9 +71,8 @@ impl Supervisor {
     pub(super) fn next_to_repair(&mut self, lane: Lane) -> Option<Effect> {
         let Repairing { stage, rest } = &mut self.repairing;
         let Standing::Diverged(divergence) = &self.comparison.result().0 else {
-            let needs_check = matches!(stage, Stage::Replaced | Stage::Checking);
-            *stage = if needs_check { Stage::Checking } else { Stage::Sound };
-            return needs_check.then_some(Effect::Check);
+            *stage = Stage::Sound;
+            return None;
         };
         let is_due = match divergence.remedy {
             Remedy::Release => false,
@@ -83,10 +80,12 @@ impl Supervisor {
             Remedy::Adopt | Remedy::Rebuild => true,
         };
         match std::mem::replace(stage, Stage::Diverged) {
-            Stage::Sound | Stage::Replaced | Stage::Checking => {
-                Some(Effect::StepDown(divergence.clone()))
-            }
+            Stage::Sound => Some(Effect::StepDown(divergence.clone())),
             Stage::Refused => Some(Effect::Pause(Pause::Source)),
+            Stage::Seconding(report) => {
+                *stage = Stage::Refused;
+                Some(Effect::Propose(vec![*report]))
+            }
             Stage::Keeping => {
                 *stage = Stage::Replacing { needs_rest: false };
                 Some(Effect::KeepState)
@@ -99,9 +98,10 @@ impl Supervisor {
         }
     }
 
-    pub(super) fn on_not_fetched(&mut self, refusals: &[(u64, Cause)], roster: &Roster) {
+    pub(super) fn on_not_fetched(&mut self, refusals: &[(u64, Evidence)], around: &Surroundings) {
+        let roster = &around.roster;
         let cause_of = |member| match refusals.iter().find(|(other, _)| *other == member) {
-            Some((_, cause)) => Some(*cause),
+            Some((_, evidence)) => evidence.cause,
             None => self.cause().filter(|_| self.comparison.node() == Some(member)),
         };
         let is_overruled = |member| cause_of(member) == Some(Cause::Overruled);
@@ -109,7 +109,11 @@ impl Supervisor {
         let may_keep = self.cause() == Some(Cause::Overruled)
             && roster.is_majority(is_overruled)
             && roster.members().all(|member| is_overruled(member) || is_outvoted(member));
-        self.repairing.stage = if may_keep { Stage::Keeping } else { Stage::Refused };
+        self.repairing.stage = if may_keep {
+            Stage::Keeping
+        } else {
+            self.second(refusals, around).map(Box::new).map_or(Stage::Refused, Stage::Seconding)
+        };
     }
 }
 
@@ -119,20 +123,12 @@ impl Repairing {
     }
 
     pub(super) fn on_done(&mut self) {
-        match self.stage {
-            Stage::Replacing { needs_rest } => {
-                self.stage = Stage::Replaced;
-                if needs_rest {
-                    self.rest = Rest::Due;
-                }
+        if let Stage::Replacing { needs_rest } = self.stage {
+            self.stage = Stage::Sound;
+            if needs_rest {
+                self.rest = Rest::Due;
             }
-            Stage::Checking => self.stage = Stage::Sound,
-            _ => {}
         }
-    }
-
-    pub(super) fn on_failed(&mut self) {
-        self.stage = Stage::Replaced;
     }
 
     pub(super) fn next_to_rest(&mut self, lane: Lane) -> Option<Effect> {

@@ -2,7 +2,7 @@
 //!
 //! A scenario says how each member treats one or two commands. The search takes every sequence of steps within
 //! its bounds: commands, checks, reports, polls whose replies are lost or late, proposals that arrive late or
-//! never, repairs, and restarts. After each step, it lets the faults end, and judges the group at rest.
+//! never, repairs, snapshots, and restarts. After each step, it lets the faults end, and judges the group at rest.
 //!
 //! `KONTIKI_EXTRA_STEPS` makes all searches deeper. Each further step takes about four times as long.
 
@@ -11,15 +11,20 @@ mod node;
 mod nodes;
 mod world;
 
-use check::{Scenario, Violation};
+use check::{Excuse, Scenario, Violation};
 use node::Conduct::{self, Errs, ErrsOnce, Executes, Panics, PanicsOnce, Skips};
 use node::{COMMANDS_MAX, Code};
 use world::Budget;
 
 const ALL_FAULTS: Budget =
-    Budget { checks: 2, polls: 2, silences: 2, delays: 1, refusals: 1, restarts: 1 };
+    Budget { checks: 2, polls: 2, silences: 2, delays: 1, refusals: 1, restarts: 1, snapshots: 0 };
 const NO_RESTART: Budget = Budget { restarts: 0, ..ALL_FAULTS };
 const ONLY_RESTART: Budget = Budget { polls: 0, delays: 0, ..ALL_FAULTS };
+const ONLY_SNAPSHOT: Budget = Budget { restarts: 0, snapshots: 1, ..ONLY_RESTART };
+
+const WRONG_THEN_PANICS: [[Conduct; 3]; 2] =
+    [[Errs, Executes, Executes], [Executes, Panics, Panics]];
+const CROSSWISE: [[Conduct; 3]; 2] = [[Executes, Panics, Panics], [Panics, Executes, Executes]];
 
 /// Returns a scenario in which each member treats each command in this way.
 fn scenario<const COMMANDS: usize>(
@@ -105,7 +110,7 @@ fn wrong_digests_may_meet_panics() {
 fn two_commands_may_panic_on_different_members() {
     let first = [Executes, Panics, Panics];
     for second in [[Panics, Executes, Executes], [Panics, Panics, Executes]] {
-        scenario([first, second], Budget { silences: 0, ..NO_RESTART }, 6).assert_holds(&[]);
+        scenario([first, second], NO_RESTART, 6).assert_holds(&[]);
     }
 }
 
@@ -127,18 +132,37 @@ fn one_member_may_run_the_previous_release() {
     }
 }
 
-/// The manual names these combinations of faults, after which the group needs an operator.
+/// The vote of a member is lost if it restarts, or takes a snapshot, before it reports.
 #[test]
-fn a_group_that_cannot_decide_stops_and_discards_no_result() {
-    let wrong_then_panics = [[Errs, Executes, Executes], [Executes, Panics, Panics]];
-    let crosswise = [[Executes, Panics, Panics], [Panics, Executes, Executes]];
-    for stuck in [
-        scenario(wrong_then_panics, ONLY_RESTART, 6),
-        scenario(wrong_then_panics, NO_RESTART, 6).with_old(&[0]),
-        scenario(crosswise, NO_RESTART, 6),
+fn a_majority_keeps_its_state_against_a_wrong_member_that_has_overruled_it() {
+    let two_restarts = Budget { restarts: 2, ..ONLY_RESTART };
+    for budget in [two_restarts, ONLY_SNAPSHOT] {
+        scenario(WRONG_THEN_PANICS, budget, 6).assert_holds(&[]);
+    }
+}
+
+#[test]
+fn a_member_may_take_a_snapshot_before_it_reports() {
+    for command in [[Errs, Executes, Executes], [Executes, Panics, Panics]] {
+        scenario([command], ONLY_SNAPSHOT, 6).assert_holds(&[]);
+    }
+}
+
+#[test]
+#[ignore = "slow: searches five scenarios twice"]
+fn a_group_stops_only_if_its_majority_may_not_keep_its_state() {
+    let once_wrong_then_panics = [[ErrsOnce, Executes, Executes], WRONG_THEN_PANICS[1]];
+    let wrong_then_skips = [WRONG_THEN_PANICS[0], [Executes, Skips, Skips]];
+    let polls_and_restart = Budget { checks: 0, delays: 0, refusals: 0, ..ALL_FAULTS };
+    for (stuck, excuse) in [
+        (scenario(CROSSWISE, polls_and_restart, 7), Excuse::BrokenPromise),
+        (scenario(once_wrong_then_panics, ONLY_RESTART, 6), Excuse::ChangedPast),
+        (scenario(wrong_then_skips, NO_RESTART, 5), Excuse::Skip),
+        (scenario(WRONG_THEN_PANICS, NO_RESTART, 6).with_old(&[0]), Excuse::NoEvidence),
+        (scenario(CROSSWISE, NO_RESTART, 6).with_old(&[0]), Excuse::IgnoredVeto),
     ] {
-        stuck.assert_finds(Violation::OutOfService, &[]);
-        stuck.assert_holds(&[Violation::OutOfService]);
+        stuck.assert_finds(Violation::Stopped(excuse), &[]);
+        stuck.assert_holds(&[Violation::Stopped(excuse)]);
     }
 }
 

@@ -3,6 +3,7 @@
 use std::fmt;
 
 use kontiki_core::{Index, NodeId};
+use serde::{Deserialize, Serialize};
 
 /// The result of the consistency checks so far.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -33,7 +34,7 @@ pub struct Divergence {
 }
 
 /// The evidence for a divergence, as far as later decisions depend on it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[doc(hidden)]
 pub enum Cause {
     /// A majority has another state, or has rejected a command that this replica has executed.

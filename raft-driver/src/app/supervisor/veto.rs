@@ -14,6 +14,11 @@
 //! **A rejection needs the consent of a majority of the voters, and no veto.** A member that does not reply gives
 //! no consent. The majority does not wait for that member if a caller waits, and otherwise for one report. A veto
 //! holds for a few polls without a reply, because a member cannot reply while it computes its digest.
+//!
+//! **No replica ignores a veto.** Two replicas can each execute a command on which the other panics, so that
+//! neither can report, and each vetoes the other. The one with the earlier execution then *confirms* it: it proposes
+//! a report without digests, which names that command in place of a check. The log decides between that report and
+//! a `Reject`, in every release. The replica that loses has diverged, and its veto ends.
 
 use bytes::{Buf, Bytes};
 use kontiki_core::Index;
@@ -21,7 +26,7 @@ use kontiki_core::Index;
 use super::Supervisor;
 use super::duties::{Effect, Lane, Pause};
 use super::standing::Standing;
-use crate::app::entry::{Control, Roster};
+use crate::app::entry::{Control, Digests, Roster};
 
 /// The most commands that a replica promises to skip, and so the most in one request.
 const PROMISES_MAX: usize = 16_384;
@@ -68,6 +73,8 @@ enum Stage {
     #[default]
     AwaitCaller,
     Poll,
+    /// Proposes that the command at this index counts as executed.
+    Confirm(Index),
     /// Rejects the commands before this index.
     Reject(Index),
     Check,
@@ -92,6 +99,11 @@ impl RejectReply {
             }),
             _ => None,
         }
+    }
+
+    fn vetoed(self) -> Option<Index> {
+        let Self::Veto { executed, .. } = self else { return None };
+        Some(executed)
     }
 }
 
@@ -121,7 +133,7 @@ impl Supervisor {
         self.polling.overdue = self.polling.overdue.max(command);
     }
 
-    pub(super) fn next_to_reject(&mut self, lane: &mut Lane) -> Option<Effect> {
+    pub(super) fn next_to_reject(&mut self, lane: &mut Lane, version: u32) -> Option<Effect> {
         // A replica that may be wrong, or that has skipped a command for an operator, rejects nothing.
         let count_max = if *self.standing() == Standing::Sound { PROMISES_MAX } else { 0 };
         let open = Vec::from_iter(self.undecided().take(count_max));
@@ -143,6 +155,13 @@ impl Supervisor {
                 commands.clone_from(&open);
                 Some(Effect::Poll(open))
             }
+            Stage::Confirm(command) => {
+                *stage = Stage::Poll;
+                let node = self.comparison.node()?;
+                let digests = Digests::default();
+                let report = Control::Report { node, version, check: command.0, digests };
+                Some(Effect::Propose(vec![report.encode()]))
+            }
             Stage::Reject(end) if first < end => {
                 *stage = Stage::Check;
                 let allowed = commands.iter().filter(|index| **index < end);
@@ -163,7 +182,8 @@ impl Supervisor {
         };
         let is_complete = roster.members().all(has_replied);
         let has_majority = roster.is_majority(has_replied);
-        let vetoed = replies.iter().filter_map(|(_, reply)| self.vetoed_by(*reply)).min();
+        let vetoed = replies.iter().filter_map(|(_, reply)| reply.vetoed()).min();
+        let crossed = replies.iter().filter_map(|(_, reply)| self.crossed_by(*reply)).min();
         let Polling { stage, commands, overdue, veto } = &mut self.polling;
         let earlier = veto
             .filter(|(index, polls)| !is_complete && *polls > 0 && commands.contains(index))
@@ -177,16 +197,16 @@ impl Supervisor {
             (true, false) => overdue.next(),
             (true, true) => Index(u64::MAX),
         };
-        *stage = Stage::Reject(veto.map_or(end, |(index, _)| index.min(end)));
+        let reject = Stage::Reject(veto.map_or(end, |(index, _)| index.min(end)));
+        *stage = crossed.map_or(reject, Stage::Confirm);
     }
 
-    /// Returns the first command that a reply forbids this replica to reject.
-    ///
-    /// Two replicas can each execute a command on which the other panics. The earlier execution then wins,
-    /// because the other replica has answered nothing since its panic.
-    fn vetoed_by(&self, reply: RejectReply) -> Option<Index> {
-        let RejectReply::Veto { executed, undecided } = reply else { return None };
-        undecided.is_none_or(|index| !self.defends(index)).then_some(executed)
+    /// Returns the command that has panicked on a member with a veto, if this replica has executed it before its
+    /// own first panic. That member has answered nothing since.
+    pub(super) fn crossed_by(&self, reply: RejectReply) -> Option<Index> {
+        let RejectReply::Veto { undecided, .. } = reply else { return None };
+        let first = self.undecided().next()?;
+        undecided.filter(|index| *index < first && self.defends(*index))
     }
 
     /// Returns whether this replica has executed a command that the log could still reject.

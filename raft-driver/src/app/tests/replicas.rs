@@ -286,13 +286,24 @@ fn a_rejection_needs_the_consent_of_a_majority_and_outlasts_no_recent_veto() {
 }
 
 #[test]
-fn a_veto_does_not_count_against_an_earlier_execution() {
-    for (has_earlier_panic, polls) in [(true, Some(1)), (false, None)] {
+fn a_replica_confirms_an_earlier_execution_only_to_a_member_that_has_panicked_on_it() {
+    for has_earlier_panic in [true, false] {
         let (node, index) = after_panic();
-        let undecided = has_earlier_panic.then_some(Index(index.0 - 1));
+        let undecided = has_earlier_panic.then_some(index.prev());
         let veto = RejectReply::Veto { executed: index, undecided };
         assert_eq!(RejectReply::decode(&veto.encode()), Some(veto));
-        assert_eq!(polls_until_rejection(&node, index, [vec![(2, veto), (3, veto)]]), polls);
+        let effect = node.supervise(|supervisor| {
+            supervisor.on_caller_waits(index);
+            supervisor.next_effect(Duty::Reject, &around());
+            supervisor.on_outcome(Duty::Reject, Polled(vec![(2, veto), (3, veto)]), &around());
+            supervisor.next_effect(Duty::Reject, &around())
+        });
+        let expected = undecided.map_or(Effect::Check, |command| {
+            let digests = Default::default();
+            let report = Control::Report { node: 1, version: 1, check: command.0, digests };
+            Effect::Propose(vec![report.encode()])
+        });
+        assert_eq!(effect, Some(expected));
     }
 }
 

@@ -15,7 +15,7 @@ use kontiki_core::Index;
 
 use crate::app::entry::{Digests, Roster};
 use crate::app::supervisor::standing::{Cause, Divergence, Naming, Remedy, Standing};
-use crate::values::digest::Digester;
+use crate::values::digest::{Digest, Digester};
 
 /// A standing, and the last check at which a majority agreed with this replica.
 pub(super) type Verdict = (Standing, Index);
@@ -63,6 +63,17 @@ impl Check {
 
     pub(super) fn is_pending(&self) -> bool {
         matches!(self.state, OwnDigest::Pending)
+    }
+
+    pub(super) fn own_state(&self) -> Option<&Digest> {
+        match &self.state {
+            OwnDigest::Taken(state) => Some(&state.digest),
+            OwnDigest::Skipped | OwnDigest::Pending => None,
+        }
+    }
+
+    pub(super) fn has_opponent(&self) -> bool {
+        !self.votes().1.is_empty()
     }
 
     /// Returns the standing and the last confirmed check after this check.

@@ -30,8 +30,24 @@ pub(super) enum Violation {
     MajorityOverruled,
     /// A member does not serve, although a majority has the same state.
     OutOfService,
+    /// No member serves, for a reason that the comment of the supervisor gives.
+    Stopped(Excuse),
     /// Members serve different states, and no check is due.
     Undetected,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Excuse {
+    /// The majority has executed a rejected command, because a member has forgotten its promise to skip it.
+    BrokenPromise,
+    /// The member that has overruled the majority differs from its previous run, which no majority has outvoted.
+    ChangedPast,
+    /// An operator has made the majority skip a command that a member has executed.
+    Skip,
+    /// The majority is overruled, and a member of the previous release gives no evidence.
+    NoEvidence,
+    /// The majority has executed a rejected command, because a member of the previous release has ignored its veto.
+    IgnoredVeto,
 }
 
 struct Search<'a> {
@@ -173,15 +189,17 @@ impl Search<'_> {
         let counts = |node: &&&Node| !node.has_changed_the_past() || served.contains(&node.state);
         let counted = Vec::from_iter(nodes.iter().filter(counts));
         let is_shared =
-            |node: &&&Node| counted.iter().filter(|other| other.state == node.state).count() > 1;
-        let is_out = counted.iter().any(is_shared) && counted.iter().any(|node| !node.serves());
+            |node: &&Node| counted.iter().filter(|other| other.state == node.state).count() > 1;
+        let majority = Vec::from_iter(counted.iter().map(|node| **node).filter(is_shared));
+        let is_out = !majority.is_empty() && counted.iter().any(|node| !node.serves());
+        let excuse = excuse(nodes, &majority, world.faults).filter(|_| served.is_empty());
         let mut released = nodes.iter().flat_map(|node| &node.released);
         let is_discarded = released
             .any(|shown| served.iter().any(|kept| !may_end_as(*shown, *kept, world.faults)));
         let checks = [
             (Violation::Undetected, served.iter().any(|state| *state != served[0])),
             (Violation::ResultDiscarded, is_discarded),
-            (Violation::OutOfService, is_out),
+            (excuse.map_or(Violation::OutOfService, Violation::Stopped), is_out),
             (Violation::MajorityOverruled, self.is_majority_overruled(nodes, world.faults)),
         ];
         checks.into_iter().filter(|(_, is_violated)| *is_violated).map(|(violation, _)| violation)
@@ -197,6 +215,7 @@ impl Search<'_> {
         executors.count() > 1
             && nodes.iter().any(|node| node.serves() && node.state[0] == Fate::NotExecuted)
             && !faults.has_restart
+            && !faults.has_lost_veto
             && !self.scenario.codes.iter().any(errs)
     }
 
@@ -226,6 +245,30 @@ impl Search<'_> {
     }
 }
 
+/// Returns the reason why the members that have the same state may not keep it.
+fn excuse(nodes: [&Node; 3], majority: &[&Node], faults: Faults) -> Option<Excuse> {
+    let has_old = nodes.iter().any(|node| node.code.is_old);
+    let is_overruled = majority.iter().all(|node| node.is_overruled());
+    let has_skipped = majority.iter().any(|node| node.code.conduct.contains(&Conduct::Skips));
+    let lacks_vote = majority.iter().any(|node| node.supervisor.has_open_skip());
+    let has_more = |node: &&Node| {
+        let mut fates = majority.iter().flat_map(|other| node.state.into_iter().zip(other.state));
+        fates.any(|fates| matches!(fates, (Fate::Executed | Fate::Wrong, Fate::NotExecuted)))
+    };
+    let has_executor = nodes.iter().any(has_more);
+    let is_rejected = majority.iter().all(|node| node.has_executed_rejected());
+    let has_promised = nodes.iter().any(|node| node.has_broken_promise);
+    let has_ignored_veto = nodes.iter().any(|node| node.has_ignored_veto);
+    let excuses = [
+        (Excuse::BrokenPromise, is_rejected && has_promised && faults.has_silence),
+        (Excuse::ChangedPast, is_overruled && nodes.iter().any(|node| node.needs_other_release())),
+        (Excuse::Skip, has_executor && has_skipped && (is_overruled || lacks_vote)),
+        (Excuse::NoEvidence, is_overruled && has_old),
+        (Excuse::IgnoredVeto, is_rejected && has_ignored_veto && faults.has_silence),
+    ];
+    excuses.into_iter().find(|(_, applies)| *applies).map(|(excuse, _)| excuse)
+}
+
 /// Returns whether the guarantees allow a group to keep this state, after a result has shown that one.
 fn may_end_as(shown: State, kept: State, faults: Faults) -> bool {
     let mut fates = shown.into_iter().zip(kept);
@@ -234,7 +277,9 @@ fn may_end_as(shown: State, kept: State, faults: Faults) -> bool {
         // The comparison had not finished, or a majority has copied the mistake.
         Some((Fate::Wrong, _) | (Fate::Executed, Fate::Wrong)) => true,
         // No member that had executed the command has replied in time.
-        Some((Fate::Executed, _)) => faults.has_silence || faults.has_restart,
+        Some((Fate::Executed, _)) => {
+            faults.has_silence || faults.has_restart || faults.has_lost_veto
+        }
         // A rejection is final.
         Some(_) => false,
     }

@@ -10,9 +10,10 @@ use kontiki_core::Index;
 
 use crate::app::entry::{Contents, Control, Roster};
 use crate::app::supervisor::duties::{Duty, Effect, Outcome, Pause, Surroundings};
+use crate::app::supervisor::evidence::Evidence;
 use crate::app::supervisor::gate::{Claim, Closed};
 use crate::app::supervisor::rejections::Rejection;
-use crate::app::supervisor::standing::{Cause, Divergence, Remedy};
+use crate::app::supervisor::standing::{Cause, Divergence, Remedy, Standing};
 use crate::app::supervisor::veto::RejectReply;
 use crate::app::supervisor::{OwnDigest, Replacement, Supervisor};
 use crate::values::digest::{Digester, Rules};
@@ -39,8 +40,9 @@ pub(super) enum Conduct {
 #[derive(Clone, Copy, Debug, Default, Hash)]
 pub(super) struct Code {
     pub(super) conduct: [Conduct; COMMANDS_MAX],
-    /// The member takes silence for consent, counts late reports, and reports only on its newest check. It
-    /// neither names nor notices a repair in a report, or a cause in a refusal.
+    /// The member takes silence for consent, ignores the veto of a member that has panicked earlier, counts late
+    /// reports, and reports only on its newest check. It neither names nor notices a repair in a report, or the
+    /// evidence in a refusal.
     pub(super) is_old: bool,
     /// Its reads ignore undecided panics.
     pub(super) has_leaky_gate: bool,
@@ -68,13 +70,19 @@ pub(super) enum Entry {
 #[derive(Clone, Hash)]
 pub(super) struct Node {
     id: u64,
-    code: Code,
+    pub(super) code: Code,
     pub(super) supervisor: Supervisor,
     pub(super) state: State,
     pub(super) applied: usize,
     fetched: usize,
     last_check: Index,
     has_restarted: bool,
+    /// True if it has taken the snapshot of a leader, and so lacks the start of the log.
+    pub(super) is_restored: bool,
+    has_promised: bool,
+    /// True if it has restarted after a promise to skip a command.
+    pub(super) has_broken_promise: bool,
+    pub(super) has_ignored_veto: bool,
     /// The duties that wait until their last entry is applied.
     proposing: Vec<(Duty, usize)>,
     /// The responses at the gate, with the state that has given each.
@@ -118,6 +126,10 @@ impl Node {
             fetched: 0,
             last_check: Index::ZERO,
             has_restarted: false,
+            is_restored: false,
+            has_promised: false,
+            has_broken_promise: false,
+            has_ignored_veto: false,
             proposing: Vec::new(),
             held: Vec::new(),
             released: BTreeSet::new(),
@@ -133,15 +145,28 @@ impl Node {
         self.supervisor.admits(Claim::Snapshot).is_ok()
     }
 
-    /// Returns the cause that its refusal of a state names.
-    pub(super) fn refusal(&self) -> Option<Cause> {
-        self.supervisor.cause().filter(|_| !self.code.is_old)
+    /// Returns the evidence in its refusal of a state.
+    pub(super) fn refusal(&self) -> Option<Evidence> {
+        self.supervisor.evidence().filter(|_| !self.code.is_old)
     }
 
     /// Returns whether its release gives a command another fate than it has given it before the restart.
     pub(super) fn has_changed_the_past(&self) -> bool {
         let mut fates = self.first_fates.iter().zip(self.state);
         self.has_restarted && fates.any(|(first, now)| ![Fate::Unreached, now].contains(first))
+    }
+
+    pub(super) fn is_overruled(&self) -> bool {
+        self.supervisor.comparison.is_overruled()
+    }
+
+    pub(super) fn needs_other_release(&self) -> bool {
+        matches!(self.supervisor.standing(), Standing::Diverged(divergence) if divergence.remedy == Remedy::Release)
+    }
+
+    pub(super) fn has_executed_rejected(&self) -> bool {
+        matches!(self.supervisor.standing(), Standing::Diverged(divergence)
+            if (divergence.cause, divergence.remedy) == (Cause::Outvoted, Remedy::Adopt))
     }
 
     pub(super) fn apply(&mut self, entry: &Entry) {
@@ -155,7 +180,11 @@ impl Node {
             }
         }
         self.supervisor.end_batch(index);
-        if let Some(at) = self.proposing.iter().position(|(_, last)| *last == self.applied) {
+        self.on_applied();
+    }
+
+    fn on_applied(&mut self) {
+        while let Some(at) = self.proposing.iter().position(|(_, last)| *last <= self.applied) {
             let (duty, _) = self.proposing.remove(at);
             self.end(duty, Outcome::Done);
         }
@@ -184,6 +213,13 @@ impl Node {
         }
     }
 
+    pub(super) fn answer(&mut self, commands: &[Index]) -> Option<RejectReply> {
+        let promises = self.supervisor.to_skip.len();
+        let reply = self.supervisor.on_poll(commands);
+        self.has_promised |= self.supervisor.to_skip.len() > promises;
+        reply
+    }
+
     /// Notes that the entries of a duty are in the log, and end at this position.
     pub(super) fn on_appended(&mut self, duty: Duty, last: usize) {
         self.proposing.push((duty, last));
@@ -192,6 +228,9 @@ impl Node {
     pub(super) fn end(&mut self, duty: Duty, mut outcome: Outcome) {
         match &mut outcome {
             Outcome::Polled(replies) if self.code.is_old => {
+                let count = replies.len();
+                replies.retain(|(_, reply)| self.supervisor.crossed_by(*reply).is_none());
+                self.has_ignored_veto |= replies.len() < count;
                 replies.extend(MEMBERS.map(|member| (member, RejectReply::Consent)));
             }
             Outcome::NotFetched(refusals) if self.code.is_old => refusals.clear(),
@@ -208,6 +247,14 @@ impl Node {
         self.end(Duty::Repair, Outcome::Done);
     }
 
+    /// Takes the snapshot of a leader that is ahead.
+    pub(super) fn restore(&mut self, source: &Self) {
+        self.replace(source, Replacement::Snapshot);
+        self.applied = source.applied;
+        self.is_restored = true;
+        self.on_applied();
+    }
+
     /// Kills the member, and lets it replay the log from the beginning or from a snapshot of its present state.
     pub(super) fn restart(&mut self, log: &[&Entry], has_snapshot: bool) {
         let before = std::mem::replace(self, Self::started(self.id, self.code));
@@ -216,6 +263,9 @@ impl Node {
             self.applied = before.applied;
         }
         self.has_restarted = true;
+        self.is_restored = before.is_restored;
+        self.has_broken_promise = before.has_broken_promise || before.has_promised;
+        self.has_ignored_veto = before.has_ignored_veto;
         self.released = before.released;
         self.first_fates = before.first_fates;
         let entries = (1..).map(Index).zip(log).skip(self.applied);
@@ -319,7 +369,7 @@ impl Node {
         });
     }
 
-    fn reached(&self) -> Index {
+    pub(super) fn reached(&self) -> Index {
         Index(self.applied.max(self.fetched) as u64)
     }
 }

@@ -22,6 +22,7 @@ pub(super) enum Input {
     End(Duty, Outcome),
     Poll(Rc<[Index]>),
     Install(NodeRef),
+    Restore(NodeRef),
     Restart { log: Vec<EntryRef>, has_snapshot: bool },
 }
 
@@ -92,9 +93,10 @@ impl Nodes {
             Input::Appended(duty, last) => node.on_appended(*duty, *last),
             Input::End(duty, outcome) => node.end(*duty, outcome.clone()),
             Input::Poll(commands) => {
-                return node.supervisor.on_poll(commands).map_or(Output::Nothing, Output::Reply);
+                return node.answer(commands).map_or(Output::Nothing, Output::Reply);
             }
             Input::Install(source) => node.install(self.get(*source)),
+            Input::Restore(source) => node.restore(self.get(*source)),
             Input::Restart { log, has_snapshot } => {
                 let log = Vec::from_iter(log.iter().map(|entry| self.entry(*entry)));
                 node.restart(&log, *has_snapshot);

@@ -8,7 +8,7 @@ use std::rc::Rc;
 
 use kontiki_core::Index;
 
-use super::node::{Entry, MEMBERS};
+use super::node::{Entry, Fate, MEMBERS};
 use super::nodes::{EntryRef, Input, NodeRef, Nodes, Output};
 use crate::app::entry::{Contents, Control};
 use crate::app::supervisor::duties::{Duty, Outcome};
@@ -25,6 +25,8 @@ pub(super) struct Budget {
     pub(super) delays: u8,
     pub(super) refusals: u8,
     pub(super) restarts: u8,
+    /// Snapshots of a leader that replace the state of a member that lags.
+    pub(super) snapshots: u8,
 }
 
 /// The faults that have happened, as far as the guarantees depend on them.
@@ -32,6 +34,8 @@ pub(super) struct Budget {
 pub(super) struct Faults {
     pub(super) has_silence: bool,
     pub(super) has_restart: bool,
+    /// True if a snapshot with an undecided panic has replaced a state that had executed the command.
+    pub(super) has_lost_veto: bool,
 }
 
 #[derive(Clone, PartialEq, Eq, Hash)]
@@ -122,6 +126,7 @@ impl World {
                 }
             }
             self.restart(nodes, at, &ahead[at], &mut next);
+            self.send_snapshot(nodes, at, &ahead[at], &mut next);
         }
         next
     }
@@ -233,18 +238,47 @@ impl World {
         }
         let Some(refusals) = self.budget.refusals.checked_sub(1) else { return };
         for pair in first.iter().flat_map(|one| second.iter().map(move |other| [*one, *other])) {
-            // A refusal without a cause changes nothing.
+            // A refusal without evidence changes nothing.
             let [Some(one), Some(other)] = pair.map(|source| nodes.get(source).refusal()) else {
                 continue;
             };
             let mut world = self.with(peers[0], pair[0]).with(peers[1], pair[1]);
             world.budget.refusals = refusals;
-            let causes = vec![(MEMBERS[peers[0]], one), (MEMBERS[peers[1]], other)];
+            let evidence = vec![(MEMBERS[peers[0]], one), (MEMBERS[peers[1]], other)];
             let refused =
-                nodes.after(fetcher, Input::End(Duty::Repair, Outcome::NotFetched(causes)));
+                nodes.after(fetcher, Input::End(Duty::Repair, Outcome::NotFetched(evidence)));
             let (node, output) = nodes.step(refused, Input::Begin(Duty::Repair));
-            if output == Output::Nothing {
-                next.push((world.with(at, node), Some(at), "keeps its state"));
+            let world = world.with(at, node);
+            match output {
+                Output::Nothing => next.push((world, Some(at), "keeps its state")),
+                Output::Propose(report) => world.offer(nodes, at, Duty::Repair, &report, next),
+                _ => {}
+            }
+        }
+    }
+
+    fn send_snapshot(
+        &self,
+        nodes: &mut Nodes,
+        at: usize,
+        ahead: &[NodeRef],
+        next: &mut Vec<Successor>,
+    ) {
+        let Some(snapshots) = self.budget.snapshots.checked_sub(1) else { return };
+        for source in ahead {
+            for peer in peers_of(at) {
+                let leader = nodes.get(*source);
+                let follower = nodes.get(self.nodes[peer]);
+                if leader.can_snapshot() && leader.reached() > follower.reached() {
+                    let mut fates = follower.state.into_iter().zip(leader.state);
+                    let loses_veto =
+                        fates.any(|fates| fates == (Fate::Executed, Fate::NotExecuted));
+                    let restored = nodes.after(self.nodes[peer], Input::Restore(*source));
+                    let mut world = self.with(at, *source).with(peer, restored);
+                    world.budget.snapshots = snapshots;
+                    world.faults.has_lost_veto |= loses_veto;
+                    next.push((world, Some(peer), "takes the snapshot of a leader"));
+                }
             }
         }
     }
@@ -260,7 +294,10 @@ impl World {
         });
         for node in victims {
             for has_snapshot in [false, true] {
-                if has_snapshot && !nodes.get(node).can_snapshot() {
+                let victim = nodes.get(node);
+                let is_possible =
+                    if has_snapshot { victim.can_snapshot() } else { !victim.is_restored };
+                if !is_possible {
                     continue;
                 }
                 let restart = Input::Restart { log: self.log.clone(), has_snapshot };
