@@ -47,7 +47,8 @@ impl InitialState {
         };
         let Digester { digest: fields, bytes, .. } = digest(Rules::Fields)?;
         let total = digest(Rules::Format2)?.total;
-        Ok(Self { fields, bytes, total, whole: whole(state)? })
+        // The clone has no spare capacity, which every replica of a host would keep.
+        Ok(Self { fields: fields.clone(), bytes, total, whole: whole(state)? })
     }
 
     /// Returns whether `state`, whose digest is in `digester`, equals the initial state.

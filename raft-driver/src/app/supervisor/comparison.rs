@@ -52,6 +52,8 @@ pub(super) struct Comparison {
     /// The index at which the state was last replaced.
     base: Index,
     checks: VecDeque<Check>,
+    /// The members at the last check that is no longer kept, and the newest format that all of them have named.
+    complete: (Box<[u64]>, Option<u8>),
     /// The result of the checks that are no longer kept.
     earlier: Verdict,
     /// The result of all checks.
@@ -153,16 +155,16 @@ impl Comparison {
         self.update();
     }
 
-    /// Keeps only the result of the old checks for which no report is missing. A member reports on
-    /// its newest check, so it never returns to one that it has passed over.
+    /// Keeps only the result of the checks for which no report is missing, so an idle replica keeps no digest. A
+    /// member reports on its newest check, so it never returns to one that it has passed over.
     fn forget_complete(&mut self) {
-        while self.node.is_some() && self.checks.len() > 1 {
-            let oldest = &self.checks[0];
+        while let Some(oldest) = self.checks.front().filter(|_| self.node.is_some()) {
             let has_reported = |id| self.checks.iter().any(|check| check.has_report(id));
             if oldest.is_pending() || !oldest.roster.members().all(has_reported) {
                 return;
             }
             self.earlier = oldest.evaluate(self.node, self.naming, self.earlier.clone());
+            self.complete = (oldest.reporters().collect(), oldest.known_format());
             self.checks.pop_front();
             self.checks.shrink_to_fit();
         }
@@ -308,17 +310,14 @@ impl Comparison {
 
     /// Returns the nodes that have reported on the newest check.
     pub(super) fn reporters(&self) -> Vec<u64> {
-        let Some(check) = self.checks.back() else { return Vec::new() };
-        check.roster.members().filter(|id| check.has_report(*id)).collect()
+        let newest = self.checks.back();
+        newest.map_or_else(|| self.complete.0.to_vec(), |check| check.reporters().collect())
     }
 
     /// Returns the number of the newest format that all members know, if all have reported on the newest
     /// check.
     pub(super) fn known_format(&self) -> Option<u8> {
-        let check = self.checks.back()?;
-        let known =
-            |id| Some(check.report(id)?.responses.named_format().unwrap_or(Format::Two as u8));
-        check.roster.members().map(known).min().flatten()
+        self.checks.back().map_or(self.complete.1, Check::known_format)
     }
 }
 
@@ -372,6 +371,20 @@ mod tests {
         assert_eq!(comparison.dispute().map(|dispute| dispute.check), Some(1));
         comparison.on_report(Index(1), 3, report());
         assert_eq!(remedy(&comparison), Some(Remedy::Repair));
+    }
+
+    #[test]
+    fn a_check_with_all_reports_leaves_only_its_result() {
+        let roster = Roster { voters: vec![1, 2, 3], learners: Vec::new() };
+        let mut comparison = Comparison::default();
+        comparison.identify(1);
+        comparison.on_check(Index(5), roster, digester(0), OwnDigest::Taken(digester(0)));
+        for node in 1..=3 {
+            comparison.on_report(Index(5), node, Digests::default());
+        }
+        assert_eq!(comparison.checks.capacity(), 0);
+        assert_eq!(*comparison.result(), (Standing::Sound, Index(5)));
+        assert_eq!((comparison.reporters(), comparison.known_format()), (vec![1, 2, 3], Some(2)));
     }
 
     fn remedy(comparison: &Comparison) -> Option<Remedy> {
