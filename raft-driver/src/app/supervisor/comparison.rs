@@ -19,7 +19,8 @@
 //! - **An own report after a repair.** It describes the fetched state, which a replay from an earlier snapshot
 //!   cannot reproduce. So a report names the last repair, and such a replay is repaired again.
 //! - **An own report that was wrong.** If no voter has sided with it, and a majority of the others agrees with the
-//!   replay at a later check, the mistake was in the previous run.
+//!   replay at a later check, the mistake was in the previous run. If a majority has outvoted that run, the
+//!   replay may also be repaired.
 //!
 //! Two operator actions override the checks. After a `Force` entry, every replica except the named one has
 //! diverged. While the group has not decided on a command that this replica has skipped, a sound replica counts
@@ -66,6 +67,8 @@ pub(super) struct Comparison {
     overruled: Option<Box<(Index, Divergence)>>,
     /// True if the previous run was repaired after `base`.
     was_repaired: bool,
+    /// True if a majority has reported another state than this node, in any of its runs.
+    was_outvoted: bool,
     pub(super) naming: Naming,
     /// True for a replay outside of a node, which can fetch no state.
     pub(super) is_offline_replay: bool,
@@ -135,6 +138,7 @@ impl Comparison {
             if let Err(at) = check.reports.binary_search_by_key(&node, |(id, _)| *id) {
                 check.reports.insert(at, (node, digests));
             }
+            self.was_outvoted |= self.node.is_some_and(|own| check.outvotes(own));
             self.forget_complete();
             self.update();
         }
@@ -223,6 +227,13 @@ impl Comparison {
                 if found.remedy == Remedy::Release && self.was_repaired =>
             {
                 Standing::Diverged(Divergence::new(found.finding, Remedy::Repair))
+            }
+            (Standing::Diverged(found), _)
+                if found.cause == Cause::Unwitnessed && self.was_outvoted =>
+            {
+                Standing::Diverged(
+                    Divergence::new(found.finding, Remedy::Repair).by(Cause::Outvoted),
+                )
             }
             (Standing::Sound, Some(overruled)) => Standing::Diverged(overruled),
             (Standing::Disputed(_), Some(overruled)) => {
@@ -322,93 +333,4 @@ impl Comparison {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::values::digest::Rules;
-
-    #[test]
-    fn findings_still_name_hosts_after_the_state_was_replaced() {
-        let mut comparison = Comparison { naming: Naming::Hosts, ..Comparison::default() };
-        comparison.identify(1);
-        comparison.reset(Index(5));
-        comparison.force(Index(7), 2);
-        let (Standing::Diverged(divergence), _) = comparison.result() else {
-            panic!("the state of another member was forced");
-        };
-        assert_eq!(divergence.finding, "entry 7 made the state of host 2 that of the group");
-    }
-
-    fn digester(state: u64) -> Digester {
-        Digester::of(&state, Rules::Fields).expect("encodable")
-    }
-
-    /// Returns node 1, whose state 1 differs from the others' at check 5. It has reported the state 0
-    /// on check 6, whose digest is pending.
-    fn replaying() -> Comparison {
-        let roster = || Roster { voters: vec![1, 2, 3], learners: Vec::new() };
-        let report = || Digests { responses: digester(0).digest, state: digester(0).digest };
-        let mut comparison = Comparison::default();
-        comparison.identify(1);
-        comparison.on_check(Index(5), roster(), digester(0), OwnDigest::Taken(digester(1)));
-        comparison.on_check(Index(6), roster(), digester(0), OwnDigest::Pending);
-        comparison.on_report(Index(5), 2, report());
-        comparison.on_report(Index(5), 3, report());
-        comparison.on_report(Index(6), 1, report());
-        comparison
-    }
-
-    #[test]
-    fn the_check_of_a_dispute_outlasts_any_number_of_checks_without_votes() {
-        let roster = || Roster { voters: vec![1, 2, 3], learners: Vec::new() };
-        let report = || Digests { responses: digester(0).digest, state: digester(0).digest };
-        let mut comparison = Comparison::default();
-        comparison.identify(1);
-        for index in (1..100).map(Index) {
-            comparison.on_check(index, roster(), digester(0), OwnDigest::Taken(digester(1)));
-            comparison.on_report(Index(1), 2, report());
-        }
-        assert_eq!(comparison.checks.len(), CHECKS_MAX.get());
-        assert_eq!(comparison.dispute().map(|dispute| dispute.check), Some(1));
-        comparison.on_report(Index(1), 3, report());
-        assert_eq!(remedy(&comparison), Some(Remedy::Repair));
-    }
-
-    #[test]
-    fn a_check_with_all_reports_leaves_only_its_result() {
-        let roster = Roster { voters: vec![1, 2, 3], learners: Vec::new() };
-        let mut comparison = Comparison::default();
-        comparison.identify(1);
-        comparison.on_check(Index(5), roster, digester(0), OwnDigest::Taken(digester(0)));
-        for node in 1..=3 {
-            comparison.on_report(Index(5), node, Digests::default());
-        }
-        assert_eq!(comparison.checks.capacity(), 0);
-        assert_eq!(*comparison.result(), (Standing::Sound, Index(5)));
-        assert_eq!((comparison.reporters(), comparison.known_format()), (vec![1, 2, 3], Some(2)));
-    }
-
-    fn remedy(comparison: &Comparison) -> Option<Remedy> {
-        match &comparison.result().0 {
-            Standing::Sound => panic!("a majority differs"),
-            Standing::Disputed(_) => None,
-            Standing::Diverged(divergence) => Some(divergence.remedy),
-        }
-    }
-
-    #[test]
-    fn no_repair_begins_before_the_own_report_is_compared() {
-        assert_eq!(remedy(&replaying()), None);
-        for (state, expected) in [(0, Remedy::Repair), (1, Remedy::Release)] {
-            let mut comparison = replaying();
-            comparison.on_digest(Index(6), OwnDigest::Taken(digester(state)));
-            assert_eq!(remedy(&comparison), Some(expected));
-        }
-    }
-
-    #[test]
-    fn a_digest_that_never_comes_does_not_prevent_the_repair() {
-        let mut comparison = replaying();
-        comparison.skip_pending();
-        assert_eq!(remedy(&comparison), Some(Remedy::Repair));
-    }
-}
+mod tests;

@@ -84,6 +84,15 @@ impl Check {
         }
     }
 
+    /// Returns whether a majority has reported another state than this node has.
+    pub(super) fn outvotes(&self, node: u64) -> bool {
+        let Some(own) = self.report(node).filter(|_| !self.excuses_differences) else {
+            return false;
+        };
+        let differs = |report: &Digests| own.state.difference(&report.state).is_some();
+        self.roster.is_majority(|id| self.report(id).is_some_and(differs))
+    }
+
     pub(super) fn has_opponent(&self) -> bool {
         !self.votes().1.is_empty()
     }
