@@ -151,6 +151,8 @@ pub(super) const KINDS: &[Kind] = kinds! {
     poison::panic_on_one [Usual, Unplaced],
     poison::late_report [Usual, Nodes, Peers],
     poison::kill_after_repair [Usual, Nodes, Peers],
+    poison::keep_majority [Usual, Nodes, Peers],
+    poison::cross_panics [Usual, Nodes, Peers],
     poison::skip_abort [Usual, Unplaced],
     tables::harm_tables [Peers, Tables],
     tables::lose_tables [Peers, Tables],

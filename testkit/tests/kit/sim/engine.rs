@@ -24,7 +24,18 @@ const FAMILIES: &[(&str, &[&str])] = &[
     ("life", &["return_volume"]),
     ("networks", &["relocate"]),
     ("parts", &["own_log", "own_machine"]),
-    ("poison", &["undo_on_copy", "panic_on_some", "panic_on_one", "late_report", "skip_abort"]),
+    (
+        "poison",
+        &[
+            "undo_on_copy",
+            "panic_on_some",
+            "panic_on_one",
+            "late_report",
+            "keep_majority",
+            "cross_panics",
+            "skip_abort",
+        ],
+    ),
     ("sizes", &["large_commands"]),
     ("slowness", &["slow_member"]),
 ];

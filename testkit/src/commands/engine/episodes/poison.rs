@@ -13,7 +13,7 @@ use kontiki::{ExecuteError, GroupId, Index, NotExecuted};
 use kontiki_storage::Disk;
 use kontiki_testkit::disk::{Fault, Operation};
 use kontiki_testkit::world::Machine;
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
 use super::Episode;
 use crate::commands::engine::cluster::{Member, retry, until, within};
@@ -207,6 +207,83 @@ pub(super) async fn kill_after_repair(episode: &Episode) {
     GLITCH.set(false);
 }
 
+/// Lets a leader with a wrong state execute a command that panics on all others, and report that before their
+/// reports outvote it. Some of them may lose their digests first. The majority must keep its state, and serve.
+pub(super) async fn keep_majority(episode: &Episode) {
+    let group = GroupId::ROOT;
+    let mut voters = episode.members(group).await;
+    voters.retain(|member| member.votes());
+    let voters = Vec::from_iter(voters.into_iter().map(|voter| voter.machine));
+    let [leader, _, _, ..] = &voters[..] else { return };
+    if mem::replace(&mut episode.facts().has_glitched, true) {
+        return; // A second repair would have to wait for ten minutes.
+    }
+    let spared = leader.id();
+    let trap = Trap::set(episode, move |machine| assert_eq!(machine.id(), spared, "as requested"));
+    // The first command of a kind waits until all members have decoded it.
+    for command in [Command::Glitch, Command::Abort(!trap.sequence)] {
+        episode.execute(leader, group, command).await.expect("there is no fault");
+    }
+    sleep(20 * SECOND).await; // A check then follows each command at once.
+    let delay = SECOND * 3 / 10;
+    let network = episode.world.network();
+    voters[1..].iter().for_each(|voter| network.delay(voter.id(), spared, delay));
+    let forgetful = if episode.chance(500) { &voters[voters.len() / 2 + 1..] } else { &[] };
+    GLITCH.set(true);
+    drop(episode.execute(leader, group, Command::Glitch).await);
+    GLITCH.set(false);
+    sleep(delay / 2).await; // The check is in the log, and no report on it is.
+    forgetful.iter().for_each(|voter| network.cut_one_way(voter.id(), spared));
+    let forgetting = forgetful.iter().map(async |voter| {
+        sleep(delay * 3 / 4).await;
+        drop(timeout(SECOND, episode.snapshot(voter, group)).await);
+        voter.cut_power();
+        network.reset(voter.id(), spared); // Otherwise its report would arrive when the link is healed.
+    });
+    let executing =
+        timeout(2 * SECOND, episode.execute(leader, group, Command::Abort(trap.sequence)));
+    drop(tokio::join!(executing, join_all(forgetting)));
+    sleep(2 * SECOND).await;
+    network.heal();
+    forgetful.iter().for_each(|voter| drop(voter.start()));
+    serve_again(episode, &voters, "a call after a wrong member has overruled the others").await;
+}
+
+/// Lets the leader execute a command on which all others panic, and panic on the next one, which they execute. Each
+/// side vetoes the rejection that the other needs, and the group must still decide.
+pub(super) async fn cross_panics(episode: &Episode) {
+    let group = GroupId::ROOT;
+    let mut voters = episode.members(group).await;
+    voters.retain(|member| member.votes());
+    let voters = Vec::from_iter(voters.into_iter().map(|voter| voter.machine));
+    let [leader, _, _, ..] = &voters[..] else { return };
+    let special = leader.id();
+    let first = Cell::new(None);
+    let trap = Trap::set_at(episode, move |machine, index| {
+        first.set(first.get().or(Some(index)));
+        assert_eq!(machine.id() == special, first.get() == Some(index), "as requested");
+    });
+    episode.facts().has_glitched = true; // Some members have to fetch the state.
+    episode
+        .execute(leader, group, Command::Abort(!trap.sequence))
+        .await
+        .expect("there is no fault");
+    sleep(5 * SECOND).await;
+    let abort = async || episode.execute(leader, group, Command::Abort(trap.sequence)).await;
+    drop(tokio::join!(abort(), abort()));
+    serve_again(episode, &voters, "a call after two crosswise panics").await;
+}
+
+/// Waits until each of these machines executes a command in the root, and has saved a state that it has fetched.
+async fn serve_again(episode: &Episode, machines: &[Machine], call: &str) {
+    for machine in machines {
+        let serves =
+            async || episode.execute(machine, GroupId::ROOT, Command::Echo(0)).await.is_ok();
+        within(30 * SECOND, call, until(serves)).await;
+    }
+    sleep(2 * SECOND).await;
+}
+
 /// Lets a command end all members, or all but the one that acknowledges it, and skips it as an operator does.
 pub(super) async fn skip_abort(episode: &Episode) {
     let group = episode.pick(episode.groups());
@@ -276,6 +353,11 @@ struct Trap {
 
 impl Trap {
     fn set(episode: &Episode, spring: impl Fn(&Machine) + 'static) -> Self {
+        Self::set_at(episode, move |machine, _| spring(machine))
+    }
+
+    /// Also passes the index of the entry to the function.
+    fn set_at(episode: &Episode, spring: impl Fn(&Machine, Index) + 'static) -> Self {
         let trap = Self { sequence: episode.below(u64::MAX), index: Rc::default() };
         let own = trap.sequence;
         let index = Rc::clone(&trap.index);
@@ -283,7 +365,7 @@ impl Trap {
         ON_ABORT.set(Some(Box::new(move |entry, sequence| {
             if sequence == own {
                 index.set(entry);
-                spring(&world.current_machine());
+                spring(&world.current_machine(), entry);
             }
         })));
         trap
