@@ -13,7 +13,7 @@
 use std::fmt;
 use std::ops::Deref;
 use std::sync::atomic::AtomicBool;
-use std::sync::{Arc, Mutex, OnceLock};
+use std::sync::{Arc, Mutex, OnceLock, Weak};
 use std::time::Duration;
 
 use kontiki_core::{ChangeSet, GroupId, Index, Membership, NodeId, SnapshotStore};
@@ -46,6 +46,9 @@ use kontiki_driver::sessions::linger::HostLoad;
 
 /// Sends requests to the driver of a node. Clones share the connection.
 pub(crate) struct Link<R>(Arc<LinkState<R>>);
+
+/// A [`Link`] that does not keep its channels.
+pub(crate) struct WeakLink<R>(Weak<LinkState<R>>);
 
 /// The channels, limits and status that all clones of a [`Link`] share.
 pub(crate) struct LinkState<R> {
@@ -185,6 +188,10 @@ pub(super) enum NoAnswer {
 impl<R: Send + 'static> Link<R> {
     pub(crate) fn new(shared: LinkState<R>) -> Self {
         Self(Arc::new(shared))
+    }
+
+    pub(crate) fn downgrade(&self) -> WeakLink<R> {
+        WeakLink(Arc::downgrade(&self.0))
     }
 
     pub(crate) async fn read(&self, consistency: Consistency) -> Result<ReadPermit, ReadError> {
@@ -518,6 +525,12 @@ impl<R> Deref for Link<R> {
     type Target = LinkState<R>;
     fn deref(&self) -> &LinkState<R> {
         &self.0
+    }
+}
+
+impl<R> WeakLink<R> {
+    pub(crate) fn upgrade(&self) -> Option<Link<R>> {
+        self.0.upgrade().map(Link)
     }
 }
 

@@ -34,7 +34,7 @@ use crate::engine::commits::CommitTimer;
 use crate::engine::completion::{Completion, Completions};
 use crate::engine::config::Config;
 use crate::engine::erased::AnyReader;
-use crate::engine::link::Request;
+use crate::engine::link::{Request, WeakLink};
 use crate::engine::mailbox::Mailbox;
 use crate::engine::proposing::OpenRuns;
 use crate::error::StopReason;
@@ -58,6 +58,7 @@ pub(crate) struct Replica<R> {
     pub(crate) transport: Arc<dyn Peers>,
     /// Backpressure: false while too many entries of its host wait for the disk.
     pub(crate) has_room: bool,
+    link: WeakLink<R>,
     requests: Arc<Mailbox<Request<R>>>,
     /// The mail for the next turn.
     taken_requests: Vec<Request<R>>,

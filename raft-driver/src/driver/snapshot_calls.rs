@@ -134,6 +134,12 @@ impl<W> Driver<W> {
         self.snapshots.follow_size(snapshot_bytes, apply_time);
     }
 
+    /// Returns whether a state machine that is durable by itself has applied entries since its last checkpoint.
+    #[doc(hidden)]
+    pub fn lacks_checkpoint(&self) -> bool {
+        self.snapshots.durable().is_some_and(|durable| durable < self.raft.applied_index())
+    }
+
     /// Handles a state machine that has become durable up to `index` since its last batch.
     pub fn on_durable(&mut self, now: Instant, index: Index, work: &mut Work<W>) {
         self.snapshots.on_durable(Some(index));

@@ -221,6 +221,10 @@ impl Snapshots {
         self.durable_state.durable = index.max(self.durable_state.durable);
     }
 
+    pub(crate) fn durable(&self) -> Option<Index> {
+        self.durable_state.durable
+    }
+
     /// Makes a snapshot due, unless one is in progress.
     ///
     /// # Errors

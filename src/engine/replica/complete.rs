@@ -67,7 +67,7 @@ impl<R: Send + 'static> Replica<R> {
                 return None;
             }
             Completion::LogIsOld => {
-                self.driver.compact_log(now, &mut self.work);
+                self.compact_old_log(now);
                 return None;
             }
             Completion::AwaitedMembers(members) => {

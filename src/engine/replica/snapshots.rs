@@ -55,6 +55,17 @@ impl<R: Send + 'static> Replica<R> {
         }
     }
 
+    /// Compacts a log for its age. Tables may put their checkpoint off for long, so they are told to write it.
+    pub(super) fn compact_old_log(&mut self, now: Instant) {
+        self.driver.compact_log(now, &mut self.work);
+        if self.driver.lacks_checkpoint()
+            && let Some(link) = self.link.upgrade().filter(|link| link.save.get().is_some())
+        {
+            // Ignore the error: the next round tries again.
+            kontiki_platform::spawn(async move { drop(link.snapshot().await) });
+        }
+    }
+
     /// Removes the replaced files. After an extra snapshot, two stay for a replay: the oldest one that the log
     /// continues, and the first one after the last change, because a replay may fail before that change.
     fn remove_before(&self, store: Arc<dyn SnapshotStore>, last: LogPosition) {

@@ -253,6 +253,7 @@ impl<R: Send + 'static> Replica<R> {
             driver,
             work: Default::default(),
             facilities: Arc::clone(facilities),
+            link: link.downgrade(),
             requests,
             taken_requests: Vec::new(),
             taken_completions: Vec::new(),

@@ -39,10 +39,6 @@ pub(super) async fn forget(episode: &Episode) {
         let written = episode.execute(&leader, group, Command::Discard(SECRET.into())).await;
         written.expect("there is no fault");
     }
-    // The bound begins at the checkpoint of a state with tables. Shrunk thresholds put that off for many rounds.
-    if episode.plan.shrinks_thresholds {
-        sleep(60 * SECOND).await;
-    }
     sleep(LOG_AGE_MAX + 2 * SECOND).await;
     for machine in episode.world.machines() {
         for (path, bytes) in machine.disk().files() {
