@@ -47,10 +47,6 @@ async fn main() -> Result<(), Failure> {
     // The log must reach back to the last backup.
     let builder = Node::builder(1).data_dir(&data).log_retention(Duration::from_secs(25 * 3600));
     let node = builder.start(Shop::default()).await?;
-    // The history of a new group begins with its first snapshot.
-    while node.status().base == Index::ZERO {
-        tokio::time::sleep(Duration::from_millis(10)).await;
-    }
     node.backup(&backup).await?;
     let anna = place(&node, "anna").await?;
     node.execute(Command::Pay(anna)).await?;

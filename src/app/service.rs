@@ -5,14 +5,15 @@
 //! the supervisor itself.
 
 use std::mem;
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
 use kontiki_core::{Index, NodeId};
 use kontiki_driver::View;
 use kontiki_driver::protocol::{
-    AnyApp, Claim, Closed, Control, Format, FormatNumber, Overview, Replica, Roster, ShapeLists,
-    Supervision,
+    AnyApp, Claim, Closed, Control, Format, FormatNumber, Overview, Phase, Replica, Roster,
+    ShapeLists, Supervision,
 };
 use kontiki_driver::sessions::{Answer, Outcome};
 use kontiki_driver::threshold::Threshold;
@@ -141,6 +142,7 @@ impl Unstarted {
         let id = status.id;
         drop(status);
         *lock(&link.changed_at) = Some(Index::ZERO);
+        link.is_unfounded.store(true, Ordering::Release);
         if let Deployment::Hosted { .. } = deployment {
             // Its host does not run it yet.
             view.change(|replica| replica.identify_on_host(id.get()));
@@ -223,6 +225,7 @@ impl Service {
                 facts.last_skipped = replica.last_skipped();
                 facts.converted_at = replica.converted_at();
                 *lock(&self.link.changed_at) = Some(facts.overview.changed_at);
+                self.link.is_unfounded.store(replica.phase() == Phase::New, Ordering::Release);
                 facts.has_background_work = replica.has_background_work();
                 self.warn_of_keys(facts, replica.key_bytes());
                 let Overview { active_version, repairs, rejected, state_bytes, .. } =

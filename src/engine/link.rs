@@ -104,6 +104,8 @@ pub(crate) struct LinkState<R> {
     pub(crate) save: OnceLock<Box<dyn Fn() -> Boxed<'static, ()> + Send + Sync>>,
     /// The last change of an `App` that a replay may be unable to pass. `None` for other state machines.
     pub(crate) changed_at: Mutex<Option<Index>>,
+    /// True while an `App` lacks the initial state of its group.
+    pub(crate) is_unfounded: AtomicBool,
     /// Set by a host before the callers of a replica that is down get their errors.
     pub(crate) down: Mutex<Option<Box<ReplicaDown>>>,
     /// Set by a host while the group counts as removed. The replica then refuses even stale reads.

@@ -3,12 +3,13 @@
 //! from that file.
 //!
 //! The read ensures that the backup has every command that was acknowledged before the call, so any
-//! node can take a backup, but only with a majority. A failed snapshot is retried with backoff
-//! until the call timeout. The file replaces an earlier one atomically.
+//! node can take a backup, but only with a majority. An `App` also waits for the founding of its group. A failed
+//! snapshot is retried with backoff until the call timeout. The file replaces an earlier one atomically.
 
 #[cfg(feature = "wal")]
 use std::path::Path;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use kontiki_core::{Index, SnapshotSource};
@@ -86,7 +87,20 @@ impl<R: Send + 'static> Link<R> {
     /// readable after a newer snapshot has replaced it.
     pub(crate) async fn backup_source(&self) -> Result<Arc<dyn SnapshotSource>, BackupError> {
         self.read(Consistency::Linearizable).await.map_err(BackupError::Read)?;
+        self.await_founding().await;
         self.fresh_snapshot().await.map_err(|error| BackupError::Snapshot(self.explain(error)))
+    }
+
+    /// Waits up to the call timeout until an `App` has the initial state of its group. The log soon drops the entries
+    /// of the founding, so it would not continue an earlier backup.
+    async fn await_founding(&self) {
+        let deadline = self.deadline();
+        while self.is_unfounded.load(Ordering::Acquire)
+            && self.stopped.borrow().is_none()
+            && Instant::now() < deadline
+        {
+            sleep(FIRST_PAUSE).await;
+        }
     }
 
     /// Returns a snapshot with everything that this node has applied. Retries until the call

@@ -169,6 +169,19 @@ async fn tables_are_replayed_from_the_directory_or_from_a_backup() {
 }
 
 #[tokio::test]
+async fn a_replay_starts_from_a_backup_that_was_taken_right_after_the_start() {
+    let site = Site::new(1);
+    let node: Node<Queue> = site.founder(1).start(Queue::default()).await.expect("starts");
+    node.backup(site.path("backup")).await.expect("written");
+    execute(&node, add("a")).await;
+    eventually("the first snapshot", || node.status().base > Index::ZERO).await;
+    node.shutdown().await;
+    let mut replay =
+        open(Source::new(site.path(1)).start_from(site.path("backup"))).expect("opens");
+    assert_eq!(replay.next_command().expect("replayed").expect("one").command, add("a"));
+}
+
+#[tokio::test]
 async fn a_group_of_a_host_is_replayed_from_its_founding() {
     let site = Site::new(1);
     let host = site.founder(1).start_host((), |group| group.start(Queue::<1>::default()));

@@ -246,6 +246,7 @@ impl<R: Send + 'static> Replica<R> {
             origin: Default::default(),
             save: Default::default(),
             changed_at: Default::default(),
+            is_unfounded: AtomicBool::new(false),
             down: Mutex::default(),
             remnant: Mutex::default(),
         });
