@@ -66,3 +66,30 @@ async fn main() -> Result<(), Failure> {
     node.shutdown().await;
     Ok(())
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn the_loss_is_found_after_the_tables_have_replaced_all_snapshots() -> Result<(), Failure>
+    {
+        let dir = tempfile::tempdir()?;
+        let [data, backup] = ["data", "backup"].map(|name| dir.path().join(name));
+        let node = Node::builder(1).data_dir(&data).start(Shop::default()).await?;
+        let anna = place(&node, "anna").await?;
+        node.backup(&backup).await?;
+        node.execute(Command::Purge(String::new())).await?;
+        node.snapshot().await?;
+        // The node would remove these files after ten minutes.
+        for entry in data.read_dir()? {
+            let path = entry?.path();
+            if path.extension().is_some_and(|end| end == "snap" || end == "past") {
+                std::fs::remove_file(path)?;
+            }
+        }
+        let (_, lost) = find_loss(&data, &backup, anna)?;
+        assert_eq!(Vec::from_iter(lost.into_keys()), [anna]);
+        Ok(())
+    }
+}
