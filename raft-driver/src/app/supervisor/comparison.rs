@@ -35,7 +35,6 @@ use kontiki_core::Index;
 use super::evidence::Dispute;
 use super::standing::{Cause, Divergence, Naming, Remedy, Standing};
 use crate::app::entry::{Digests, Roster};
-use crate::format::Format;
 use crate::threshold::Threshold;
 use crate::values::digest::{Digest, Digester};
 pub(crate) use check::OwnDigest;

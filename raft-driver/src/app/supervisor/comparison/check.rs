@@ -13,9 +13,9 @@
 
 use kontiki_core::Index;
 
-use crate::app::entry::format::Format;
 use crate::app::entry::{Digests, Roster};
 use crate::app::supervisor::standing::{Cause, Divergence, Naming, Remedy, Standing};
+use crate::format::Format;
 use crate::values::digest::{Digest, Digester};
 
 /// A standing, and the last check at which a majority agreed with this replica.
