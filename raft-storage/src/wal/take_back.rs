@@ -155,7 +155,7 @@ impl Wal {
             self.write_to(id, Write { entries: entries.into(), hard_state, ..NO_CHANGE })?;
         }
         Ok(Some(format!(
-            "group {} has taken back its log up to {last:?}, which a repair had set aside",
+            "group {} has recovered its log up to {last:?}, which a repair had set aside",
             id.group
         )))
     }

@@ -56,7 +56,7 @@ struct Transfer {
 /// The reason why this replica does not give its state. It travels as text.
 #[derive(Debug, thiserror::Error)]
 enum Refusal {
-    #[error("the question is unknown")]
+    #[error("the request is unknown; upgrade the node that was asked")]
     Unknown,
     #[error("another member is fetching the state")]
     Busy,

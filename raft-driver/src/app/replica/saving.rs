@@ -255,7 +255,7 @@ impl<A: AnyApp + ?Sized> Saveable for Saver<A> {
             let storage = replica.storage.as_ref()?;
             if weight > UNSAVED_WEIGHT_MAX {
                 rows.fail(format!(
-                    "the state is in doubt or cannot be encoded, and its unsaved writes exceed \
+                    "the state may have diverged or cannot be encoded, and its unsaved writes exceed \
                      {UNSAVED_WEIGHT_MAX} bytes; correct the cause that the log names"
                 ));
                 return None;

@@ -254,7 +254,7 @@ impl Comparison {
     fn result_before(&self, end: Index) -> Verdict {
         if let Some((node, index)) = self.forced.filter(|(node, _)| Some(*node) != self.node) {
             let node = self.naming.of(node);
-            let finding = format!("entry {index} made the state of {node} that of the group");
+            let finding = format!("entry {index} forced the group to take the state of {node}");
             return (Standing::Diverged(Divergence::new(finding, Remedy::Adopt)), Index::ZERO);
         }
         let checks = self.checks.iter().filter(|check| check.index < end);

@@ -68,8 +68,8 @@ impl Divergence {
             finding: format!(
                 "this node has skipped entry {index}, which another member may have executed"
             ),
-            advice: "start all members, and skip the entry on each that ends; removing a member gives up \
-                     what it has executed",
+            advice: "start all members, and skip the entry on each member that crashes; if you remove a \
+                     member, the command is lost even if that member has executed it",
             remedy: Remedy::Adopt,
             lacks_own_report: false,
             cause: Cause::Other,

@@ -10,7 +10,7 @@ fn findings_still_name_hosts_after_the_state_was_replaced() {
     let (Standing::Diverged(divergence), _) = comparison.result() else {
         panic!("the state of another member was forced");
     };
-    assert_eq!(divergence.finding, "entry 7 made the state of host 2 that of the group");
+    assert_eq!(divergence.finding, "entry 7 forced the group to take the state of host 2");
 }
 
 fn digester(state: u64) -> Digester {
