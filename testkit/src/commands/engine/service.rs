@@ -7,6 +7,7 @@
 //! | 3 | 2 | no | yes | bincode |
 
 pub(super) mod feed;
+mod halves;
 pub(super) mod machine;
 mod rows;
 pub(super) mod scattered;
@@ -84,7 +85,7 @@ pub(crate) struct Response {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) enum Command {
     /// Responds with the new length of the list.
-    Append(u8, u64),
+    Append(u8, #[serde(with = "halves")] u64),
     Read(u8),
     /// Appends a number that must never be seen, and panics.
     Panic(u8),
