@@ -156,8 +156,12 @@ const DRIVER_LAYERS: [Layers; 4] = [
         &["DIGESTS_MAX", "digest_state"],
     ),
     in_driver("app/group", &["registry", "keys"], &[]),
-    in_driver("app/entry", &["skip_vote", "registration", "key", "format"], &[]),
-    in_driver("values", &["stability", "fidelity", "completeness", "digest"], &[]),
+    in_driver("app/entry", &["skip_vote", "registration", "key"], &[]),
+    in_driver(
+        "values",
+        &["responses", "stability", "fidelity", "completeness", "lean", "digest"],
+        &[],
+    ),
 ];
 
 const fn in_driver(

@@ -8,6 +8,8 @@
 //! decoded without a loss leaves the state unchanged. A copy of the state that replays the command
 //! must get the same hash.
 
+mod responses;
+
 use std::any::{Any, type_name};
 use std::io::Write;
 use std::mem;
@@ -22,20 +24,19 @@ use tracing::span::EnteredSpan;
 use super::App;
 use super::command::check_complete;
 use super::command::lists::ShapeLists;
-use super::command::response::{Addressee, Responder};
+use super::command::response::Addressee;
 use super::entry::Label;
 use crate::codec::packer::Packer;
 use crate::codec::shapes::Shapes;
 use crate::codec::{CodecError, Encoding};
-use crate::panics::without_panic;
 use crate::sessions::Context;
 use crate::tables::rows::Rows;
 use crate::tables::{Prefetch, Tables};
 use crate::values::digest::{Digester, Rules, Summary};
-use crate::values::fidelity::{Fidelity, Original, changed_places, has_kept_data};
+use crate::values::fidelity::{changed_places, has_kept_data};
 use crate::values::lean::Hashes;
-use crate::values::responses::ResponseSums;
-use crate::values::stability::{Places, ResponseStability, StateStability};
+use crate::values::stability::{Places, StateStability};
+pub(super) use responses::{ResponseHash, Responses};
 
 /// The state of any [`App`].
 #[expect(private_interfaces, reason = "only this crate calls the methods")]
@@ -156,14 +157,6 @@ pub(super) enum Step {
     DroppedTimer,
 }
 
-/// The hash of a response.
-#[derive(Clone, Copy, Default, PartialEq)]
-pub(super) struct ResponseHash {
-    /// True if only the outline is hashed, because responses have unstable fields.
-    is_outline: bool,
-    hash: u64,
-}
-
 /// One attempt to execute a command.
 pub(super) struct Execution<'a> {
     pub(super) context: &'a Context,
@@ -176,15 +169,6 @@ pub(super) struct Execution<'a> {
     pub(super) response_hash: ResponseHash,
     /// The result of [`App::uses_key`].
     pub(super) uses_key: bool,
-}
-
-/// The records of a replica's responses.
-#[derive(Default)]
-pub(super) struct Responses {
-    /// The responses since the last check. `None` if some of them are unknown.
-    pub(super) sums: Option<ResponseSums>,
-    pub(super) stability: ResponseStability,
-    pub(super) responder: Responder,
 }
 
 /// The command of a caller, and the destination of its response.
@@ -216,46 +200,6 @@ impl<'a> Execution<'a> {
             response_hash: ResponseHash::default(),
             uses_key: true,
         }
-    }
-}
-
-impl ResponseHash {
-    #[inline]
-    pub(super) fn of(hashes: &Hashes, is_outline: bool) -> Self {
-        Self { is_outline, hash: if is_outline { hashes.outline() } else { hashes.whole } }
-    }
-}
-
-impl Responses {
-    /// Encodes the response to a call, or to a timer, and records it for the comparison of replicas.
-    #[inline]
-    fn add<A: App>(
-        &mut self,
-        response: &A::Response,
-        index: u64,
-        call: Option<&mut Call<'_>>,
-    ) -> Result<ResponseHash, CodecError> {
-        let Self { sums, stability, responder } = self;
-        let ((hashes, fidelity), size_bytes) = match call {
-            Some(Call { addressee, responses: buffer, .. }) => {
-                let is_lean = sums.as_ref().is_some_and(|sums| !sums.is_detailed(index));
-                let may_check = addressee.may_check && is_lean && stability.fields.is_empty();
-                let start = buffer.len();
-                let to = Addressee { may_check, ..*addressee };
-                (responder.encode::<A>(response, to, buffer)?, buffer.len() - start)
-            }
-            None => check_unsent::<A>(response)?,
-        };
-        if let Some(sums) = sums {
-            sums.add(index, response, &hashes)?;
-        }
-        let rules = sums.as_ref().map_or(Rules::Fields, ResponseSums::rules);
-        // Earlier rules count the sign of a zero, so its field needs a test.
-        let may_lose_sign = hashes.has_negative_zero && !rules.has_plain_numbers();
-        let fidelity = if may_lose_sign { Fidelity::Changed } else { fidelity };
-        let suspects = (hashes.suspects, size_bytes as u64);
-        stability.on_response(response, suspects, fidelity, A::ENCODING, rules);
-        Ok(ResponseHash::of(&hashes, !stability.fields.is_empty()))
     }
 }
 
@@ -421,20 +365,6 @@ impl<A: App> AnyApp for A {
         let hashes = Hashes::of(&apply(self, context, command))?;
         Ok(ResponseHash::of(&hashes, first.is_outline) == first)
     }
-}
-
-/// Returns the hashes, the fidelity and the size of a timer's response. No caller gets it, so it may lose data.
-fn check_unsent<A: App>(value: &A::Response) -> Result<((Hashes, Fidelity), usize), CodecError> {
-    let hashes = Hashes::of(value)?;
-    let encoding = A::ENCODING;
-    let checked = without_panic(|| {
-        let bytes = encoding.encode(value)?;
-        let decoded = encoding.decode(&bytes)?;
-        let original = Original { value, encoding };
-        Ok((original.check(&hashes, || Ok((&bytes).into()), &decoded, encoding)?, bytes.len()))
-    });
-    let (fidelity, size_bytes) = checked.unwrap_or((Fidelity::Exact, 0));
-    Ok(((hashes, fidelity), size_bytes))
 }
 
 #[inline(always)]
