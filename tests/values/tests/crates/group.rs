@@ -5,9 +5,7 @@ use std::fmt::Debug;
 use bytes::Bytes;
 use fastrand::Rng;
 use kontiki_core::{Entry, Index, Payload, Term};
-use kontiki_driver::protocol::{
-    Control, Format, FormatNumber, Prepared, Response, Roster, Standing,
-};
+use kontiki_driver::protocol::{Control, Format, FormatNumber, Response, Roster, Standing};
 use kontiki_driver::sessions::{Context, Frame, Outcome, Request};
 use kontiki_driver::tables::{Table, Tables};
 use kontiki_driver::{App, Runner, StateMachine};
@@ -17,6 +15,8 @@ use serde::{Deserialize, Serialize};
 /// The values that a state keeps, and the commands of one seed.
 const SLOTS: u8 = 3;
 const COMMANDS: usize = 12;
+/// The entries after a check from which only the reader checks a response, as under a heavy load.
+const DETAILED_ENTRIES: usize = 256;
 
 /// A type whose values are the results of random operations.
 pub trait Subject:
@@ -86,6 +86,9 @@ fn run<T: Subject>(random: &mut Rng) {
             true => Command::Compute(slot, seed),
             false => Command::Keep(slot, value.clone()),
         };
+        if random.bool() {
+            (0..DETAILED_ENTRIES).for_each(|_| drop(group.append(Bytes::new())));
+        }
         assert_eq!(group.execute(&command), value, "the response");
         match random.u8(..4) {
             0 => group.restart(random.usize(..3), None),
@@ -137,14 +140,16 @@ impl<T: Subject> Group<T> {
     }
 
     fn execute(&mut self, command: &Command<T>) -> T {
-        let prepared = Prepared::new::<Keeper<T>>(command, Format::NEWEST).flatten();
-        let prepared = prepared.expect("the command is accepted");
+        let shapes = self.nodes[2].view().look(|replica| replica.shape_lists().clone());
+        let mut prepared = shapes.prepare();
+        let encoded = prepared.encode::<Keeper<T>>(command, Format::NEWEST).flatten();
+        encoded.expect("the command is accepted");
         let number = self.log.len() as u64;
         let command = Bytes::copy_from_slice(prepared.command());
         let request = Request::Execute { session: self.session, number, answered: number, command };
         let entry = Frame { clock_ms: 0, request }.encode_after(prepared.label());
         let Outcome::Executed(response) = self.append(entry) else { panic!("not executed") };
-        match prepared.response::<Keeper<T>>(&response) {
+        match shapes.response::<Keeper<T>>(Format::NEWEST, &response) {
             Ok(Response::Executed(value)) => value,
             other => panic!("the response is {other:?}"),
         }
