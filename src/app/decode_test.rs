@@ -3,7 +3,7 @@
 //!
 //! A member that cannot decode a committed command must stop, so a new variant that is used too
 //! early could stop a majority. The test is an RPC to every member. It runs only if the command has
-//! a field or a variant that the members have not accepted since the last start of any of them.
+//! a field, a skipped field or a variant that the members have not accepted since the last start of any of them.
 //!
 //! A member that does not reply in time does not delay the command, and stops later if it cannot
 //! decode it. A long command is tested with a short sample, and in full only if a member refuses

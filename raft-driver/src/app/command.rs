@@ -224,7 +224,7 @@ impl Prepared {
         [key, &label, &entry[head_at..][..Head::BYTES], self.command()].concat().into()
     }
 
-    /// Returns the ids of the fields and variants that the command uses. Format 1 names none.
+    /// Returns the ids of the fields and variants of the command, with or without data. Format 1 names none.
     #[inline]
     pub fn fields(&self) -> impl Iterator<Item = u64> {
         let usage = self.usage.as_ref().filter(|_| self.format.has_labels());

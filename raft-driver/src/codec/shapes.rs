@@ -76,7 +76,7 @@ impl Shape {
     #[cold]
     fn compare(&self, reader: u64, visitor: &str, fields: &[&str]) -> bool {
         let fits = self.names().iter().map(|name| &**name).eq(fields.iter().copied())
-            && visitor.contains("::__Visitor");
+            && is_derived(visitor);
         self.0.reader.store(reader | u64::from(fits), Relaxed);
         fits
     }
@@ -190,6 +190,19 @@ pub(crate) fn decode_items<T: DeserializeOwned>(
     T::deserialize(&mut Unpacker::new(Source::Slice(items)).with_shapes(table))
 }
 
+/// Returns whether serde has derived the visitor with this type name. A visitor that only wraps such a one does not count.
+fn is_derived(visitor: &str) -> bool {
+    let mut depth = 0;
+    let is_parameter = |&letter: &char| {
+        depth += i32::from(letter == '>');
+        let is_inside = depth > 0;
+        depth -= i32::from(letter == '<');
+        is_inside
+    };
+    let mut letters = visitor.chars().rev().skip_while(is_parameter);
+    "::__Visitor".chars().rev().all(|expected| letters.next() == Some(expected))
+}
+
 /// Reads the table with which a value begins, if it has one. Passes the hash of each shape, and its names.
 #[inline]
 fn read_table(
@@ -226,4 +239,19 @@ pub(super) fn read_entry(from: &mut impl Read) -> Result<(u64, Option<Shape>), C
         }
     };
     Ok((u64::from_le_bytes(hash), shape))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_outermost_visitor_counts_as_derived() {
+        let derived =
+            "shop::_::<impl serde::Deserialize for shop::Line<u8>>::deserialize::__Visitor";
+        assert!(is_derived(derived));
+        assert!(is_derived(&format!("{derived}<'_, Vec<u8>>")));
+        assert!(!is_derived(&format!("shop::MapOnly<{derived}>")));
+        assert!(!is_derived(&format!("shop::MapOnly<{derived}<'_>>")));
+    }
 }

@@ -24,12 +24,14 @@ const USUAL_ROW_BYTES: usize = 512;
 /// The most fields that an error names.
 const PATHS_MAX: usize = 3;
 
-/// The result of a round trip that has lost nothing.
+/// The result of a round trip.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Fidelity {
     Exact,
     /// A parser has normalised a part, or a part is written in another order.
     Changed,
+    /// A response has lost data, and its caller gets an error instead.
+    Refused,
 }
 
 /// A value that is being encoded.

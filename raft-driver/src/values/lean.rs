@@ -40,6 +40,8 @@ pub(crate) struct Hashes {
     pub(crate) has_some_nothing: bool,
     /// True if a text is a zero with a sign, which the hashes ignore.
     pub(crate) has_negative_zero: bool,
+    /// True if a part may differ from its own round trip: a float, a suspect, or a collection that a conversion has made.
+    pub(crate) may_change: bool,
     pub(crate) suspects: Suspects,
 }
 
@@ -164,6 +166,7 @@ impl Hasher {
         // A zero may lose its sign in a round trip, but the sums count a negative zero as data.
         self.hashes.is_irregular |= value == 0.0 && data != 0;
         self.add_scalar(path, Kind::Float, bits, data, value == 0.0);
+        self.hashes.may_change = true;
         if !is_float(self.type_name) || self.is_temporary() {
             self.hashes.suspects.add(path, 1, data);
         }
@@ -177,6 +180,7 @@ impl Hasher {
             self.add_fact(path, Kind::Tag, data);
         }
         if text.len() > 1 && (!is_steady(self.type_name) || self.is_temporary()) {
+            self.hashes.may_change = true;
             self.hashes.suspects.add(path, text.len() as u64, data);
         }
     }
@@ -252,6 +256,7 @@ impl Observer for Hasher {
             }
             Item::End { is_map, has_keys, count, begun: is_temporary } => {
                 self.temporaries -= u32::from(is_temporary);
+                self.hashes.may_change |= is_temporary && count > 1;
                 let kind = if is_map { Kind::Map } else { Kind::Sequence };
                 self.add_fact(path, kind, (count as u64) << 1 | u64::from(has_keys));
                 self.add_to_whole(product(path.rotate_left(32), kind, count as u64));

@@ -143,7 +143,7 @@ pub(crate) struct ResponseStability {
 }
 
 impl ResponseStability {
-    /// Handles a response with these suspects and about this size, which has passed one round trip.
+    /// Handles a response with these suspects and about this size, which has had one round trip.
     #[inline]
     pub(crate) fn on_response<T: Serialize + DeserializeOwned>(
         &mut self,
@@ -156,9 +156,9 @@ impl ResponseStability {
         let is_new = suspects.exist() && self.tested.insert(suspects, size_bytes);
         // A response that varies may pass the next round trip, so one change is tested as thoroughly.
         if is_new || fidelity == Fidelity::Changed && self.fields.is_empty() {
-            self.test(response, encoding, rules, ROUNDS);
+            self.test(response, fidelity, encoding, rules, ROUNDS);
         } else if fidelity == Fidelity::Changed {
-            self.test(response, encoding, rules, 1);
+            self.test(response, fidelity, encoding, rules, 1);
         }
     }
 
@@ -166,6 +166,7 @@ impl ResponseStability {
     fn test<T: Serialize + DeserializeOwned>(
         &mut self,
         response: &T,
+        fidelity: Fidelity,
         encoding: Encoding,
         rules: Rules,
         rounds_max: u64,
@@ -173,8 +174,13 @@ impl ResponseStability {
         let digest = |value: &T, mut digester: Digester| digester.add(0, value).map(|_| digester);
         // Ignore the error: a response that cannot be decoded is lost alike on all replicas.
         let _ = without_panic(|| {
-            let original = digest(response, Digester::for_responses(rules))?;
             let bytes = encoding.encode(response)?;
+            // The data that a refused response loses is the same on all replicas, and is still compared.
+            let kept = (fidelity == Fidelity::Refused)
+                .then(|| encoding.decode::<T>(&bytes))
+                .transpose()?;
+            let original =
+                digest(kept.as_ref().unwrap_or(response), Digester::for_responses(rules))?;
             for _ in 0..rounds(rounds_max, bytes.len()) {
                 let decoded =
                     digest(&encoding.decode(&bytes)?, Digester::for_responses(rules).unnamed())?;
@@ -313,7 +319,7 @@ impl Fingerprint {
         let mut digester = Digester::for_responses(Rules::newest(version));
         digester.add(0, response)?;
         let mut stability = ResponseStability::default();
-        stability.test(response, encoding, digester.rules, ROUNDS);
+        stability.test(response, Fidelity::Changed, encoding, digester.rules, ROUNDS);
         digester.leave_out(&stability.fields);
         Ok(Self(digester.completed()))
     }

@@ -19,6 +19,8 @@ pub(in crate::app) struct Responses {
     pub(in crate::app) sums: Option<ResponseSums>,
     pub(in crate::app) stability: ResponseStability,
     pub(in crate::app) responder: Responder,
+    /// True once a parser has reordered a plain text. Any response may then change in a round trip.
+    pub(in crate::app) are_plain_ones_changed: bool,
 }
 
 /// The hash of a response.
@@ -45,23 +47,26 @@ impl Responses {
         index: u64,
         call: Option<&mut Call<'_>>,
     ) -> Result<ResponseHash, CodecError> {
-        let Self { sums, stability, responder } = self;
-        let ((hashes, fidelity), size_bytes) = match call {
+        let Self { sums, stability, responder, are_plain_ones_changed } = self;
+        let ((mut hashes, fidelity), size_bytes) = match call {
             Some(Call { addressee, responses: buffer, .. }) => {
                 let is_lean = sums.as_ref().is_some_and(|sums| !sums.is_detailed(index));
-                let may_check = addressee.may_check && is_lean && stability.fields.is_empty();
+                let may_check = addressee.may_check && is_lean && !*are_plain_ones_changed;
                 let start = buffer.len();
                 let to = Addressee { may_check, ..*addressee };
                 (responder.encode::<A>(response, to, buffer)?, buffer.len() - start)
             }
             None => check_unsent::<A>(response)?,
         };
+        *are_plain_ones_changed |= fidelity == Fidelity::Changed && !hashes.may_change;
+        hashes.may_change |= *are_plain_ones_changed;
         if let Some(sums) = sums {
             sums.add(index, response, &hashes)?;
         }
         let rules = sums.as_ref().map_or(Rules::Fields, ResponseSums::rules);
         // Earlier rules count the sign of a zero, so its field needs a test.
-        let may_lose_sign = hashes.has_negative_zero && !rules.has_plain_numbers();
+        let may_lose_sign =
+            hashes.has_negative_zero && fidelity == Fidelity::Exact && !rules.has_plain_numbers();
         let fidelity = if may_lose_sign { Fidelity::Changed } else { fidelity };
         let suspects = (hashes.suspects, size_bytes as u64);
         stability.on_response(response, suspects, fidelity, A::ENCODING, rules);
@@ -79,6 +84,6 @@ fn check_unsent<A: App>(value: &A::Response) -> Result<((Hashes, Fidelity), usiz
         let original = Original { value, encoding };
         Ok((original.check(&hashes, || Ok((&bytes).into()), &decoded, encoding)?, bytes.len()))
     });
-    let (fidelity, size_bytes) = checked.unwrap_or((Fidelity::Exact, 0));
+    let (fidelity, size_bytes) = checked.unwrap_or((Fidelity::Refused, 0));
     Ok(((hashes, fidelity), size_bytes))
 }

@@ -119,8 +119,7 @@ pub(in crate::app) struct Addressee {
 }
 
 impl Responder {
-    /// Appends a response to `buffer`, and returns its hashes. A response that is unchecked, or is replaced by an
-    /// error, counts as exact.
+    /// Appends a response to `buffer`, and returns its hashes. An unchecked response counts as exact.
     ///
     /// # Errors
     /// Serde cannot serialize the response.
@@ -136,7 +135,7 @@ impl Responder {
             buffer.push(UNCHECKED);
             let packer = Packer::with_shapes(buffer, self.table.get_or_insert_default());
             let hashes = Hashes::pack(value, Some(packer))?;
-            if !hashes.suspects.exist() {
+            if !hashes.may_change {
                 buffer.extend_from_slice(&Seal::of(&hashes).to_bytes());
                 self.publish();
                 return Ok((hashes, Fidelity::Exact));
@@ -192,7 +191,7 @@ fn encode_checked<A: App>(
             buffer[tag_at] = UNREADABLE;
             buffer.extend(reason.to_string().as_bytes());
         }
-        return Ok((hashes, Fidelity::Exact));
+        return Ok((hashes, Fidelity::Refused));
     }
 }
 

@@ -3,8 +3,7 @@
 //! The engine asks the members whether they can decode a command. Sending a sample avoids sending
 //! the whole command twice.
 //!
-//! The sample is used only if it still decodes, and has data in every field in which the command
-//! has.
+//! The sample is used only if it still decodes, and has every field that the command has.
 
 use std::collections::BTreeSet;
 

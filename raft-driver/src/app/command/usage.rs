@@ -26,8 +26,10 @@ thread_local! {
 
 #[derive(Debug, Default)]
 pub(super) struct Usage {
-    /// The ids of the fields, and the hash of them that a label has.
+    /// The ids of all fields and variants, also of those that are empty or skipped. A release that needs another field
+    /// cannot decode the command even if it has no data.
     pub(super) fields: Box<[u64]>,
+    /// The hash of the fields with data, which a label has.
     pub(super) hash: u32,
 }
 
@@ -36,8 +38,8 @@ impl Usage {
     fn of(command: &impl Serialize) -> Result<Self, CodecError> {
         let mut digester = Digester::without_paths(Rules::Fields);
         digester.add(0, command)?;
-        let fields: Box<[u64]> = digester.digest.used().collect();
-        Ok(Self { hash: fields.iter().fold(0, |hash, id| hash ^ *id as u32), fields })
+        let hash = digester.digest.used().fold(0, |hash, id| hash ^ id as u32);
+        Ok(Self { fields: digester.digest.ids().collect(), hash })
     }
 
     /// Returns the usage of a command with these hashes.

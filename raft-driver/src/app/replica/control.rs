@@ -94,8 +94,7 @@ impl<A: AnyApp + ?Sized> Replica<A> {
         self.response_bytes = self.sessions.response_bytes();
         let rules = self.comparison_rules();
         let Responses { sums, stability, .. } = &mut self.app.responses;
-        // The hash of the whole would cover the unstable fields, so the other fields need their sums.
-        let next = if self.group.format.has_lean_sums() && stability.fields.is_empty() {
+        let next = if self.group.format.has_lean_sums() {
             ResponseSums::lean(rules, entry.index.0)
         } else {
             ResponseSums::detailed(rules)

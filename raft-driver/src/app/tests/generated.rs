@@ -239,7 +239,8 @@ fn the_layout_of_a_value_determines_its_skeleton_and_its_usage() {
         skeleton.add_skeleton(value, 1, false).expect("hashed");
         let mut fields = Digester::without_paths(Rules::Fields);
         fields.add(0, value).expect("hashed");
-        (skeleton.structure, skeleton.digest, Vec::from_iter(fields.digest.used()))
+        let usage = Vec::from_iter(fields.digest.used().chain(fields.digest.ids()));
+        (skeleton.structure, skeleton.digest, usage)
     };
     for_each_type(|_, choices, random| {
         for pair in similar_values(choices, random).windows(2) {

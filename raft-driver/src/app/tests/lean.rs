@@ -150,6 +150,8 @@ fn the_sums_do_not_depend_on_the_skeletons_that_a_replica_keeps() {
 
 thread_local! {
     static DECODED: Cell<u32> = const { Cell::new(0) };
+    /// The amount by which the levels in the responses of [`Rates`] are wrong.
+    static ERROR: Cell<u8> = const { Cell::new(0) };
 }
 
 /// A number that is read back clamped, and whose parser panics at 255.
@@ -157,8 +159,6 @@ thread_local! {
 struct Level {
     #[serde(deserialize_with = "clamped")]
     level: u8,
-    #[serde(deserialize_with = "rounded")]
-    share: f64,
 }
 
 fn clamped<'de, D: serde::Deserializer<'de>>(deserializer: D) -> Result<u8, D::Error> {
@@ -168,20 +168,16 @@ fn clamped<'de, D: serde::Deserializer<'de>>(deserializer: D) -> Result<u8, D::E
     Ok(level.min(100))
 }
 
-fn rounded<'de, D: serde::Deserializer<'de>>(deserializer: D) -> Result<f64, D::Error> {
-    f64::deserialize(deserializer).map(|share| (share * 1e12).round() / 1e12)
-}
-
 #[derive(Default, Serialize, Deserialize)]
 struct Gauge(u64);
 
 impl App for Gauge {
-    type Command = (u8, f64);
+    type Command = u8;
     type Response = Level;
 
-    fn apply(&mut self, _: &Context, (level, share): (u8, f64)) -> Level {
+    fn apply(&mut self, _: &Context, level: u8) -> Level {
         self.0 += 1;
-        Level { level, share }
+        Level { level }
     }
 }
 
@@ -202,7 +198,7 @@ fn only_the_reader_decodes_a_response_under_a_heavy_load() {
     for (is_heavy, decodings) in [(false, 2), (true, 1)] {
         let (mut log, mut node) = gauge(is_heavy);
         DECODED.set(0);
-        assert_eq!(node.call(&mut log, &(7, 0.5)), Ok(Level { level: 7, share: 0.5 }));
+        assert_eq!(node.call(&mut log, &7), Ok(Level { level: 7 }));
         assert_eq!(DECODED.get(), decodings);
     }
 }
@@ -211,21 +207,17 @@ fn only_the_reader_decodes_a_response_under_a_heavy_load() {
 fn a_response_has_the_same_result_and_effect_whoever_checks_it() {
     for is_heavy in [false, true] {
         let (mut log, mut node) = gauge(is_heavy);
-        assert_says(
-            &node.call(&mut log, &(101, 0.5)).expect_err("clamped"),
-            &["come back changed"],
-        );
-        assert_says(&node.call(&mut log, &(255, 0.5)).expect_err("a panic"), &["a trap"]);
-        assert_eq!(node.call(&mut log, &(1, 0.1 + 0.2)), Ok(Level { level: 1, share: 0.3 }));
-        assert_eq!(node.state(|gauge| gauge.0), 3);
+        assert_says(&node.call(&mut log, &101).expect_err("clamped"), &["come back changed"]);
+        assert_says(&node.call(&mut log, &255).expect_err("a panic"), &["a trap"]);
+        assert_eq!(node.state(|gauge| gauge.0), 2);
     }
 }
 
 #[test]
 fn a_snapshot_has_responses_that_any_process_can_read() {
-    for (level, expected) in [(7, Some(Level { level: 7, share: 0.5 })), (101, None)] {
+    for (level, expected) in [(7, Some(Level { level: 7 })), (101, None)] {
         let (mut log, mut node) = gauge(true);
-        drop(node.call(&mut log, &(level, 0.5)));
+        drop(node.call(&mut log, &level));
         let mut other = Node::new(2, Gauge(0));
         other.restore(&node).expect("restored");
         let Payload::Command(retry) = log.entries.last().expect("a command").payload.clone() else {
@@ -235,4 +227,114 @@ fn a_snapshot_has_responses_that_any_process_can_read() {
         let response = Response::decode::<Gauge>(Format::NEWEST, &other.last_response(&log));
         assert_eq!(response.ok(), expected.map(Response::Executed));
     }
+}
+
+/// A float whose parser rounds it, beside a number whose parser clamps it.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+struct Rate {
+    #[serde(deserialize_with = "rounded")]
+    share: f64,
+    #[serde(deserialize_with = "clamped")]
+    level: u8,
+}
+
+fn rounded<'de, D: serde::Deserializer<'de>>(deserializer: D) -> Result<f64, D::Error> {
+    f64::deserialize(deserializer).map(|share| (share * 1e12).round() / 1e12)
+}
+
+#[derive(Default, Serialize, Deserialize)]
+struct Rates {
+    rate: Option<Rate>,
+}
+
+#[derive(Serialize, Deserialize)]
+enum Ask {
+    Set,
+    /// Responds with the rate, at this level.
+    Rate(u8),
+    Level(u8),
+    Trap,
+}
+
+impl App for Rates {
+    type Command = Ask;
+    type Response = Result<Option<Rate>, u8>;
+
+    fn apply(&mut self, _: &Context, ask: Ask) -> Self::Response {
+        let with = |level| Some(Rate { level, ..self.rate.clone()? });
+        match ask {
+            Ask::Set => self.rate = Some(Rate { share: 0.1 + 0.2, level: 0 }),
+            Ask::Rate(level) => return Ok(with(level + ERROR.get())),
+            Ask::Level(level) => return Err(level + ERROR.get()),
+            Ask::Trap => panic!("a trap"),
+        }
+        Ok(None)
+    }
+}
+
+/// Returns three nodes with a rate. The last one has restarted, so its rate is rounded, and it knows no response.
+fn rates(earlier: &[Ask]) -> (Log, [Node<Rates>; 3]) {
+    let mut log = Log::newest(Rates::default());
+    let mut nodes = [1, 2, 3].map(|id| Node::new(id, Rates::default()));
+    let [first, _, last] = &mut nodes;
+    assert_eq!(first.call(&mut log, &Ask::Set), Ok(Ok(None)));
+    earlier.iter().for_each(|ask| drop(first.call(&mut log, ask)));
+    last.restore(first).expect("restored");
+    log.begin_heavy_load();
+    (log, nodes)
+}
+
+#[test]
+fn a_rounded_float_in_a_late_response_causes_no_alarm_and_survives_an_undo() {
+    let (mut log, mut nodes) = rates(&[]);
+    assert_eq!(nodes[0].call(&mut log, &Ask::Rate(1)), Ok(Ok(Some(Rate { share: 0.3, level: 1 }))));
+    log.compare(&mut nodes);
+    assert_eq!(nodes.each_ref().map(Node::standing), ["sound"; 3]);
+    assert_eq!(nodes[1].call(&mut log, &Ask::Trap), Err("rejected".into()));
+}
+
+#[test]
+fn an_unstable_field_hides_no_wrong_response() {
+    for earlier in [&[][..], &[Ask::Rate(1)]] {
+        for wrong in [Ask::Level(1), Ask::Rate(1)] {
+            let (mut log, mut nodes) = rates(earlier);
+            nodes[0].call(&mut log, &Ask::Rate(1)).expect("executed").expect("a rate");
+            nodes[2].follow(&log);
+            drop(nodes[0].call(&mut log, &wrong));
+            ERROR.set(1);
+            nodes[2].follow(&log);
+            ERROR.set(0);
+            log.compare(&mut nodes);
+            assert_says(&nodes[2].standing(), &["diverged", "responses"]);
+        }
+    }
+}
+
+/// A text that its own type writes, so that a response with it is tested.
+#[derive(Deserialize)]
+struct Label(String);
+
+impl Serialize for Label {
+    fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.serialize_str(&self.0)
+    }
+}
+
+#[test]
+fn a_refused_response_makes_no_field_unstable() {
+    #[derive(Serialize, Deserialize)]
+    struct Labeller;
+
+    impl App for Labeller {
+        type Command = ();
+        type Response = (Label, Level);
+
+        fn apply(&mut self, _: &Context, (): ()) -> Self::Response {
+            (Label("full".into()), Level { level: 101 })
+        }
+    }
+    let mut log = Log::newest(Labeller);
+    let mut node = Node::new(1, Labeller);
+    assert!(node.call(&mut log, &()).is_err());
+    assert_eq!(node.0.view().look(|replica| replica.uncompared()), [""; 0]);
 }

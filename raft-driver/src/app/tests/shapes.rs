@@ -2,7 +2,7 @@
 //!
 //! `KONTIKI_TEST_SEED` is the first seed, and `KONTIKI_TEST_ROUNDS` the number of seeds.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::io::Cursor;
 
@@ -422,4 +422,15 @@ fn the_recorded_shapes_and_sums_of_format_6_give_the_recorded_state() {
         restored.state(Release::booked),
         [[1, 2, 3, 4], [5, 6, 7, 8], [1, 0, 0, 2], [9, 8, 7, 6]]
     );
+}
+
+#[test]
+fn a_command_has_the_ids_of_its_empty_and_skipped_fields_for_a_decode_test() {
+    let fields = |amounts: Amounts| {
+        let prepared = Prepared::new::<First>(&amounts.into(), Format::NEWEST).flatten();
+        BTreeSet::from_iter(prepared.expect("accepted").fields())
+    };
+    assert!(!fields([1, 2, 3, 0]).is_subset(&fields([1, 2, 3, 4])));
+    let empty = Prepared::new::<Last<Point>>(&Point { x: 0, y: 0 }, Format::NEWEST).flatten();
+    assert_eq!(empty.expect("accepted").fields().count(), 2);
 }

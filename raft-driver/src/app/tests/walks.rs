@@ -106,11 +106,14 @@ fn the_lean_sums_are_the_recorded_ones() {
     let mut sums = ResponseSums::lean(Rules::newest(2), 0);
     let value = everything();
     for index in [1, 1000, 1001] {
-        sums.add(index, &value, &Hashes::of(&value).expect("hashed")).expect("hashed");
+        let mut hashes = Hashes::of(&value).expect("hashed");
+        // The value has floats, but its hash as a whole must be recorded too.
+        hashes.may_change = index == 1000;
+        sums.add(index, &value, &hashes).expect("hashed");
     }
     let digester = sums.completed(&Default::default());
-    let facts = encode(&(digester.whole, digester.digest)).expect("encodable");
-    assert_eq!(xxhash_rust::xxh3::xxh3_64(&facts), 14096090868432224816);
+    let facts = encode(&digester.digest).expect("encodable");
+    assert_eq!(xxhash_rust::xxh3::xxh3_64(&facts), 5651388446507477607);
 }
 
 #[test]

@@ -37,6 +37,13 @@ impl Digester {
         }
     }
 
+    /// Removes these fields at once. Unlike [`leave_out`](Self::leave_out), this keeps the hash of the whole.
+    pub(crate) fn remove_places(&mut self, fields: &BTreeMap<u64, String>) {
+        self.leave_out(fields);
+        self.remove_left_out();
+        self.left_out = Box::default();
+    }
+
     pub(crate) fn is_partial(&self) -> bool {
         !self.left_out.is_empty()
     }

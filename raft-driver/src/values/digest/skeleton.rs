@@ -73,12 +73,19 @@ impl Digester {
         }
     }
 
-    /// Derives new ids for the fields of a completed digest. They stay in their order, so the hash of the whole
-    /// keeps the lowest one.
-    pub(crate) fn with_other_ids(mut self, salt: u64) -> Self {
-        let offset = FORMAT_IDS + (mix(salt, salt) >> 32);
-        self.digest.fields.iter_mut().for_each(|(id, _)| *id = id.saturating_add(offset));
-        self
+    /// Adds the fields of another completed digester, with ids that depend on `salt`. The ids keep their order, so a
+    /// hash of the whole stays below the fields with names.
+    pub(crate) fn append(&mut self, other: Self, salt: u64) {
+        let offset = FORMAT_IDS + (mix(salt, salt) >> 20);
+        let own = std::mem::take(&mut self.digest.fields).into_iter();
+        let own = own.zip(self.paths.take().unwrap_or_default());
+        let others =
+            other.digest.fields.into_iter().map(|(id, sum)| (id.saturating_add(offset), sum));
+        let mut all = Vec::from_iter(own.chain(others.zip(other.paths.unwrap_or_default())));
+        all.sort_by_key(|((id, _), _)| *id);
+        let (fields, paths) = all.into_iter().unzip();
+        self.digest.fields = fields;
+        self.paths = Some(paths);
     }
 }
 
