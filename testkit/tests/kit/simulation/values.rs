@@ -122,3 +122,43 @@ fn a_new_field_that_writes_its_default_is_found_with_the_remedy() {
         first_release().upgrade(careful, |_| Careful { amount: 1, shipping: Shipping::Standard });
     assert_eq!(search.seeds(1..=3).run().runs, 3);
 }
+
+/// Keeps a list of orders, which is empty at first. Its commands have no new field.
+#[derive(Serialize, Deserialize)]
+struct Backlog<T, const VERSION: u32>(Vec<T>);
+
+impl From<u64> for Order {
+    fn from(amount: u64) -> Self {
+        Self { amount }
+    }
+}
+
+impl From<u64> for Careless {
+    fn from(amount: u64) -> Self {
+        Self { amount, shipping: Shipping::Standard }
+    }
+}
+
+impl<T, const VERSION: u32> App for Backlog<T, VERSION>
+where
+    T: From<u64> + Serialize + DeserializeOwned + Send + Sync + 'static,
+{
+    const VERSION: u32 = VERSION;
+    type Command = u64;
+    type Response = ();
+
+    fn apply(&mut self, _: &Context, amount: u64) {
+        self.0.push(amount.into());
+    }
+}
+
+#[test]
+fn a_new_default_in_the_elements_of_an_empty_list_is_found_within_a_few_seeds() {
+    let first = || Simulation::new(|| Backlog::<Order, 1>(Vec::new()));
+    let next = || Simulation::new(|| Backlog::<Careless, 2>(Vec::new()));
+    for seeds in [0..=19, 20..=39, 40..=59] {
+        let search = Search::new(first, |_| 1).upgrade(next, |_| 1).seeds(seeds);
+        let failure = search.try_run().expect_err("the rollback fails");
+        assert_contains(failure.explanation(), &["shipping", "skip_serializing_if"]);
+    }
+}

@@ -1,6 +1,6 @@
 //! The steps of a search across an upgrade.
 
-use kontiki_core::NodeId;
+use kontiki_core::{GroupId, NodeId};
 
 use super::Run;
 use crate::sim::ROOT;
@@ -14,6 +14,11 @@ const UPGRADE_CHANCE: u64 = 400;
 const ROLLBACK_CHANCE: u64 = 80;
 /// The same once all nodes are upgraded, when they accept every command of the next release.
 const LATE_ROLLBACK_CHANCE: u64 = 400;
+/// The chance that a node takes a snapshot just before its rollback, per mille.
+const SNAPSHOT_CHANCE: u64 = 750;
+/// The chance that all nodes are upgraded before the first command, per mille. The previous release has then
+/// proposed no command, so it may drop no field that it does not know.
+const AT_ONCE_CHANCE: u64 = 300;
 const ACTIVATION_CHANCE: u64 = 400;
 /// The chance that an upgraded node gets a command of its release before the activation, per mille.
 const EARLY_CHANCE: u64 = 300;
@@ -47,6 +52,15 @@ impl Run<'_> {
         self.upgrade.release.max(is_early.into())
     }
 
+    /// Upgrades all nodes in some runs, before the first command.
+    pub(super) fn upgrade_at_once(&mut self) -> Result<(), Finding> {
+        if self.upgrade.next.is_none() || !self.dice.chance(AT_ONCE_CHANCE) {
+            return Ok(());
+        }
+        let nodes = self.world.simulator.ids();
+        nodes.into_iter().try_for_each(|node| self.step(Step::RestartAs { node, release: 1 }))
+    }
+
     /// Upgrades a node, rolls one back, or activates the next version.
     pub(super) fn roll_out(&mut self) -> Result<(), Finding> {
         let Some(version) = self.upgrade.next.as_ref().map(|it| it.version) else { return Ok(()) };
@@ -59,6 +73,9 @@ impl Run<'_> {
         let rollback_chance = if old.is_empty() { LATE_ROLLBACK_CHANCE } else { ROLLBACK_CHANCE };
         if !new.is_empty() && !self.upgrade.is_final && self.dice.chance(rollback_chance) {
             let node = self.dice.pick(&new);
+            if self.world.simulator.is_up(node) && self.dice.chance(SNAPSHOT_CHANCE) {
+                self.step(Step::Snapshot(GroupId::ROOT, node))?;
+            }
             return self.step(Step::RestartAs { node, release: 0 });
         }
         if old.is_empty() && self.upgrade.release == 0 && self.dice.chance(ACTIVATION_CHANCE) {
