@@ -79,8 +79,15 @@ pub(super) fn ignored_backup(
 ) -> Option<PathBuf> {
     let backup = plan.settings.backup.as_ref()?;
     let given_id = plan.intent.cluster_id.unwrap_or_default();
-    if !is_unrelated_backup(&*plan.options.disk, backup, recovered, snapshots, given_id) {
-        return None;
+    match is_unrelated_backup(&*plan.options.disk, backup, recovered, snapshots, given_id) {
+        Ok(true) => {}
+        Ok(false) => return None,
+        // A backup may be deleted after its restore.
+        Err(error) => {
+            tracing::warn!(backup = %backup.display(), %error,
+                "the backup in the settings cannot be read; this node has data, so it restores nothing");
+            return None;
+        }
     }
     tracing::warn!(backup = %backup.display(), dir = %plan.settings.data_dir.display(),
         "the backup was not restored, because this node has a group that does not descend from it; to \

@@ -241,5 +241,8 @@ fn a_backup_from_which_the_group_does_not_descend_is_reported() {
             assert_eq!(count, expected, "{file:?}");
             stop(nodes).await;
         }
+        let timeline = world().timeline();
+        let unread = timeline.iter().filter(|line| line.contains("in the settings cannot be read"));
+        assert_eq!(unread.inspect(|line| assert!(line.contains("deleted"), "{line}")).count(), 2);
     });
 }

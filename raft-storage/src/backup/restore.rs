@@ -20,6 +20,7 @@ use crate::backup::archive::Archive;
 use crate::backup::successor::{TERM_JUMP_MIN, first_term, is_successor, successor_id};
 use crate::backup::{Backup, BackupError, BackupWriter, open_verified};
 use crate::disk::{Disk, DiskError};
+use crate::error::SnapshotError;
 use crate::format::checksum::Crc32c;
 use crate::format::state::State;
 use crate::options::{Identity, Options};
@@ -135,17 +136,22 @@ pub fn restore_snapshot(
 /// `given_id` is the cluster id in the settings, or zero. Reads only the ends of the file.
 ///
 /// Only a founder's log identifies its backup. The log of a node that has joined later shows whether
-/// the group was restored at all, and whether it is older than the backup. The result is false if the
-/// file cannot be read, because a backup may be deleted after its restore.
+/// the group was restored at all, and whether it is older than the backup.
+///
+/// # Errors
+/// The file cannot be read, or is no backup.
 pub fn is_unrelated_backup(
     disk: &dyn Disk,
     file: &Path,
     log: &Recovered,
     snapshots: &Snapshots,
     given_id: u64,
-) -> bool {
-    let Ok(source) = SnapshotFile::open_on(disk, file) else { return false };
-    let backup = Backup::of(&source);
+) -> Result<bool, SnapshotError> {
+    let source = SnapshotFile::open_on(disk, file)?;
+    Ok(is_unrelated(&Backup::of(&source), log, snapshots, given_id))
+}
+
+fn is_unrelated(backup: &Backup, log: &Recovered, snapshots: &Snapshots, given_id: u64) -> bool {
     // A recovery changes the cluster id of the log, but not the first one.
     let first_id = snapshots.first_cluster_id();
     if !is_successor(first_id, first_id) {
@@ -155,7 +161,7 @@ pub fn is_unrelated_backup(
     let has_given_id = is_successor(first_id, given_id)
         && ![first_id, log.identity.cluster_id].contains(&given_id);
     if has_given_id && !log.founders.members().is_empty() {
-        return first_id != successor_id(given_id, fingerprint(&backup, &log.founders, given_id));
+        return first_id != successor_id(given_id, fingerprint(backup, &log.founders, given_id));
     }
     let term_min = backup.snapshot.last.term.0.saturating_add(TERM_JUMP_MIN);
     log.log.last_index() > Index::ZERO && log.hard_state.term.0 < term_min
