@@ -12,7 +12,7 @@ use axum::Router;
 use axum::extract::Path;
 use axum::http::StatusCode;
 use axum::routing::{get, put};
-use kontiki::{App, Builder, Context, Node, Retry, Secret, StartError, StopReason};
+use kontiki::{App, Builder, Context, Node, Retry, Secret, StartError, StartErrorKind, StopReason};
 use rpds::RedBlackTreeMapSync;
 use serde::{Deserialize, Serialize};
 use tokio::net::TcpListener;
@@ -45,6 +45,9 @@ impl App for Catalog {
 async fn start(builder: Builder) -> Result<Node<Catalog>, StartError> {
     loop {
         match builder.clone().start(Catalog::default()).await {
+            Err(error) if error.kind() == StartErrorKind::Unreachable => {
+                eprintln!("retrying the start: {error}; for a new group, pass --found")
+            }
             Err(error) if error.retry() == Retry::Later => eprintln!("retrying the start: {error}"),
             result => return result,
         }

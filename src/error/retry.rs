@@ -159,5 +159,5 @@ impl SnapshotError {
 
 fn is_temporary(reason: &ChangeError) -> bool {
     use ChangeError::*;
-    matches!(reason, LearnerLags(_) | InProgress | Replacing | TooEarly)
+    matches!(reason, LearnerLags(_) | InProgress | Replacing | TooEarly | NoLiveQuorum)
 }

@@ -101,7 +101,10 @@ impl Divergence {
                 "use another node; check that `apply` is deterministic and the same on all nodes, \
                  and if no node serves, call `Node::force_state` on the one to keep"
             }
-            Remedy::Adopt => "use another node until this one has fetched the state of the group",
+            Remedy::Adopt => {
+                "use another node until this one has fetched the state of the group; if no node \
+                 serves, start the members that are down"
+            }
             Remedy::Rebuild => {
                 "use another node until this one has fetched the state; if no member has it, put the \
                  file back, or restore a backup"
