@@ -97,7 +97,7 @@ impl Run<'_> {
         let mut actions =
             plan.actions.into_iter().filter(|(_, action)| has_root || !needs_root(action));
         let mut last_ms = None;
-        self.upgrade_at_once()?;
+        self.rehearse_rollback()?;
         for _ in 0..pace.rounds {
             let count = self.dice.below(pace.requests_max + 1);
             if has_root {

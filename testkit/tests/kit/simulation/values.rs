@@ -156,7 +156,7 @@ where
 fn a_new_default_in_the_elements_of_an_empty_list_is_found_within_a_few_seeds() {
     let first = || Simulation::new(|| Backlog::<Order, 1>(Vec::new()));
     let next = || Simulation::new(|| Backlog::<Careless, 2>(Vec::new()));
-    for seeds in [0..=19, 20..=39, 40..=59] {
+    for seeds in [1..=4, 5..=8] {
         let search = Search::new(first, |_| 1).upgrade(next, |_| 1).seeds(seeds);
         let failure = search.try_run().expect_err("the rollback fails");
         assert_contains(failure.explanation(), &["shipping", "skip_serializing_if"]);

@@ -14,14 +14,12 @@ const UPGRADE_CHANCE: u64 = 400;
 const ROLLBACK_CHANCE: u64 = 80;
 /// The same once all nodes are upgraded, when they accept every command of the next release.
 const LATE_ROLLBACK_CHANCE: u64 = 400;
-/// The chance that a node takes a snapshot just before its rollback, per mille.
-const SNAPSHOT_CHANCE: u64 = 750;
-/// The chance that all nodes are upgraded before the first command, per mille. The previous release has then
-/// proposed no command, so it may drop no field that it does not know.
-const AT_ONCE_CHANCE: u64 = 300;
 const ACTIVATION_CHANCE: u64 = 400;
 /// The chance that an upgraded node gets a command of its release before the activation, per mille.
 const EARLY_CHANCE: u64 = 300;
+/// One in so many seeds begins with a rollback from a snapshot, after this many commands.
+const REHEARSING_SEEDS: u64 = 4;
+const REHEARSED_COMMANDS: u64 = 8;
 
 /// The progress of the upgrade in one run.
 pub(super) struct Upgrade {
@@ -52,13 +50,21 @@ impl Run<'_> {
         self.upgrade.release.max(is_early.into())
     }
 
-    /// Upgrades all nodes in some runs, before the first command.
-    pub(super) fn upgrade_at_once(&mut self) -> Result<(), Finding> {
-        if self.upgrade.next.is_none() || !self.dice.chance(AT_ONCE_CHANCE) {
+    /// Begins some runs with the rollback that fails most easily, and that random steps rarely reach. Only the next release
+    /// has proposed commands, so the previous one may drop no field of its snapshot.
+    pub(super) fn rehearse_rollback(&mut self) -> Result<(), Finding> {
+        let is_chosen = self.script.seed.is_multiple_of(REHEARSING_SEEDS);
+        if !is_chosen || self.upgrade.next.is_none() || !self.world.has_root() {
             return Ok(());
         }
-        let nodes = self.world.simulator.ids();
-        nodes.into_iter().try_for_each(|node| self.step(Step::RestartAs { node, release: 1 }))
+        for node in self.world.simulator.ids() {
+            self.step(Step::RestartAs { node, release: 1 })?;
+        }
+        self.call_root(REHEARSED_COMMANDS)?;
+        self.step(Step::Converge)?;
+        let Some(node) = self.running_root() else { return Ok(()) };
+        self.step(Step::Snapshot(GroupId::ROOT, node))?;
+        self.step(Step::RestartAs { node, release: 0 })
     }
 
     /// Upgrades a node, rolls one back, or activates the next version.
@@ -73,9 +79,6 @@ impl Run<'_> {
         let rollback_chance = if old.is_empty() { LATE_ROLLBACK_CHANCE } else { ROLLBACK_CHANCE };
         if !new.is_empty() && !self.upgrade.is_final && self.dice.chance(rollback_chance) {
             let node = self.dice.pick(&new);
-            if self.world.simulator.is_up(node) && self.dice.chance(SNAPSHOT_CHANCE) {
-                self.step(Step::Snapshot(GroupId::ROOT, node))?;
-            }
             return self.step(Step::RestartAs { node, release: 0 });
         }
         if old.is_empty() && self.upgrade.release == 0 && self.dice.chance(ACTIVATION_CHANCE) {
