@@ -28,7 +28,7 @@ use serde::{Deserialize, Serialize};
 pub(crate) use audit::without_sign_of_zero;
 use bounded::Shallow;
 pub(crate) use pack::{Encoder, pack_part};
-use shapes::Shapes;
+use shapes::{ReadTable, Shapes};
 use unpack::{Source, Unpacker};
 
 /// The reason why a value cannot be encoded or decoded.
@@ -137,7 +137,8 @@ impl Encoding {
             return self.decode(bytes);
         }
         let table = Shapes::default().take_table(&mut bytes)?;
-        let mut unpacker = Unpacker::new(Source::Slice(bytes)).with_shapes(&table);
+        let mut unpacker =
+            Unpacker::new(Source::Slice(bytes)).with_shapes(ReadTable::Owned(&table));
         let value = T::deserialize(&mut unpacker)?;
         if unpacker.is_at_end() {
             Ok(value)

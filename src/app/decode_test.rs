@@ -9,6 +9,8 @@
 //! decode it. A long command is tested with a short sample, and in full only if a member refuses
 //! the sample.
 
+use std::cell::Cell;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{PoisonError, RwLock};
 use std::time::Duration;
 
@@ -28,17 +30,43 @@ const REPLY_TIMEOUT: Duration = Duration::from_millis(500);
 /// The most fields that are remembered. Beyond it, commands are not tested.
 const FIELDS_MAX: usize = 4096;
 
+static NEXT_ID: AtomicU64 = AtomicU64::new(1);
+
+thread_local! {
+    /// The cache, the starts and a hash of the fields of the last command that this thread has found accepted. Taking
+    /// the lock for each command would move a cache line between the cores.
+    static LAST_ACCEPTED: Cell<[u64; 3]> = const { Cell::new([0; 3]) };
+}
+
 /// A cache of the fields and variants that all members have accepted.
-#[derive(Default)]
 pub(super) struct DecodeTests {
+    /// Tells this cache from the others in the process.
+    id: u64,
     /// The number of starts of members, and the fields that were accepted after the last one.
     accepted: RwLock<(u64, FxHashSet<u64>)>,
     /// Held during a decode test, so that concurrent commands of one kind cause only one.
     running: tokio::sync::Mutex<()>,
 }
 
+impl Default for DecodeTests {
+    fn default() -> Self {
+        let id = NEXT_ID.fetch_add(1, Ordering::Relaxed);
+        Self { id, accepted: RwLock::default(), running: tokio::sync::Mutex::default() }
+    }
+}
+
 impl DecodeTests {
     pub(super) fn is_accepted(&self, command: &Prepared, starts: u64) -> bool {
+        let asked =
+            [self.id, starts, command.fields().fold(0, |hash: u64, id| hash.rotate_left(7) ^ id)];
+        let is_accepted = LAST_ACCEPTED.get() == asked || self.has_fields(command, starts);
+        if is_accepted {
+            LAST_ACCEPTED.set(asked);
+        }
+        is_accepted
+    }
+
+    fn has_fields(&self, command: &Prepared, starts: u64) -> bool {
         let (since, fields) = &*self.accepted.read().unwrap_or_else(PoisonError::into_inner);
         let is_known =
             |id| *since >= starts && (fields.len() >= FIELDS_MAX || fields.contains(&id));

@@ -39,6 +39,7 @@ use crate::sessions::queue::Commands;
 use crate::values::completeness::{check_kept, check_numbers};
 use crate::values::fidelity::Original;
 use crate::values::lean::Hashes;
+use lists::Lists;
 use response::Response;
 use usage::Usage;
 
@@ -59,27 +60,27 @@ pub struct Prepared {
     pub(super) format: Format,
     /// The bytes that precede the label. Empty unless the command has a key.
     key: Vec<u8>,
-    /// The list of the group. `None` if the command is written with names.
-    listed: Option<Shapes>,
+    /// The shapes of the replica that proposes the command. Without one, the command is written with names.
+    lists: Option<Arc<Lists>>,
 }
 
 impl Default for Prepared {
     /// Returns an empty buffer for a command.
     #[inline]
     fn default() -> Self {
-        Self::with_list(None)
+        Self::with_lists(None)
     }
 }
 
 impl Prepared {
     #[inline]
-    fn with_list(listed: Option<Shapes>) -> Self {
+    fn with_lists(lists: Option<Arc<Lists>>) -> Self {
         Self {
             encoded: Commands::default(),
             usage: None,
             format: Format::NEWEST,
             key: Vec::new(),
-            listed,
+            lists,
         }
     }
 
@@ -104,9 +105,10 @@ impl Prepared {
         format: Format,
     ) -> Result<Result<(), CodecError>, CodecError> {
         self.format = format;
-        let Self { encoded, listed, .. } = self;
+        let Self { encoded, lists, .. } = self;
         let is_packed = format.always_packs(A::ENCODING);
-        let mut listed = listed.as_ref().filter(|_| is_packed);
+        let mut listed =
+            lists.as_ref().and_then(|lists| lists.commands.as_ref()).filter(|_| is_packed);
         let label = if format.has_labels() { &[0; Label::BYTES][..] } else { &[] };
         let (hashes, usage, encoding) =
             encoded.replace(label, usual_bytes::<A::Command>(), |bytes| {
@@ -191,7 +193,7 @@ impl Prepared {
     /// Returns the bytes of the command with the names of all fields.
     pub(super) fn named_command(&self) -> Cow<'_, [u8]> {
         let has_shapes = Label::decode(self.label()).is_some_and(|label| label.has_shapes);
-        match self.listed.as_ref().filter(|_| has_shapes) {
+        match self.lists.as_ref().and_then(|lists| lists.commands.as_ref()).filter(|_| has_shapes) {
             Some(list) => {
                 list.named(self.command()).expect("the command was decoded with this list")
             }

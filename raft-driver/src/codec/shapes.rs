@@ -34,6 +34,8 @@ pub(crate) use table::{OpenStruct, Table};
 /// The most shapes in a list, and the most bytes of their names.
 const LIST_SHAPES_MAX: Threshold = Threshold { usual: 1024, shrunk: 3 };
 const LIST_BYTES_MAX: usize = 64 << 10;
+/// The most shapes of a usual command.
+const SHORT_TABLE: usize = 12;
 
 /// The names of the fields of one struct.
 #[derive(Clone, Debug)]
@@ -50,6 +52,23 @@ struct Names {
 /// A list of shapes, by their hashes. Its copies share their memory.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Shapes(Arc<[(u64, Shape)]>);
+
+/// The shapes of one value, by their positions.
+#[derive(Clone, Copy)]
+pub(super) enum ReadTable<'a> {
+    Owned(&'a [Shape]),
+    Borrowed(&'a [&'a Shape]),
+}
+
+impl<'a> ReadTable<'a> {
+    #[inline]
+    pub(super) fn get(self, position: u8) -> Option<&'a Shape> {
+        match self {
+            Self::Owned(shapes) => shapes.get(usize::from(position)),
+            Self::Borrowed(shapes) => shapes.get(usize::from(position)).copied(),
+        }
+    }
+}
 
 impl Shape {
     fn new(names: Box<[Box<str>]>) -> Self {
@@ -116,10 +135,34 @@ impl Shapes {
         encoding: Encoding,
         mut value: &[u8],
     ) -> Result<T, CodecError> {
-        match encoding {
-            Encoding::MessagePack => decode_items(&self.take_table(&mut value)?, value),
-            Encoding::Bincode => encoding.decode(value),
+        if encoding == Encoding::Bincode {
+            return encoding.decode(value);
         }
+        let (borrowed, owned);
+        let table = if let Some((shapes, count)) = self.borrow_table(&mut value) {
+            borrowed = shapes;
+            ReadTable::Borrowed(&borrowed[..count])
+        } else {
+            owned = self.take_table(&mut value)?;
+            ReadTable::Owned(&owned)
+        };
+        T::deserialize(&mut Unpacker::new(Source::Slice(value)).with_shapes(table))
+    }
+
+    /// Reads a short table whose shapes are all listed, and returns them with their number. Copies of the shapes
+    /// would change reference counts that all threads share.
+    #[inline]
+    fn borrow_table(&self, value: &mut &[u8]) -> Option<([&Shape; SHORT_TABLE], usize)> {
+        let [SHAPE, count, entries @ ..] = *value else { return None };
+        let mut shapes = [&self.0.first()?.1; SHORT_TABLE];
+        let mut rest = entries;
+        for shape in shapes.get_mut(..usize::from(*count))? {
+            let (hash, after) = rest.split_first_chunk()?;
+            rest = after.strip_prefix(&[NIL])?;
+            *shape = self.get(u64::from_le_bytes(*hash))?;
+        }
+        *value = rest;
+        Some((shapes, (*count).into()))
     }
 
     /// Returns whether a value leaves out names that this list lacks.
@@ -133,6 +176,7 @@ impl Shapes {
     }
 
     /// Reads the table with which a value begins, if it has one.
+    #[inline]
     pub(super) fn take_table(&self, value: &mut &[u8]) -> Result<Vec<Shape>, CodecError> {
         let mut table = Vec::new();
         read_table(value, |hash, shape| {
@@ -187,7 +231,7 @@ pub(crate) fn decode_items<T: DeserializeOwned>(
     table: &[Shape],
     items: &[u8],
 ) -> Result<T, CodecError> {
-    T::deserialize(&mut Unpacker::new(Source::Slice(items)).with_shapes(table))
+    T::deserialize(&mut Unpacker::new(Source::Slice(items)).with_shapes(ReadTable::Owned(table)))
 }
 
 /// Returns whether serde has derived the visitor with this type name. A visitor that only wraps such a one does not count.

@@ -19,7 +19,7 @@ use serde::forward_to_deserialize_any;
 use super::CodecError;
 use super::json::{RAW_VALUE_NAME, raw_value};
 use super::packer::{EXTENSION_NAME, SOME_NIL};
-use super::shapes::Shape;
+use super::shapes::{ReadTable, Shape};
 use super::stack::Stack;
 use parts::{ExtensionPart, Parts, Variant, Wide};
 use source::Data;
@@ -38,7 +38,7 @@ pub(super) struct Unpacker<'de> {
     /// The names of the fields that probably come next. A text that equals one needs no check of its UTF-8.
     expected: Names,
     /// The shapes of the value's structs, and the name for [`Head::Name`].
-    table: &'de [Shape],
+    table: ReadTable<'de>,
     name: &'de str,
     depth: u16,
     stack: Stack,
@@ -81,12 +81,13 @@ impl<'de> Unpacker<'de> {
     #[inline]
     pub(super) fn new(source: Source<'de>) -> Self {
         let stack = Stack::default();
-        Self { source, peeked: None, expected: &[], table: &[], name: "", depth: 0, stack }
+        let table = ReadTable::Owned(&[]);
+        Self { source, peeked: None, expected: &[], table, name: "", depth: 0, stack }
     }
 
     /// Lets the structs refer to these [shapes](super::shapes).
     #[inline]
-    pub(super) fn with_shapes(self, table: &'de [Shape]) -> Self {
+    pub(super) fn with_shapes(self, table: ReadTable<'de>) -> Self {
         Self { table, ..self }
     }
 
@@ -116,7 +117,7 @@ impl<'de> Unpacker<'de> {
     fn rarer_head(&mut self, marker: Marker) -> Result<Head, CodecError> {
         Ok(match marker {
             Marker::Null => Head::Nil(0),
-            Marker::Reserved if !self.table.is_empty() => {
+            Marker::Reserved if self.table.get(0).is_some() => {
                 Head::Struct(self.source.array::<1>()?[0])
             }
             Marker::Str8 => Head::Text(self.length::<1>()?),
@@ -252,7 +253,7 @@ impl<'de> Unpacker<'de> {
     #[inline]
     fn shape(&self, position: u8) -> Result<&'de Shape, CodecError> {
         let unknown = || CodecError::decoding("a struct in it has no shape");
-        self.table.get(usize::from(position)).ok_or_else(unknown)
+        self.table.get(position).ok_or_else(unknown)
     }
 
     /// Makes this name the next value.

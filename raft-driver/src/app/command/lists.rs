@@ -2,8 +2,13 @@
 //!
 //! A process without a replica holds no shapes, so no restore can outdate them. It sends and receives names, and
 //! the replica that it calls converts both ways.
+//!
+//! Every call reads the lists, and they rarely change. A lock or a shared reference count would move a cache line between
+//! the cores at each call, so each thread keeps a copy of the last lists that it has read.
 
-use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
+use std::cell::RefCell;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
 
@@ -14,15 +19,29 @@ use crate::codec::CodecError;
 use crate::codec::shapes::{Shape, Shapes};
 use crate::format::Format;
 
+/// The last stamp that any lists have got. Zero stands for empty ones.
+static LAST_STAMP: AtomicU64 = AtomicU64::new(0);
+
+thread_local! {
+    static LAST_READ: RefCell<Option<(u64, Arc<Lists>)>> = const { RefCell::new(None) };
+}
+
 /// The shapes of the commands and the responses of one replica. Its copies share them.
 #[derive(Clone, Debug, Default)]
 #[doc(hidden)]
-pub struct ShapeLists(Arc<RwLock<Lists>>);
+pub struct ShapeLists(Arc<StampedLists>);
 
 #[derive(Debug, Default)]
-struct Lists {
+struct StampedLists {
+    lists: Mutex<Lists>,
+    /// A number that only these contents have in this process.
+    stamp: AtomicU64,
+}
+
+#[derive(Clone, Debug, Default)]
+pub(super) struct Lists {
     /// The list of the group at the last applied entry. `None` until the group has shapes.
-    commands: Option<Shapes>,
+    pub(super) commands: Option<Shapes>,
     responses: Arc<[Shape]>,
 }
 
@@ -30,7 +49,7 @@ impl ShapeLists {
     /// Returns an empty buffer for a command that this replica proposes.
     #[inline]
     pub fn prepare(&self) -> Prepared {
-        Prepared::with_list(self.read().commands.clone())
+        Prepared::with_lists(Some(self.read()))
     }
 
     /// Works like [`Response::decode`] for a response of this replica.
@@ -44,7 +63,7 @@ impl ShapeLists {
         bytes: &[u8],
     ) -> Result<Response<A::Response>, CodecError> {
         match Unchecked::in_response(bytes) {
-            Some(response) => response.decode::<A>(&self.responses()).map(Response::Executed),
+            Some(response) => response.decode::<A>(&self.read().responses).map(Response::Executed),
             None => Response::decode::<A>(format, bytes),
         }
     }
@@ -52,35 +71,47 @@ impl ShapeLists {
     /// Returns a response of this replica in the form that any process can read. Returns `None` if it has that form.
     pub fn export<A: App>(&self, bytes: &[u8]) -> Option<Bytes> {
         let response = Unchecked::in_response(bytes)?;
-        let table = self.responses();
-        Some(response.to_checked(&table, response.decode::<A>(&table).map(drop)))
+        let table = &self.read().responses;
+        Some(response.to_checked(table, response.decode::<A>(table).map(drop)))
     }
 
     pub(in crate::app) fn set_commands(&self, list: Option<&Shapes>) {
-        let is_known = match (&self.read().commands, list) {
+        let is_known = match (&self.lock().commands, list) {
             (Some(known), Some(list)) => known.is_copy_of(list),
             (known, list) => known.is_none() && list.is_none(),
         };
         if !is_known {
-            self.write().commands = list.cloned();
+            self.change(|lists| lists.commands = list.cloned());
         }
     }
 
     pub(super) fn set_responses(&self, table: Arc<[Shape]>) {
-        self.write().responses = table;
+        self.change(|lists| lists.responses = table);
     }
 
     #[inline]
-    fn responses(&self) -> Arc<[Shape]> {
-        Arc::clone(&self.read().responses)
+    fn read(&self) -> Arc<Lists> {
+        let stamp = self.0.stamp.load(Ordering::Acquire);
+        let read = |last: &RefCell<Option<(u64, Arc<Lists>)>>| {
+            let last = &mut *last.borrow_mut();
+            last.take_if(|(known, _)| *known != stamp);
+            Arc::clone(&last.get_or_insert_with(|| self.copy()).1)
+        };
+        LAST_READ.try_with(read).unwrap_or_else(|_| self.copy().1)
     }
 
-    #[inline]
-    fn read(&self) -> RwLockReadGuard<'_, Lists> {
-        self.0.read().unwrap_or_else(PoisonError::into_inner)
+    fn copy(&self) -> (u64, Arc<Lists>) {
+        let lists = self.lock();
+        (self.0.stamp.load(Ordering::Acquire), Arc::new(lists.clone()))
     }
 
-    fn write(&self) -> RwLockWriteGuard<'_, Lists> {
-        self.0.write().unwrap_or_else(PoisonError::into_inner)
+    fn change(&self, change: impl FnOnce(&mut Lists)) {
+        let mut lists = self.lock();
+        change(&mut lists);
+        self.0.stamp.store(LAST_STAMP.fetch_add(1, Ordering::Relaxed) + 1, Ordering::Release);
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Lists> {
+        self.0.lists.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -49,7 +49,10 @@ impl Suspects {
 /// Returns whether the text or the bytes that this type writes are known to follow from its value.
 #[inline]
 pub(crate) fn is_steady(type_name: &str) -> bool {
-    if matches!(type_name, "alloc::string::String" | "&alloc::string::String") {
+    if matches!(
+        type_name,
+        "alloc::string::String" | "&alloc::string::String" | "bytes::bytes::Bytes"
+    ) {
         return true;
     }
     let type_name = pointee(type_name);
