@@ -102,7 +102,7 @@ impl Encoding {
     }
 
     /// Appends the value to `bytes`. After an error or a panic, they may end with a part of it.
-    #[inline]
+    #[inline(never)]
     pub(crate) fn append<T: Serialize>(
         self,
         value: &T,
@@ -126,8 +126,8 @@ impl Encoding {
     #[inline]
     pub(crate) fn decode<T: DeserializeOwned>(self, bytes: &[u8]) -> Result<T, CodecError> {
         match self {
-            Self::MessagePack => T::deserialize(&mut Unpacker::new(Source::Slice(bytes))),
-            Self::Bincode => decode(bytes).map(|Shallow(value)| value),
+            Self::MessagePack => Unpacker::new(Source::Slice(bytes)).read(),
+            Self::Bincode => decode_shallow(bytes),
         }
     }
 
@@ -139,13 +139,18 @@ impl Encoding {
         let table = Shapes::default().take_table(&mut bytes)?;
         let mut unpacker =
             Unpacker::new(Source::Slice(bytes)).with_shapes(ReadTable::Owned(&table));
-        let value = T::deserialize(&mut unpacker)?;
+        let value = unpacker.read()?;
         if unpacker.is_at_end() {
             Ok(value)
         } else {
             Err(CodecError::decoding("more bytes follow it"))
         }
     }
+}
+
+#[inline(never)]
+fn decode_shallow<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, CodecError> {
+    decode(bytes).map(|Shallow(value)| value)
 }
 
 /// Decodes the value in MessagePack with which a stream begins.

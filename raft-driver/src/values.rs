@@ -17,3 +17,4 @@ pub(crate) mod fidelity;
 pub(crate) mod lean;
 pub(crate) mod responses;
 pub(crate) mod stability;
+pub(crate) mod subject;

@@ -159,7 +159,7 @@ const DRIVER_LAYERS: [Layers; 4] = [
     in_driver("app/entry", &["skip_vote", "registration", "key"], &[]),
     in_driver(
         "values",
-        &["responses", "stability", "fidelity", "completeness", "lean", "digest"],
+        &["responses", "stability", "fidelity", "completeness", "subject", "lean", "digest"],
         &[],
     ),
 ];

@@ -22,10 +22,10 @@ pub(crate) enum Number {
 }
 
 impl Number {
-    /// Returns the number in the field of the struct, if serde_json would print it as that text.
+    /// Returns the number in the encoded field of the struct, if serde_json would print it as that text.
     #[cold]
-    pub(crate) fn in_field<T: Serialize + ?Sized>(field: &T) -> Option<Self> {
-        Self::parse(&Encoding::MessagePack.decode::<String>(&super::pack_part(field).ok()?).ok()?)
+    pub(crate) fn in_field(field: &[u8]) -> Option<Self> {
+        Self::parse(&Encoding::MessagePack.decode::<String>(field).ok()?)
     }
 
     fn parse(text: &str) -> Option<Self> {

@@ -146,12 +146,11 @@ impl Shapes {
             owned = self.take_table(&mut value)?;
             ReadTable::Owned(&owned)
         };
-        T::deserialize(&mut Unpacker::new(Source::Slice(value)).with_shapes(table))
+        Unpacker::new(Source::Slice(value)).with_shapes(table).read()
     }
 
     /// Reads a short table whose shapes are all listed, and returns them with their number. Copies of the shapes
     /// would change reference counts that all threads share.
-    #[inline]
     fn borrow_table(&self, value: &mut &[u8]) -> Option<([&Shape; SHORT_TABLE], usize)> {
         let [SHAPE, count, entries @ ..] = *value else { return None };
         let mut shapes = [&self.0.first()?.1; SHORT_TABLE];
@@ -176,7 +175,6 @@ impl Shapes {
     }
 
     /// Reads the table with which a value begins, if it has one.
-    #[inline]
     pub(super) fn take_table(&self, value: &mut &[u8]) -> Result<Vec<Shape>, CodecError> {
         let mut table = Vec::new();
         read_table(value, |hash, shape| {
@@ -231,7 +229,7 @@ pub(crate) fn decode_items<T: DeserializeOwned>(
     table: &[Shape],
     items: &[u8],
 ) -> Result<T, CodecError> {
-    T::deserialize(&mut Unpacker::new(Source::Slice(items)).with_shapes(ReadTable::Owned(table)))
+    Unpacker::new(Source::Slice(items)).with_shapes(ReadTable::Owned(table)).read()
 }
 
 /// Returns whether serde has derived the visitor with this type name. A visitor that only wraps such a one does not count.

@@ -91,6 +91,12 @@ impl<'de> Unpacker<'de> {
         Self { table, ..self }
     }
 
+    /// Reads a value.
+    #[inline(never)] // One copy for each type keeps the build of an app short.
+    pub(super) fn read<T: de::Deserialize<'de>>(&mut self) -> Result<T, CodecError> {
+        T::deserialize(self)
+    }
+
     /// Returns whether the source is a slice without further bytes.
     pub(super) fn is_at_end(&self) -> bool {
         matches!(self.source, Source::Slice([]))
@@ -243,13 +249,6 @@ impl<'de> Unpacker<'de> {
         })
     }
 
-    /// Visits the struct whose shape has this position, as a map.
-    #[inline]
-    fn fields<V: Visitor<'de>>(&mut self, position: u8, visitor: V) -> Visited<'de, V> {
-        let shape = self.shape(position)?.names();
-        self.entries(shape.len() as u32, &[], shape, visitor)
-    }
-
     #[inline]
     fn shape(&self, position: u8) -> Result<&'de Shape, CodecError> {
         let unknown = || CodecError::decoding("a struct in it has no shape");
@@ -337,7 +336,10 @@ impl<'de> Deserializer<'de> for &mut Unpacker<'de> {
             },
             Head::Array(len) => self.elements(len, visitor),
             Head::Map(len) => self.entries(len, &[], &[], visitor),
-            Head::Struct(position) => self.fields(position, visitor),
+            Head::Struct(position) => {
+                let shape = self.shape(position)?.names();
+                self.entries(shape.len() as u32, &[], shape, visitor)
+            }
             Head::Name => visitor.visit_borrowed_str(self.name),
             Head::Extension(kind, len) => {
                 let data = self.source.data(len)?;
@@ -407,7 +409,7 @@ impl<'de> Deserializer<'de> for &mut Unpacker<'de> {
             if shape.fits(type_name::<V>(), names) {
                 return self.elements(names.len() as u32, visitor);
             }
-            return self.fields(position, visitor);
+            return self.entries(shape.names().len() as u32, &[], shape.names(), visitor);
         }
         match self.short_map() {
             Some(len) => self.entries(len, names, &[], visitor),

@@ -270,7 +270,7 @@ impl Digester {
     }
 
     /// Adds a value. `number` tells it from the other values.
-    #[inline(always)]
+    #[inline]
     pub(crate) fn add<T: Serialize>(
         &mut self,
         number: u64,
@@ -281,7 +281,7 @@ impl Digester {
 
     /// Adds a value, and writes it as MessagePack in the same walk. After an error or a panic, the
     /// bytes may end with a part of it.
-    #[inline(always)]
+    #[inline(never)] // One copy for each type keeps the build of an app short.
     pub(crate) fn add_and_pack<T: Serialize>(
         &mut self,
         number: u64,
@@ -300,7 +300,7 @@ impl Digester {
     }
 
     /// Returns what [`add`](Self::add) would return, and adds nothing.
-    #[inline(always)]
+    #[inline(never)]
     pub(crate) fn summarize<T: Serialize>(&self, value: &T) -> Result<Summary, CodecError> {
         Walk::summarize(value, self.rules, &mut self.order())
     }

@@ -16,6 +16,7 @@ use serde::de::DeserializeOwned;
 
 use super::digest::{Digester, Identity, Rules, Summary};
 use super::lean::Hashes;
+use super::subject::Subject;
 use crate::codec::packer::Packer;
 use crate::codec::{CodecError, Encoding};
 
@@ -54,7 +55,7 @@ impl<T: Serialize + DeserializeOwned> Original<'_, T> {
         if Hashes::of(decoded)?.exact() == hashes.exact() {
             return Ok(Fidelity::Exact);
         }
-        self.check_changed(&bytes()?, decoded, own)
+        check_changed((self.value, self.encoding), &bytes()?, decoded, own)
     }
 
     /// Works like [`check`](Self::check) for a state or a row, in which the order of a list counts. The original has
@@ -70,33 +71,33 @@ impl<T: Serialize + DeserializeOwned> Original<'_, T> {
         if digester.summarize(decoded)?.identity == summary.identity {
             return Ok(Fidelity::Exact);
         }
-        self.check_changed(bytes, decoded, self.encoding)
+        check_changed((self.value, self.encoding), bytes, decoded, self.encoding)
     }
 
     /// Adds advice to the reason why the round trip fails.
     pub(crate) fn refusal(&self, reason: impl std::fmt::Display, own: Encoding) -> CodecError {
         refusal(self.encoding, own, &reason)
     }
+}
 
-    #[cold]
-    fn check_changed(
-        &self,
-        bytes: &[u8],
-        decoded: &T,
-        own: Encoding,
-    ) -> Result<Fidelity, CodecError> {
-        let original = Outlined::of(self.value)?;
-        let packed = Encoding::MessagePack;
-        let has_kept_data = || match self.encoding {
-            Encoding::MessagePack => has_kept_data(packed, bytes, decoded),
-            // Only MessagePack shows the texts and the floats.
-            Encoding::Bincode => {
-                packed.encode(self.value).is_ok_and(|bytes| has_kept_data(packed, &bytes, decoded))
-            }
-        };
-        let checked = original.check(&Outlined::of(decoded)?, has_kept_data);
-        checked.map(|()| Fidelity::Changed).map_err(|reason| self.refusal(reason, own))
-    }
+/// Fails unless the value that was `decoded` from these bytes has all data of the original, although it differs.
+#[cold]
+fn check_changed(
+    (original, encoding): (&dyn Subject, Encoding),
+    bytes: &[u8],
+    decoded: &dyn Subject,
+    own: Encoding,
+) -> Result<Fidelity, CodecError> {
+    let packed = Encoding::MessagePack;
+    let has_kept_data = || match encoding {
+        Encoding::MessagePack => has_kept_data(packed, bytes, decoded),
+        // Only MessagePack shows the texts and the floats.
+        Encoding::Bincode => {
+            original.encode(packed).is_ok_and(|bytes| has_kept_data(packed, &bytes, decoded))
+        }
+    };
+    let checked = Outlined::of(original)?.check(&Outlined::of(decoded)?, has_kept_data);
+    checked.map(|()| Fidelity::Changed).map_err(|reason| refusal(encoding, own, &reason))
 }
 
 /// The hashes by which the reader of a response checks it, without the original.
@@ -125,7 +126,7 @@ impl Seal {
 
     /// Returns the decoded response if it has all data of the original. `named` returns its bytes in MessagePack.
     #[inline]
-    pub(crate) fn check<T: Serialize>(
+    pub(crate) fn check<T: Serialize + DeserializeOwned>(
         self,
         decoded: Result<T, CodecError>,
         named: impl FnOnce() -> Result<Vec<u8>, CodecError>,
@@ -149,9 +150,9 @@ pub(crate) struct Outlined {
 }
 
 impl Outlined {
-    fn of(value: &impl Serialize) -> Result<Self, CodecError> {
+    fn of(value: &dyn Subject) -> Result<Self, CodecError> {
         let mut digester = Digester::new(Rules::Fields).outlining();
-        let identity = digester.add(0, value)?.identity;
+        let identity = value.add_to(&mut digester)?.identity;
         Ok(Self { digester, identity })
     }
 
@@ -172,8 +173,8 @@ impl Outlined {
 }
 
 /// Returns whether the value that was `decoded` from these bytes has kept their texts, bytes and floats.
-pub(crate) fn has_kept_data<T: Serialize>(encoding: Encoding, bytes: &[u8], decoded: &T) -> bool {
-    encoding.encode(decoded).is_ok_and(|again| encoding.keeps_data(bytes, &again))
+pub(crate) fn has_kept_data(encoding: Encoding, bytes: &[u8], decoded: &dyn Subject) -> bool {
+    decoded.encode(encoding).is_ok_and(|again| encoding.keeps_data(bytes, &again))
 }
 
 /// Fails unless `bytes` decode to all data of a value. Returns the places and paths of the fields that change.

@@ -21,6 +21,7 @@ use serde::de::DeserializeOwned;
 
 use super::digest::{Digester, Fingerprint, Rules, Suspects};
 use super::fidelity::{Fidelity, check_row};
+use super::subject::Subject;
 use crate::codec::{CodecError, Encoding};
 use crate::format::FormatNumber;
 use crate::panics::without_panic;
@@ -74,14 +75,14 @@ impl StateStability {
     }
 
     /// Computes the digest of a state, without its unstable fields.
-    pub(crate) fn digest<T: Serialize + DeserializeOwned>(
+    pub(crate) fn digest(
         &self,
-        state: &T,
+        state: &dyn Subject,
         rules: Rules,
         encoding: Encoding,
     ) -> Result<Digester, CodecError> {
         let mut digester = Digester::for_test(rules);
-        digester.add(0, state)?;
+        state.add_to(&mut digester)?;
         if digester.suspects.exist() && digester.suspects != self.findings().tested {
             // Ignore the error: such a state gets no snapshot, which names the cause.
             let _ = without_panic(|| self.test(state, &digester, encoding));
@@ -89,26 +90,26 @@ impl StateStability {
         let Findings { fields, lists, sets, .. } = self.findings().clone();
         if digester.unknown_sequences().any(|(name, ..)| lists.contains(&name)) {
             digester = Digester::with_lists(rules, lists);
-            digester.add(0, state)?;
+            state.add_to(&mut digester)?;
         }
         digester.leave_out(&fields);
         digester.findings = (fields.len() + sets.len()) as u16;
         Ok(digester.completed())
     }
 
-    fn test<T: Serialize + DeserializeOwned>(
+    fn test(
         &self,
-        state: &T,
+        state: &dyn Subject,
         original: &Digester,
         encoding: Encoding,
     ) -> Result<(), CodecError> {
-        let bytes = encoding.encode(state)?;
+        let bytes = state.encode(encoding)?;
         let rounds = rounds(ROUNDS, bytes.len());
         let mut fields = Places::new();
         let mut sets = BTreeSet::new();
         for _ in 0..rounds {
             let mut decoded = Digester::for_test(original.rules).unnamed();
-            decoded.add(0, &encoding.decode::<T>(&bytes)?)?;
+            state.add_decoded(encoding, &bytes, &mut decoded)?;
             fields.append(&mut original.changed_places(&decoded));
             let is_kept =
                 |sequence: &_| decoded.unknown_sequences().any(|other| other == *sequence);
@@ -145,9 +146,9 @@ pub(crate) struct ResponseStability {
 impl ResponseStability {
     /// Handles a response with these suspects and about this size, which has had one round trip.
     #[inline]
-    pub(crate) fn on_response<T: Serialize + DeserializeOwned>(
+    pub(crate) fn on_response(
         &mut self,
-        response: &T,
+        response: &dyn Subject,
         (suspects, size_bytes): (Suspects, u64),
         fidelity: Fidelity,
         encoding: Encoding,
@@ -163,27 +164,27 @@ impl ResponseStability {
     }
 
     #[cold]
-    fn test<T: Serialize + DeserializeOwned>(
+    fn test(
         &mut self,
-        response: &T,
+        response: &dyn Subject,
         fidelity: Fidelity,
         encoding: Encoding,
         rules: Rules,
         rounds_max: u64,
     ) {
-        let digest = |value: &T, mut digester: Digester| digester.add(0, value).map(|_| digester);
         // Ignore the error: a response that cannot be decoded is lost alike on all replicas.
         let _ = without_panic(|| {
-            let bytes = encoding.encode(response)?;
+            let bytes = response.encode(encoding)?;
+            let mut original = Digester::for_responses(rules);
             // The data that a refused response loses is the same on all replicas, and is still compared.
-            let kept = (fidelity == Fidelity::Refused)
-                .then(|| encoding.decode::<T>(&bytes))
-                .transpose()?;
-            let original =
-                digest(kept.as_ref().unwrap_or(response), Digester::for_responses(rules))?;
+            if fidelity == Fidelity::Refused {
+                response.add_decoded(encoding, &bytes, &mut original)?;
+            } else {
+                response.add_to(&mut original)?;
+            }
             for _ in 0..rounds(rounds_max, bytes.len()) {
-                let decoded =
-                    digest(&encoding.decode(&bytes)?, Digester::for_responses(rules).unnamed())?;
+                let mut decoded = Digester::for_responses(rules).unnamed();
+                response.add_decoded(encoding, &bytes, &mut decoded)?;
                 extend(&mut self.fields, original.changed_places(&decoded));
             }
             Ok(())

@@ -25,7 +25,7 @@ use crate::app::App;
 use crate::codec::named::append_named;
 use crate::codec::packer::Packer;
 use crate::codec::shapes::{Shape, Table, decode_items};
-use crate::codec::{CodecError, Encoding, decode};
+use crate::codec::{CodecError, Encoding};
 use crate::format::{Format, FormatNumber};
 use crate::outcome::Rejected;
 use crate::panics::without_panic;
@@ -65,7 +65,7 @@ impl Response<()> {
         bytes: &[u8],
     ) -> Result<Response<A::Response>, CodecError> {
         if !format.has_labels() && bytes.first() != Some(&UNREADABLE) {
-            let response: Result<A::Response, Rejected> = decode(bytes)?;
+            let response: Result<A::Response, Rejected> = Encoding::Bincode.decode(bytes)?;
             return Ok(response.map_or_else(Response::Rejected, Response::Executed));
         }
         match Self::panicked_at(bytes) {

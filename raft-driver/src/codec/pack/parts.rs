@@ -150,15 +150,15 @@ impl<'a, 'b, O: Observer> Fields<'a, 'b, O> {
         Self { is_number: true, ..Self::new(value, 1) }
     }
 
+    /// Adds a number from its encoded text. A generic method would be compiled for the type of each field.
     #[cold]
-    fn add_number<T: Serialize + ?Sized>(&mut self, text: &T) -> Done {
+    fn add_number(&mut self, text: &[u8]) -> Done {
         self.count += 1;
         if let Some(number) = Number::in_field(text) {
             return number.serialize(Value { encoder: self.encoder, place: self.place });
         }
-        let text = pack_part(text)?;
-        self.encoder.observer.on_item(self.place, Item::Opaque(&text));
-        self.encoder.write(|packer| packer.variant(NUMBER_NAME).map(|()| packer.data(&text)))
+        self.encoder.observer.on_item(self.place, Item::Opaque(text));
+        self.encoder.write(|packer| packer.variant(NUMBER_NAME).map(|()| packer.data(text)))
     }
 
     #[cfg_attr(not(debug_assertions), inline(always))]
@@ -208,7 +208,7 @@ macro_rules! structs {
             #[cfg_attr(not(debug_assertions), inline(always))]
             fn serialize_field<T: Serialize + ?Sized>(&mut self, name: &'static str, value: &T) -> Done {
                 if name == NUMBER_NAME && self.is_number {
-                    return self.add_number(value);
+                    return self.add_number(&pack_part(value)?);
                 }
                 if let Some(packer) = &mut self.encoder.packer {
                     packer.name(&mut self.open, name)?;

@@ -18,7 +18,7 @@ use super::walk::{Kind, Shape, Walk, Whole};
 use crate::codec::json::{NUMBER_NAME, Number};
 use crate::codec::packer::{Collection, Length};
 use crate::codec::shapes::OpenStruct;
-use crate::codec::{CodecError, pack_part};
+use crate::codec::{CodecError, Encoding, pack_part};
 
 type Done = Result<(), CodecError>;
 
@@ -253,14 +253,16 @@ impl<'a, 'w, const HAS_SUMS: bool> Fields<'a, 'w, HAS_SUMS> {
         }
     }
 
+    /// Adds a number from its encoded text. A generic method would be compiled for the type of each field.
     #[cold]
-    fn number<T: Serialize + ?Sized>(&mut self, text: &T) -> Done {
-        let number = Number::in_field(text);
+    fn number(&mut self, encoded: &[u8]) -> Done {
+        let number = Number::in_field(encoded);
         if let Some(number) = number.filter(|_| self.walk.rules.has_plain_numbers()) {
             self.number =
                 Some(number.serialize(Visitor::new(self.walk, &self.location, &number))?);
             return Ok(());
         }
+        let text: String = Encoding::MessagePack.decode(encoded)?;
         self.number = None;
         self.walk.summary.has_long_number |= number.is_none();
         self.walk.note_type(hash_name(NUMBER_NAME));
@@ -270,7 +272,7 @@ impl<'a, 'w, const HAS_SUMS: bool> Fields<'a, 'w, HAS_SUMS> {
             None => packer.variant(NUMBER_NAME),
         })?;
         let packer = self.walk.packer.take_if(|_| number.is_some());
-        let added = self.field(NUMBER_NAME, hash_name(NUMBER_NAME), text);
+        let added = self.field(NUMBER_NAME, hash_name(NUMBER_NAME), &text);
         if packer.is_some() {
             self.walk.packer = packer;
         }
@@ -344,7 +346,7 @@ macro_rules! structs {
             #[cfg_attr(not(debug_assertions), inline(always))]
             fn serialize_field<T: Serialize + ?Sized>(&mut self, name: &'static str, value: &T) -> Done {
                 if name == NUMBER_NAME && self.number.is_some() {
-                    return self.number(value);
+                    return self.number(&pack_part(value)?);
                 }
                 if let Some(packer) = self.walk.packer() {
                     packer.name(&mut self.open, name)?;

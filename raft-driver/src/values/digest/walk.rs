@@ -116,12 +116,16 @@ impl<'a> Walk<'a, true> {
         walk.is_skeletal = digester.weighing.is_some();
         walk.digester = Some(digester);
         walk.packer = packer;
-        if walk.is_watched { walk.run_watched(value, number) } else { walk.run(value, number) }
+        walk.run_in_frame(value, number)
     }
 
     /// Begins the walk in a frame of its own, which separates the value from the temporaries of the walk.
     #[inline(never)]
-    fn run_watched<T: Serialize>(&mut self, value: &T, number: u64) -> Result<Summary, CodecError> {
+    fn run_in_frame<T: Serialize>(
+        &mut self,
+        value: &T,
+        number: u64,
+    ) -> Result<Summary, CodecError> {
         self.stack = Stack::default();
         self.run_apart(value, number)
     }
@@ -222,7 +226,8 @@ impl<'a, const HAS_SUMS: bool> Walk<'a, HAS_SUMS> {
         &mut self,
         write: impl FnOnce(&mut Packer<'a>) -> Result<(), CodecError>,
     ) -> Result<(), CodecError> {
-        self.packer().map_or(Ok(()), write)
+        let Some(packer) = self.packer() else { return Ok(()) };
+        write(packer)
     }
 
     /// Begins to write a collection, if this walk encodes.
