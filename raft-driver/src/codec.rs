@@ -26,9 +26,9 @@ use serde::de::{DeserializeOwned, DeserializeSeed};
 use serde::{Deserialize, Serialize};
 
 pub(crate) use audit::without_sign_of_zero;
-use bounded::Shallow;
 pub(crate) use pack::{Encoder, pack_part};
 use shapes::{ReadTable, Shapes};
+use stack::Stack;
 use unpack::{Source, Unpacker};
 
 /// The reason why a value cannot be encoded or decoded.
@@ -127,7 +127,7 @@ impl Encoding {
     pub(crate) fn decode<T: DeserializeOwned>(self, bytes: &[u8]) -> Result<T, CodecError> {
         match self {
             Self::MessagePack => Unpacker::new(Source::Slice(bytes)).read(),
-            Self::Bincode => decode_shallow(bytes),
+            Self::Bincode => decode_whole(bytes, Some(Stack::default())),
         }
     }
 
@@ -146,11 +146,6 @@ impl Encoding {
             Err(CodecError::decoding("more bytes follow it"))
         }
     }
-}
-
-#[inline(never)]
-fn decode_shallow<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, CodecError> {
-    decode(bytes).map(|Shallow(value)| value)
 }
 
 /// Decodes the value in MessagePack with which a stream begins.
@@ -180,31 +175,19 @@ pub fn encode<T: Serialize>(value: &T) -> Result<Bytes, CodecError> {
 /// # Errors
 /// The bytes are not a value of this type, or more bytes follow it.
 pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, CodecError> {
-    match decode_first(bytes)? {
-        (value, []) => Ok(value),
-        (_, rest) => Err(CodecError::decoding(format!("{} bytes follow it", rest.len()))),
-    }
+    decode_whole(bytes, None)
 }
 
 /// Decodes the value in bincode with which `bytes` begin. Also returns the bytes after it.
 pub(crate) fn decode_first<T: DeserializeOwned>(bytes: &[u8]) -> Result<(T, &[u8]), CodecError> {
-    // A 16-byte number may be encoded in one byte, so a value is at most 16 times as large.
-    let decoded = match bytes.len() {
-        0..0x1_0000 => within::<{ 0x1_0000 * 16 }, T>(bytes),
-        0x1_0000..0x100_0000 => within::<{ 0x100_0000 * 16 }, T>(bytes),
-        _ => within::<{ u32::MAX as usize }, T>(bytes),
-    };
-    let (value, read) = decoded.map_err(CodecError::decoding)?;
-    Ok((value, &bytes[read..]))
+    bounded::read(bytes, None)
 }
 
-/// Decodes a value of at most `BYTES_MAX` bytes in memory. Without the limit, an entry that claims
-/// a large length would exhaust the memory of every node that applies it.
-fn within<const BYTES_MAX: usize, T: DeserializeOwned>(
-    bytes: &[u8],
-) -> Result<(T, usize), bincode::error::DecodeError> {
-    let config = bincode::config::standard().with_limit::<BYTES_MAX>();
-    bincode::serde::decode_from_slice(bytes, config)
+fn decode_whole<T: DeserializeOwned>(bytes: &[u8], stack: Option<Stack>) -> Result<T, CodecError> {
+    match bounded::read(bytes, stack)? {
+        (value, []) => Ok(value),
+        (_, rest) => Err(CodecError::decoding(format!("{} bytes follow it", rest.len()))),
+    }
 }
 
 #[cfg(test)]
@@ -219,6 +202,12 @@ mod tests {
         for fill in [0, 1 << 16, 1 << 24] {
             bytes.resize(9 + fill, b'a');
             assert!(decode::<String>(&bytes).expect_err("too long").0.contains("decoded"));
+            assert!(decode::<Bytes>(&bytes).expect_err("too long").0.contains("decoded"));
+
+            // The same text and bytes, inside an option and a variant.
+            let nested = [&[1, 0], &bytes[..]].concat();
+            assert!(decode::<Option<Result<String, ()>>>(&nested).is_err());
+            assert!(Encoding::Bincode.decode::<Option<Result<Bytes, ()>>>(&nested).is_err());
         }
     }
 

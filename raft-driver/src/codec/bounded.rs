@@ -1,28 +1,38 @@
-//! Limits the stack that the decoder of bincode takes. It has no limit of its own, and a level takes more
-//! stack in decoding than in encoding, so a value that was encoded may still overflow it.
+//! Limits the memory and the stack that the decoder of bincode takes.
 //!
-//! The adapter passes every call on, and checks the [`Stack`] before each nested value.
+//! Bincode allocates a text or bytes before it reads them, so a false length would exhaust the memory of every
+//! node. The adapter borrows them from the input instead, and copies them afterwards. Bincode's own limit is
+//! a constant of its type, so a limit that follows the input would compile each type several times.
+//!
+//! Bincode has no limit of depth, and a level takes more stack in decoding than in encoding, so a value that
+//! was encoded may still overflow it. The adapter checks the [`Stack`] before each nested value.
 
 use std::fmt;
+use std::marker::PhantomData;
 
-use serde::de::{self, Deserialize, DeserializeSeed, Deserializer, Visitor};
+use serde::de::{self, DeserializeOwned, DeserializeSeed, Deserializer, Visitor};
 
+use super::CodecError;
 use super::stack::Stack;
 
 type Names = &'static [&'static str];
 
-/// A value whose decoding fails before it overflows the stack.
-pub(super) struct Shallow<T>(pub(super) T);
-
-impl<'de, T: Deserialize<'de>> Deserialize<'de> for Shallow<T> {
-    #[inline]
-    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        T::deserialize(Bounded(deserializer, Stack::default())).map(Self)
+/// Decodes the value with which `bytes` begin, and also returns the bytes after it. Without a `stack`,
+/// the depth has no limit.
+#[inline(never)] // One copy for each type keeps the build of an app short.
+pub(super) fn read<T: DeserializeOwned>(
+    bytes: &[u8],
+    stack: Option<Stack>,
+) -> Result<(T, &[u8]), CodecError> {
+    let config = bincode::config::standard();
+    match bincode::serde::seed_decode_from_slice(Bounded(PhantomData, stack), bytes, config) {
+        Ok((value, read)) => Ok((value, &bytes[read..])),
+        Err(error) => Err(CodecError::decoding(error)),
     }
 }
 
 /// A deserializer, a visitor, a seed or an access, with the start of the pass.
-struct Bounded<T>(T, Stack);
+struct Bounded<T>(T, Option<Stack>);
 
 macro_rules! scalars {
     ($($method:ident),*) => {$(
@@ -33,11 +43,22 @@ macro_rules! scalars {
     )*};
 }
 
+macro_rules! copied {
+    ($($method:ident => $borrow:ident),*) => {$(
+        #[inline]
+        fn $method<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, D::Error> {
+            self.0.$borrow(Bounded(visitor, self.1))
+        }
+    )*};
+}
+
 macro_rules! nested {
     ($error:ty; $($method:ident($($name:ident: $type:ty),*)),*) => {$(
         #[inline]
         fn $method<V: Visitor<'de>>(self, $($name: $type,)* visitor: V) -> Result<V::Value, $error> {
-            if self.1.is_spent() {
+            if let Some(stack) = self.1
+                && stack.is_spent()
+            {
                 return Err(too_deep());
             }
             self.0.$method($($name,)* Bounded(visitor, self.1))
@@ -51,7 +72,8 @@ impl<'de, D: Deserializer<'de>> Deserializer<'de> for Bounded<D> {
     scalars!(deserialize_u8, deserialize_u16, deserialize_u32, deserialize_u64, deserialize_u128);
     scalars!(deserialize_i8, deserialize_i16, deserialize_i32, deserialize_i64, deserialize_i128);
     scalars!(deserialize_f32, deserialize_f64, deserialize_bool, deserialize_char);
-    scalars!(deserialize_str, deserialize_string, deserialize_bytes, deserialize_byte_buf);
+    copied!(deserialize_str => deserialize_str, deserialize_string => deserialize_str);
+    copied!(deserialize_bytes => deserialize_bytes, deserialize_byte_buf => deserialize_bytes);
     // Bincode refuses the last three.
     scalars!(deserialize_unit, deserialize_any, deserialize_identifier, deserialize_ignored_any);
     nested!(D::Error;
@@ -92,6 +114,16 @@ impl<'de, V: Visitor<'de>> Visitor<'de> for Bounded<V> {
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.0.expecting(f)
+    }
+
+    #[inline]
+    fn visit_borrowed_str<E: de::Error>(self, text: &'de str) -> Result<V::Value, E> {
+        self.0.visit_string(text.to_owned())
+    }
+
+    #[inline]
+    fn visit_borrowed_bytes<E: de::Error>(self, bytes: &'de [u8]) -> Result<V::Value, E> {
+        self.0.visit_byte_buf(bytes.to_vec())
     }
 
     fn visit_none<E: de::Error>(self) -> Result<V::Value, E> {
