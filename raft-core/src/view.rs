@@ -10,7 +10,8 @@ use crate::leader::Leader;
 use crate::progress::{Progress, ProgressState};
 use crate::raft::{Raft, Role};
 use crate::{
-    Entries, Index, LogPosition, Membership, NodeId, RepairTarget, RoleKind, Snapshot, Term,
+    Entries, Incarnation, Index, LogPosition, Membership, NodeId, RepairTarget, RoleKind, Snapshot,
+    Term,
 };
 
 /// The state of a peer, as its leader knows it.
@@ -110,6 +111,12 @@ impl Raft {
         let group = &self.node.membership;
         let has_records = group.members().iter().any(|member| member.incarnation.is_some());
         group.voters().filter(move |id| has_records && !self.node.counts(*id))
+    }
+
+    /// Returns the disk of this node, if it has [one](crate::Config::incarnation) and
+    /// [counts recorded disks](Self::counting_recorded_disks). Otherwise one lost disk can lose committed entries.
+    pub fn counted_incarnation(&self) -> Option<Incarnation> {
+        self.node.config.incarnation.filter(|_| self.node.needs_records)
     }
 
     /// Returns the position before the first entry of the log.

@@ -126,7 +126,7 @@ pub use services::messages::{HostInbound, Inbound};
 pub use services::snapshots::{SnapshotSendError, SnapshotSending};
 pub use stats::{LaneStats, PeerStats, RoundTrips, TransferStats};
 pub use transport::GrpcTransport;
-pub use transport::for_core::CoreTransport;
+pub use transport::for_core::{CoreTransport, CoreTransportError};
 pub use transport::port::PeerPort;
 #[cfg(feature = "tls")]
 pub use {

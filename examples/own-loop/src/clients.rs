@@ -8,7 +8,7 @@ use std::sync::mpsc::{self, Sender};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use kontiki_core::{AdminRequest, Change, ChangeError, NewMember, Refusal};
+use kontiki_core::{AdminRequest, Change, ChangeError, NewMember, Refusal, TransferError};
 
 use crate::node::{Inbox, Input};
 use crate::{Result, parse_id, parse_peer};
@@ -59,7 +59,15 @@ impl From<Refusal> for Reply {
                 Self::Retry(error.to_string())
             }
             Refusal::Change(error) => Self::Refused(error.to_string()),
-            other => Self::Refused(format!("{other:?}")),
+            Refusal::Transfer(TransferError::UnknownMember(id) | TransferError::NotVoter(id)) => {
+                Self::Refused(format!("node {id:#} is no voter; `status` lists the members"))
+            }
+            Refusal::Transfer(TransferError::Lags(id) | TransferError::Failed(id)) => {
+                Self::Refused(format!("node {id:#} is down or behind; choose another voter"))
+            }
+            Refusal::Transfer(_) => Self::Retry("the leadership cannot move now".into()),
+            Refusal::TooLarge => Self::Refused("the request is too large".into()),
+            Refusal::StorageFailed => Self::Refused("the disk has failed; ask another node".into()),
         }
     }
 }

@@ -22,7 +22,6 @@ use std::sync::mpsc;
 use std::time::Duration;
 
 use kontiki_core::{Config, Incarnation, Instant, LogStore, Membership, NodeId, Raft};
-use kontiki_grpc::ClusterId;
 use kontiki_storage::{AppliedState, Identity, Options, Recovered, SnapshotError, Wal};
 
 use crate::node::{Node, Parts};
@@ -81,10 +80,8 @@ fn serve(settings: &Settings) -> Result {
         tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build()?;
     // The transport starts tasks when the members change, so this thread stays in the runtime.
     let _context = runtime.enter();
-    let identity =
-        kontiki_grpc::Identity { cluster: ClusterId(CLUSTER_ID), node: settings.id, incarnation };
     let parts = Parts {
-        transport: network::start(&raft, identity, &settings.peers, wal.snapshots(), &inbox)?,
+        transport: network::start(&raft, &settings.peers, wal.snapshots(), &inbox)?,
         log: wal.reader(),
         snapshots: wal.snapshots(),
         disk: disk::start(wal, inbox.clone()),
@@ -93,6 +90,9 @@ fn serve(settings: &Settings) -> Result {
     };
     clients::start(&settings.client_address, inbox)?;
     eprintln!("node {:#} is serving at {}", settings.id, settings.client_address);
+    if raft.membership().members().is_empty() {
+        eprintln!("this node is in no group yet, and waits until a member adds it");
+    }
     Node::new(raft, parts).run(&inputs)
 }
 
@@ -102,6 +102,14 @@ fn open_log(settings: &Settings) -> Result<(Wal, Recovered)> {
     let new = Identity { cluster_id: CLUSTER_ID, node_id: settings.id, incarnation: random() };
     if Wal::exists(&settings.dir, &options)? {
         let (wal, recovered) = Wal::open(&settings.dir, new.owner(), &options)?;
+        if settings.founds && recovered.founders.members().is_empty() {
+            return Err(format!(
+                "{} was created without --found; leave that flag out, or found the group in an \
+                 empty directory",
+                settings.dir.display()
+            )
+            .into());
+        }
         for repair in &recovered.repairs {
             eprintln!("repaired the log: {repair}");
         }
@@ -127,9 +135,9 @@ fn open_log(settings: &Settings) -> Result<(Wal, Recovered)> {
 fn parse_settings(words: &[&str]) -> Result<Settings> {
     let [dir, id, client_address, rest @ ..] = words else { return Err(USAGE.into()) };
     let id = parse_id(id)?;
-    let founders = rest.strip_prefix(&["--found"]);
+    let founds = rest.contains(&"--found");
     let mut peers = BTreeMap::new();
-    for word in founders.unwrap_or(rest) {
+    for word in rest.iter().filter(|word| **word != "--found") {
         let (peer, address) = parse_peer(word)?;
         if peers.insert(peer, address).is_some() {
             return Err(format!("node {peer:#} is listed twice; give each node its own id").into());
@@ -139,7 +147,7 @@ fn parse_settings(words: &[&str]) -> Result<Settings> {
         return Err(format!("node {id:#} has no peer address; add {id:#}=HOST:PORT").into());
     }
     let client_address = (*client_address).to_owned();
-    Ok(Settings { dir: dir.into(), id, client_address, founds: founders.is_some(), peers })
+    Ok(Settings { dir: dir.into(), id, client_address, founds, peers })
 }
 
 fn parse_id(word: &str) -> Result<NodeId> {

@@ -5,14 +5,14 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use kontiki_core::{Envelope, Event, NodeId, Raft};
-use kontiki_grpc::{Config, CoreTransport, Identity, Inbound, PeerEvent, Refused};
+use kontiki_grpc::{ClusterId, Config, CoreTransport, Inbound, PeerEvent, Refused};
 use kontiki_storage::Snapshots;
 use tokio::net::TcpListener;
 use tokio::runtime::Handle;
 use tokio::sync::mpsc;
 
-use crate::Result;
 use crate::node::{Inbox, Input, spawn};
+use crate::{CLUSTER_ID, Result};
 
 const LOST_DISK: &str = "the group knows this node with another data directory; correct the \
                          directory, or remove this member and add a node with a new id";
@@ -20,13 +20,12 @@ const LOST_DISK: &str = "the group knows this node with another data directory; 
 /// Connects to the members, and serves them at this node's address in `peers`.
 pub fn start(
     raft: &Raft,
-    identity: Identity,
     peers: &BTreeMap<NodeId, String>,
     snapshots: Snapshots,
     inbox: &Inbox,
 ) -> Result<CoreTransport> {
     let runtime = Handle::current();
-    let address = &peers[&identity.node];
+    let address = &peers[&raft.id()];
     let listener = runtime
         .block_on(TcpListener::bind(address))
         .map_err(|error| format!("cannot listen for peers at {address}: {error}"))?;
@@ -34,7 +33,8 @@ pub fn start(
     let (bulk, mut bulk_lane) = mpsc::channel(64);
     let (events, mut peer_events) = mpsc::channel(64);
     let inbound = Inbound { control, bulk, events, snapshots: Some(Arc::new(snapshots)) };
-    let transport = CoreTransport::start(raft, identity, Config::default(), peers, inbound)?;
+    let cluster = ClusterId(CLUSTER_ID);
+    let transport = CoreTransport::start(raft, cluster, Config::default(), peers, inbound)?;
     runtime.spawn(transport.grpc().serve(listener, std::future::pending()));
 
     // A full inbox blocks this thread, which is why it is no task of the runtime.
@@ -74,6 +74,14 @@ fn on_peer_event(event: PeerEvent, inbox: &Inbox) -> Result {
         }
         PeerEvent::RefusedUs { reason: Refused::Removed | Refused::NotMember, message, .. } => {
             return Err(message.into());
+        }
+        PeerEvent::RefusedUs { message, .. } => {
+            eprintln!("{message}");
+            return Ok(());
+        }
+        PeerEvent::Twins { peer } => {
+            eprintln!("two processes run as node {peer:#}; stop the one with a copied directory");
+            return Ok(());
         }
         other => {
             eprintln!("{other:?}");

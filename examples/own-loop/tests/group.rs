@@ -295,10 +295,19 @@ fn wrong_input_is_refused_with_advice() {
     fails(&format!("serve data 1 {client} --found 1=nowhere"), "write ID=HOST:PORT");
     assert!(!dir.path().join("data").exists());
 
-    let mut serve = program(&format!("serve data 1 {client} --found {peer}"));
+    let log = dir.path().join("waiting.log");
+    let waiting =
+        Process::spawn_logging(&mut program(&format!("serve new 1 {client} {peer}")), &log);
+    poll(|| fs::read_to_string(&log).ok().filter(|log| log.contains("in no group")))
+        .expect("a hint");
+    drop(waiting);
+    fails(&format!("serve new 1 {client} --found {peer}"), "new was created without --found");
+
+    let mut serve = program(&format!("serve data 1 {client} {peer} --found"));
     let _node = Process::spawn_logging(&mut serve, &dir.path().join("log"));
     poll(|| send(&client, "get").ok().filter(|reply| reply == "ok 0")).expect("the node serves");
     fails(&format!("ask {client} decrement"), "send increment, get");
     fails(&format!("ask {client} remove 1"), "refused");
+    fails(&format!("ask {client} transfer 9"), "node 9 is no voter");
     assert_eq!(run_to_end(&mut program(&format!("ask {client} increment"))).succeeded(), "ok 1\n");
 }

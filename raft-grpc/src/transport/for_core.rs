@@ -10,7 +10,7 @@ use std::sync::Arc;
 use kontiki_core::{Envelope, Membership, NodeId, Raft, Transport};
 
 use super::GrpcTransport;
-use crate::config::{Config, ConfigError, Identity};
+use crate::config::{ClusterId, Config, ConfigError, Identity};
 use crate::services::messages::Inbound;
 
 /// A [`GrpcTransport`] that takes its peers from a core.
@@ -27,25 +27,42 @@ pub struct CoreTransport {
     is_committed: bool,
 }
 
+/// The reason why a [`CoreTransport`] does not start.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum CoreTransportError {
+    /// The core has no incarnation, or does not [count recorded disks](Raft::counting_recorded_disks).
+    #[error(
+        "the core cannot notice a lost disk, and could then lose acknowledged writes; set \
+         `Config::incarnation` to that of the log, and call `Raft::counting_recorded_disks`"
+    )]
+    DisksNotCounted,
+    /// A setting or an address is invalid.
+    #[error(transparent)]
+    Config(#[from] ConfigError),
+}
+
 impl CoreTransport {
     /// Creates a transport for the members that `raft` knows. A node that waits to be added knows none,
     /// and needs the present members in `peers`. The addresses of the membership replace those of `peers`.
     ///
-    /// Give `raft` the same [incarnation](kontiki_core::Config::incarnation) as `identity`, and let it
-    /// [count recorded disks](Raft::counting_recorded_disks). Then call [`serve`](GrpcTransport::serve).
+    /// The transport takes the id and the [incarnation](kontiki_core::Config::incarnation) of this node from
+    /// `raft`. Call [`serve`](GrpcTransport::serve) afterwards.
     ///
     /// # Errors
-    /// Returns an error if a setting or an address in `peers` is invalid.
+    /// Returns an error if `raft` cannot notice a lost disk, or if a setting or an address in `peers` is invalid.
     ///
     /// # Panics
     /// Panics outside of a tokio runtime.
     pub fn start(
         raft: &Raft,
-        identity: Identity,
+        cluster: ClusterId,
         config: Config,
         peers: &BTreeMap<NodeId, String>,
         inbound: Inbound,
-    ) -> Result<Self, ConfigError> {
+    ) -> Result<Self, CoreTransportError> {
+        let incarnation = raft.counted_incarnation().ok_or(CoreTransportError::DisksNotCounted)?;
+        let identity = Identity { cluster, node: raft.id(), incarnation };
         let grpc = GrpcTransport::start(identity, config, peers, inbound)?;
         let membership = Arc::clone(raft.membership());
         let transport = Self { grpc, membership, is_committed: false };

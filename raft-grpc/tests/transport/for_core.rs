@@ -7,7 +7,7 @@ use kontiki_core::{
     Append, Change, Config, Entry, Envelope, Event, Index, Instant, Membership, Message, NewMember,
     Payload, Raft, Saved, Term,
 };
-use kontiki_grpc::{CoreTransport, Inbound};
+use kontiki_grpc::{ClusterId, CoreTransport, CoreTransportError, Inbound};
 use tokio::net::TcpListener;
 use tokio::sync::mpsc;
 
@@ -39,20 +39,27 @@ fn changed(membership: &Membership, change: Change) -> Membership {
     membership.changed(&[change], |_| true).expect("a valid change")
 }
 
+fn config(node: u64) -> Config {
+    Config { incarnation: Some(identity(node).incarnation), ..Config::new(id(node)) }
+}
+
+fn start(raft: &Raft, peers: &[(u64, &String)]) -> Result<CoreTransport, CoreTransportError> {
+    let inbound = Inbound {
+        control: mpsc::channel(1).0,
+        bulk: mpsc::channel(1).0,
+        events: mpsc::channel(1).0,
+        snapshots: None,
+    };
+    let peers: BTreeMap<_, _> =
+        peers.iter().map(|(peer, address)| (id(*peer), (*address).clone())).collect();
+    CoreTransport::start(raft, ClusterId(7), kontiki_grpc::Config::default(), &peers, inbound)
+}
+
 impl Follower {
     fn start(node: u64, saved: Saved, peers: &[(u64, &String)]) -> Self {
-        let raft = Raft::restore(Config::new(id(node)), saved, 1, Instant(0)).expect("valid");
-        let inbound = Inbound {
-            control: mpsc::channel(1).0,
-            bulk: mpsc::channel(1).0,
-            events: mpsc::channel(1).0,
-            snapshots: None,
-        };
-        let peers: BTreeMap<_, _> =
-            peers.iter().map(|(peer, address)| (id(*peer), (*address).clone())).collect();
-        let config = kontiki_grpc::Config::default();
-        let transport = CoreTransport::start(&raft, identity(node), config, &peers, inbound);
-        Self { raft, transport: transport.expect("valid") }
+        let raft = Raft::restore(config(node), saved, 1, Instant(0)).expect("valid");
+        let raft = raft.counting_recorded_disks();
+        Self { transport: start(&raft, peers).expect("valid"), raft }
     }
 
     /// Receives an append from the leader, with a membership or only with a commit index.
@@ -74,6 +81,20 @@ impl Follower {
         let stats = self.transport.grpc().stats().into_iter();
         stats.map(|(peer, stats)| (peer.get(), stats.incarnation.map(|disk| disk.get()))).collect()
     }
+}
+
+#[tokio::test]
+async fn a_core_that_cannot_notice_a_lost_disk_gets_no_transport() {
+    let restore = |config| {
+        let saved = Saved::first_start(Membership::unknown());
+        Raft::restore(config, saved, 1, Instant(0)).expect("valid")
+    };
+    let without_disk = restore(Config::new(id(2))).counting_recorded_disks();
+    for raft in [without_disk, restore(config(2))] {
+        assert_eq!(start(&raft, &[]).err(), Some(CoreTransportError::DisksNotCounted));
+    }
+    let transport = start(&restore(config(2)).counting_recorded_disks(), &[]).expect("valid");
+    assert_eq!(transport.grpc().identity(), identity(2));
 }
 
 #[tokio::test]
