@@ -206,8 +206,8 @@ fn all_crates_inherit_the_workspace_lints() {
         if package.name.as_str() == "kontiki-benchkit" {
             continue; // It counts allocations with its own allocator, which needs unsafe code.
         }
-        if package.name.as_str() == "kv" {
-            continue; // Users copy it out of the workspace.
+        if matches!(package.name.as_str(), "kv" | "own-loop") {
+            continue; // Users copy them out of the workspace.
         }
         let text = fs::read_to_string(&package.manifest_path).expect("the manifest is readable");
         assert!(
