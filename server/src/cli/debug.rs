@@ -43,8 +43,8 @@ pub(super) enum DebugCommand {
     /// Have a node skip the command that ends its process at each start
     ///
     /// After a restart, the command counts as one that has panicked. Once all members run, the group
-    /// rejects it, unless one of them executes it. Run this for each node that ends. It adds one empty file
-    /// to the directory.
+    /// rejects it, unless one of them executes it. Run this on each node that crashes. It adds one empty
+    /// file to the directory.
     Skip(skip::SkipArgs),
 }
 

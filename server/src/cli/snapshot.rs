@@ -380,7 +380,8 @@ fn restore(args: RestoreArgs) -> Result<ExitCode, Failure> {
         format!(" raised to {}", restored.revision)
     };
     let later = if matches!(Continuation::read(&wanted.data_dir), Ok(Some(_))) {
-        "At its first start, the cluster raises its revision to the time, so check the clocks.\n"
+        "At its first start, the cluster derives a higher revision from the time of day, so check the \
+         clocks.\n"
     } else {
         ""
     };

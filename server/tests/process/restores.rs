@@ -32,7 +32,7 @@ async fn restore(backup: &[u8], token: &str) -> (Cluster, i64) {
         restore.args(["--initial-cluster-token", token, "--data-dir"]).arg(data_dir);
         restore.args(["--initial-advertise-peer-urls", &node.serve.peer_url()]);
         let output = run_to_end(restore.stdin(File::open(&file).expect("a file"))).succeeded();
-        assert!(output.contains("raises its revision to the time"), "{output}");
+        assert!(output.contains("a higher revision from the time of day"), "{output}");
     }
     cluster.nodes[0].start();
     cluster.nodes[1].start();

@@ -106,8 +106,8 @@ fn print_aborted(
     );
     if named.is_empty() {
         return Err(Failure::new(format!(
-            "{} names no entry; a node records a command only if the command crashes it again \
-             after a restart, so start the node once more",
+            "{} has no record of an aborted command; a node records a command only if the command \
+             crashes it again after a restart, so start the node once more",
             dir.display()
         )));
     }

@@ -144,7 +144,7 @@ async fn skips_only_the_command_that_a_node_has_named() {
         names.filter(|name| name.to_string_lossy().starts_with("skip-")).count()
     };
 
-    debug("entries", dir, &["--aborted"]).await.failed(1, "names no entry");
+    debug("entries", dir, &["--aborted"]).await.failed(1, "has no record of an aborted command");
     debug("skip", dir, &[&second]).await.failed(1, "pass --named-elsewhere");
     debug("skip", dir, &["1", "--named-elsewhere"]).await.failed(1, "has no command");
     std::fs::write(dir.join("executing-0"), format!("{second:0>20}\n")).expect("written");
