@@ -237,7 +237,10 @@ impl Cores {
 
     /// Tells `node` that the process of `peer` has ended, as a transport does with
     /// [`Event::PeerGone`](kontiki_core::Event::PeerGone). The report may be false. If `peer` was its
-    /// leader, the node does not wait for an election timeout before it campaigns.
+    /// leader, the node does not wait for an election timeout before it campaigns, unless leases are on.
+    ///
+    /// [`settle`](Self::settle) first, because a heartbeat that is still in flight cancels the report. Tell every
+    /// follower, because a follower that still trusts its leader refuses its vote.
     #[track_caller]
     pub fn peer_gone(&mut self, node: u64, peer: u64) {
         self.cluster.report_gone(self.running(node), self.id(peer));
