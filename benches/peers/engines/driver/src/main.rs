@@ -56,7 +56,7 @@ struct Options {
     /// The systems to compare, separated by commas
     #[arg(long, value_delimiter = ',')]
     #[arg(
-        default_value = "execute,many,stream,standby,tables,propose,dragonboat,hashicorp,jraft,aeron,openraft,limit"
+        default_value = "execute,many,stream,standby,tables,propose,dragonboat,hashicorp,jraft,aeron,openraft,openraft-linger,limit"
     )]
     systems: Vec<System>,
     /// Workloads or sets of them, separated by commas; see below
