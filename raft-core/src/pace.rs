@@ -84,26 +84,38 @@ impl OwnPace {
 
 /// The latency from an append to its acknowledgement by a peer, or by a quorum. One append is timed
 /// at a time.
+///
+/// An append that only repeats entries is not timed, because the acknowledgement may be that of an
+/// earlier copy. A slow disk would then seem to be fast.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct PeerPace {
     times: Times,
     timed: Option<(Index, Instant)>,
+    /// The highest index that was sent since the last loss.
+    highest_sent: Index,
 }
 
 impl PeerPace {
     pub(crate) fn on_sent(&mut self, last: Index, now: Instant) {
-        self.timed.get_or_insert((last, now));
+        if last > self.highest_sent {
+            self.highest_sent = last;
+            self.timed.get_or_insert((last, now));
+        }
     }
 
     /// Stops timing an append that may be lost, because its time would say nothing about the disk.
     pub(crate) fn on_lost(&mut self) {
         self.timed = None;
+        self.highest_sent = Index::ZERO;
     }
 
     /// Handles the first heartbeat reply since `before`. Discards the measurement if the peer was
     /// unreachable for an election timeout, because it has missed the append.
     pub(crate) fn on_heard(&mut self, before: Instant, now: Instant, config: &Config) {
-        self.timed.take_if(|(_, sent)| now.since(before.max(*sent)) >= config.election_timeout);
+        let was_missed = |(_, sent)| now.since(before.max(sent)) >= config.election_timeout;
+        if self.timed.is_some_and(was_missed) {
+            self.on_lost();
+        }
     }
 
     pub(crate) fn on_accept(&mut self, matched: Index, now: Instant) {

@@ -88,6 +88,24 @@ story! { a_leader_stays_while_all_disks_are_slow, r#"
     > N1: x committed at 2
 "# }
 
+#[test]
+fn the_acknowledgement_of_a_repeated_append_makes_no_slow_disk_seem_fast() {
+    let mut cores = Cores::new(3);
+    cores.time_out(1);
+    for kind in ["pre-vote", "pre-vote-reply", "vote", "vote-reply"] {
+        cores.deliver(kind);
+    }
+    (1..=3).for_each(|node| cores.hold_writes(node));
+    // The probes carry x. After the first acknowledgement, the leader sends x again.
+    cores.propose(1, "x");
+    cores.run_for(Duration::from_millis(2500));
+    cores.release_writes(2);
+    cores.release_writes(3);
+    cores.run_for(Duration::from_secs(2));
+    assert!(cores.raft(1).is_stalled());
+    assert_eq!(cores.leader(), Some(1));
+}
+
 story! { a_leader_with_a_stuck_disk_gives_way_to_slow_followers, r#"
     nodes 3
     elect N1
