@@ -7,6 +7,7 @@ use std::ops::Deref;
 use std::pin::Pin;
 use std::time::Duration;
 
+use kontiki_platform::JoinSet;
 use kontiki_testkit::Dice;
 use kontiki_testkit::world::{Fault, Machine};
 
@@ -261,11 +262,13 @@ impl Episode {
         self.disturb(Duration::from_millis(2000 + self.below(6000))).await;
     }
 
-    /// Causes the faults under load, and heals the world.
-    async fn suffer(&self) {
+    /// Causes the faults under load, and heals the world. Returns a [supervisor](Cluster::start_supervisor),
+    /// which an episode keeps while it waits for a group.
+    async fn suffer(&self) -> JoinSet<()> {
         let _load = self.start_usual_load();
         self.disturb(FAULTY_TIME).await;
         self.world.heal().await;
+        self.start_supervisor()
     }
 
     /// Causes the faults, and breaks connections of the caller outside.

@@ -19,7 +19,7 @@ use super::service::{Command, KEYS, attempt};
 impl Cluster {
     pub(super) async fn recover(&self) {
         self.world.heal().await;
-        let _supervisor = JoinSet::from_iter([self.clone().supervise()]);
+        let _supervisor = self.start_supervisor();
         sleep(SECOND / 5).await;
         self.finish_pending().await;
         let hosts = self.complete_root().await;
@@ -72,7 +72,11 @@ impl Cluster {
         .await
     }
 
-    /// Restarts the programs that notice a fault only after its end.
+    /// Restarts the programs that notice a fault only after its end, until the result is dropped.
+    pub(super) fn start_supervisor(&self) -> JoinSet<()> {
+        JoinSet::from_iter([self.clone().supervise()])
+    }
+
     async fn supervise(self) {
         loop {
             sleep(SECOND).await;

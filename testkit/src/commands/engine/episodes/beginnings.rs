@@ -34,7 +34,7 @@ pub(super) async fn restore(episode: &Episode) {
         assert!(saved.is_ok() || !must_succeed, "without faults, {saved:?}");
         Ok((saved?, began))
     });
-    let ((backup, began), ()) = tokio::join!(biased; backing_up, episode.suffer());
+    let (backup, began) = tokio::join!(biased; backing_up, episode.suffer()).0;
     drop(writers);
     episode.finish_pending().await;
     if episode.others.len() >= 3 && episode.chance(500) {

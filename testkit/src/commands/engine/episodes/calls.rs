@@ -42,11 +42,12 @@ pub(super) async fn keep_order(episode: &Episode) {
             drop(timeout(SECOND, leading).await);
         }
     };
-    if episode.chance(400) {
+    let _supervisor = if episode.chance(400) {
         interrupt(episode).await;
+        None
     } else {
-        tokio::join!(biased; transferring, episode.suffer());
-    }
+        Some(tokio::join!(biased; transferring, episode.suffer()).1)
+    };
     check_all(episode, group, sending).await;
 }
 
@@ -120,7 +121,7 @@ pub(super) async fn repeat_keys(episode: &Episode) {
             (position, call(&cluster, group, key(position), step(sequence, position, 0)).await)
         });
     }
-    episode.suffer().await;
+    let _supervisor = episode.suffer().await;
     let mut responses = BTreeMap::new();
     while let Some(answered) = clients.join_next().await {
         let (position, response) = answered.expect("a panic ends the run");

@@ -26,7 +26,7 @@ pub(super) async fn stay(episode: &Episode) {
     let before = episode.configurations().await;
     let load = episode.start_usual_load();
     match episode.below(3) {
-        0 => episode.suffer().await,
+        0 => drop(episode.suffer().await),
         1 => {
             for machine in episode.world.machines() {
                 machine.stop().await;
@@ -93,12 +93,13 @@ pub(super) async fn lose_host(episode: &Episode) {
 pub(super) async fn drain(episode: &Episode) {
     episode.ensure_spare().await;
     let draining = episode.drain(&episode.machine);
-    if episode.chance(500) {
-        tokio::join!(biased; draining, episode.suffer());
+    let _supervisor = if episode.chance(500) {
+        Some(tokio::join!(biased; draining, episode.suffer()).1)
     } else {
         let _load = episode.start_steady_load(episode.pick(episode.groups()));
         within(MOVING_MAX, "a drain under load", draining).await;
-    }
+        None
+    };
     episode.undrain(&episode.machine).await;
 }
 
