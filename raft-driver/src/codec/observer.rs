@@ -51,6 +51,8 @@ pub(crate) enum Item<'a> {
     Presence(u8),
     /// Nil inside this many `Some`s.
     Nothing(u8),
+    /// A unit struct inside this many `Some`s.
+    UnitStruct(u8),
     /// The name of a struct or an enum. A tuple has an empty one.
     Type(&'static str),
     Variant(&'static str),

@@ -244,7 +244,7 @@ impl<'a, 'b, O: Observer> ser::Serializer for Value<'a, 'b, O> {
 
     fn serialize_unit_struct(mut self, name: &'static str) -> Done {
         self.note(Item::Type(name));
-        self.note(Item::Nothing(0));
+        self.note(Item::UnitStruct(self.encoder.somes));
         self.encoder.begin(Collection::Array, Some(0)).map(drop)
     }
 

@@ -241,8 +241,8 @@ impl Observer for Hasher {
             Item::Presence(count) => _ = self.add_fact(path, Kind::Presence, count.into()),
             Item::Type(name) => _ = self.add_fact(path, Kind::Type, xxh3_64(name.as_bytes())),
             Item::Skipped(name) => _ = self.add_fact(path, Kind::Skipped, xxh3_64(name.as_bytes())),
-            Item::Nothing(somes) => {
-                self.hashes.has_some_nothing |= somes > 0;
+            Item::Nothing(somes) | Item::UnitStruct(somes) => {
+                self.hashes.has_some_nothing |= somes > 0 && matches!(item, Item::Nothing(_));
                 let hash = self.add_fact(path, Kind::Nothing, somes.into());
                 self.add_to_whole(hash);
             }

@@ -233,6 +233,15 @@ fn lean_sums_find_each_difference_that_detailed_sums_find() {
 }
 
 #[test]
+fn the_hash_of_the_whole_shows_which_element_has_a_unit_struct() {
+    #[derive(Serialize)]
+    struct Marker;
+
+    let whole = |value: [(u8, Option<Marker>); 2]| Hashes::of(&value).expect("hashed").whole;
+    assert_ne!(whole([(1, Some(Marker)), (2, None)]), whole([(1, None), (2, Some(Marker))]));
+}
+
+#[test]
 fn the_layout_of_a_value_determines_its_skeleton_and_its_usage() {
     let structure = |value: &Any| {
         let mut skeleton = Digester::for_responses(Rules::newest(1));
