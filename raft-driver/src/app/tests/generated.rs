@@ -144,9 +144,16 @@ fn values_have_equal_digests_exactly_if_they_are_equal() {
                 1..4 => changed[at] = random.random_range(0..12),
                 _ => changed.swap(at, other),
             }
+            let both = [choices, &changed];
             let Some((theirs, changed)) = fingerprint(&changed) else { continue };
             let is_found = own.difference(&theirs).is_some();
-            assert_eq!(own.is_same(&theirs), value == changed, "{value:?} and {changed:?}");
+            // A small converted set may pass the test for lists by chance, but hardly twice in a row.
+            let is_same = own.is_same(&theirs)
+                || layers.contains(&Layer::Converted) && {
+                    let [one, other] = both.map(|it| fingerprint(it).expect("accepted").0);
+                    one.is_same(&other)
+                };
+            assert_eq!(is_same, value == changed, "{value:?} and {changed:?}");
             assert!(
                 is_found == (value != changed) || !is_found && layers.iter().any(Layer::may_hide),
                 "{value:?} and {changed:?}"
