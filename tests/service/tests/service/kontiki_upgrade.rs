@@ -9,8 +9,8 @@ use serde_json::json;
 use crate::group::{ALL, Group};
 use crate::life::under_load;
 
-/// The byte that marks a state in format 4. That of an earlier format is its number.
-const FORMAT_5_TAG: u8 = 6;
+/// The byte that marks a state in the newest format. From format 4 on, it is one above the number.
+const NEWEST_TAG: u8 = 7;
 
 /// Returns the bank that is built with the crates of a release, by default of the newest one.
 fn old_bank(commit: Option<&str>) -> PathBuf {
@@ -115,7 +115,7 @@ fn a_group_begins_the_newest_format_once_all_members_are_upgraded() {
         group.restart(3, "first");
         for id in ALL {
             let_run();
-            let has_begun = poll(|| (snapshot_tag(&group, id) == FORMAT_5_TAG).then_some(()));
+            let has_begun = poll(|| (snapshot_tag(&group, id) == NEWEST_TAG).then_some(()));
             assert!(has_begun.is_some(), "node {id} keeps an earlier format");
         }
     });
