@@ -341,6 +341,7 @@ impl Node {
                     digests.responses.truncate(0);
                 }
                 supervisor.on_report(node, Index(check), digests);
+                self.void_results_if_outvoted();
             }
             Contents::Control(Control::Reject { index }) if self.code.is_old => {
                 if let Rejection::Contradicted = supervisor.rejections.on_reject(index) {
@@ -351,6 +352,23 @@ impl Node {
             Contents::Control(Control::Reject { index }) => _ = supervisor.on_reject(Index(index)),
             _ => unreachable!("a supervisor proposes nothing else"),
         }
+    }
+
+    /// Forgets what this member has shown after a mistake, once a majority has outvoted it. Those results came
+    /// before the end of the comparison, and need not stay even if the others copy the mistake later.
+    fn void_results_if_outvoted(&mut self) {
+        let is_outvoted = matches!(self.supervisor.standing(), Standing::Diverged(divergence)
+            if divergence.cause == Cause::Outvoted);
+        if !is_outvoted || self.has_executed_rejected() {
+            return;
+        }
+        let until_mistake = |mut shown: State| {
+            if let Some(at) = shown.iter().position(|fate| *fate == Fate::Wrong) {
+                shown[at + 1..].fill(Fate::Unreached);
+            }
+            shown
+        };
+        self.released = self.released.iter().copied().map(until_mistake).collect();
     }
 
     /// Lets a read and the held responses pass the gate, if it is open.
