@@ -66,6 +66,7 @@ impl Order {
         match (path.split(':').next().unwrap_or(path), name) {
             ("serde_json", _) | ("rpds", "List" | "Queue" | "Stack") => Meaning::List,
             (owner, _) if CRATES.contains(&owner) && name.ends_with("Set") => Meaning::Set,
+            _ if is_heap(path) => Meaning::Set,
             _ if self.lists.contains(&type_name) => Meaning::TestedList,
             _ => Meaning::Unknown,
         }
@@ -83,12 +84,17 @@ impl Order {
     }
 }
 
-/// Returns whether the elements come from a hash table, whatever type has passed them on. Its order may depend on
-/// its history, even if it survives each round trip.
+/// Returns whether the elements come from a hash table or a heap, whatever type has passed them on. Their order may
+/// depend on the history, even if it survives each round trip.
 #[inline]
-pub(super) fn is_hashed(iterator: &str) -> bool {
+pub(super) fn has_arbitrary_order(iterator: &str) -> bool {
     let is_list = ["&alloc::", "&["].iter().any(|start| iterator.starts_with(start));
-    !is_list && (iterator.contains("::hash::") || iterator.contains("hashbrown::"))
+    let is_hashed = !is_list && (iterator.contains("::hash::") || iterator.contains("hashbrown::"));
+    is_hashed || is_heap(collection(iterator))
+}
+
+fn is_heap(path: &str) -> bool {
+    path.ends_with("Heap") || path.ends_with("PriorityQueue")
 }
 
 /// Returns the path of the type inside references and pointers, or `[` for a slice.

@@ -14,7 +14,7 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use super::Rules;
 use super::location::{Aspect, Location, hash_name, mix};
-use super::order::is_hashed;
+use super::order::has_arbitrary_order;
 use super::parts::{Entries, Fields, Sequence};
 use super::skeleton::is_tag;
 use super::suspects::{address_of, is_float};
@@ -362,7 +362,7 @@ impl<'a, 'w, const HAS_SUMS: bool> ser::Serializer for Visitor<'a, 'w, HAS_SUMS>
         let mut elements = elements.into_iter();
         let (len_min, len_max) = elements.size_hint();
         let mut sequence = Sequence::new(self, len_max.filter(|len| *len == len_min))?;
-        sequence.ignore_order_if(|| is_hashed(type_name::<I>()));
+        sequence.ignore_order_if(|| has_arbitrary_order(type_name::<I>()));
         elements.try_for_each(|element| sequence.serialize_element(&element))?;
         sequence.end()
     }

@@ -1,4 +1,4 @@
-use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
+use std::collections::{BTreeMap, BTreeSet, BinaryHeap, HashMap, HashSet};
 
 use serde::de::DeserializeOwned;
 use serde_json::json;
@@ -106,6 +106,20 @@ fn the_order_of_a_wrapped_set_with_a_fixed_hasher_is_ignored() {
     #[serde(transparent)]
     struct Ids(HashSet<u8, std::hash::BuildHasherDefault<Constant>>);
     let [one, other] = [[1, 2], [2, 1]].map(|ids| Ids(ids.into_iter().collect()));
+    assert_eq!(difference(&one, &other), None);
+}
+
+#[test]
+fn the_order_of_a_heap_is_ignored() {
+    #[derive(Serialize, Deserialize)]
+    #[serde(transparent)]
+    struct Jobs(BinaryHeap<u8>);
+
+    let heaps = || [Vec::from_iter(0..50), (0..50).rev().collect()].map(BinaryHeap::from);
+    let [one, other] = heaps();
+    assert_ne!(one.as_slice(), other.as_slice());
+    assert_eq!(difference(&one, &other), None);
+    let [one, other] = heaps().map(Jobs);
     assert_eq!(difference(&one, &other), None);
 }
 
