@@ -50,7 +50,7 @@ pub enum Response<R> {
     /// The command was rejected, in format 1.
     Rejected(Rejected),
     /// The command at this index has panicked. The caller may be told once a
-    /// [`Reject`](super::entry::Control::Reject) has taken effect.
+    /// [`Reject`](crate::app::entry::Control::Reject) has taken effect.
     Panicked(Index),
 }
 
