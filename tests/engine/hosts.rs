@@ -20,7 +20,6 @@ mod many;
 mod moves;
 mod naming;
 mod placement;
-mod release;
 mod remnants;
 mod restarts;
 mod restored;

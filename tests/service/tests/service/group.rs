@@ -83,16 +83,6 @@ impl Group {
         *node = Some(Node { process, answers });
     }
 
-    /// Kills a node, and returns the error with which this program fails to start in its place.
-    pub fn start_error(&self, id: usize, program: &Path) -> String {
-        self.kill(id);
-        let mut command = command(program);
-        command.args(["first", &id.to_string()]).arg(self.data_dir(id)).arg(&self.addresses);
-        let output = command.stdin(Stdio::null()).output().expect("runs");
-        assert!(!output.status.success(), "node {id} has started");
-        String::from_utf8_lossy(&output.stderr).into_owned()
-    }
-
     pub fn has_ended(&self, id: usize) -> bool {
         let mut node = self.nodes[id - 1].lock().expect("no panic");
         node.as_mut().is_none_or(|node| node.process.status().is_some())

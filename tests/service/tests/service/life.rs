@@ -8,7 +8,7 @@ use serde_json::json;
 use crate::group::{ALL, Group};
 
 /// Runs `change` while deposits of 1 go to all nodes in turn. Returns their number.
-pub fn under_load(group: &Group, change: impl FnOnce(&dyn Fn())) -> u64 {
+fn under_load(group: &Group, change: impl FnOnce(&dyn Fn())) -> u64 {
     let (is_done, deposits) = (AtomicBool::new(false), AtomicU64::new(0));
     std::thread::scope(|scope| {
         let load = scope.spawn(|| {

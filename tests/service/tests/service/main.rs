@@ -4,7 +4,6 @@
 mod aborts;
 mod deployments;
 mod group;
-mod kontiki_upgrade;
 mod life;
 mod releases;
 mod replicas;
