@@ -14,7 +14,7 @@ jobs:
     steps:
       - uses: actions/checkout@v4
         with:
-          fetch-depth: 0 # Earlier releases are built from their commits.
+          fetch-depth: 0 # The newest release is built from its commit.
       # Warnings are errors, and each release of Rust adds some. So this job uses our oldest one.
       - run: rustup default "$(sed -n 's/^rust-version = "\(.*\)"/\1/p' Cargo.toml)"
       - run: rustup component add clippy rustfmt

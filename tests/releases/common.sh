@@ -10,14 +10,9 @@ fail() {
   exit 1
 }
 
-# Prints the releases of which later ones keep $1: data, api or peers.
-releases() {
-  awk -v kept="$1" '!/^#/ { for (i = 2; i <= NF; i++) if ($i == kept) print $1 }' tests/releases/list
-}
-
-# Prints the newest of them.
+# Prints the commit of the newest release.
 newest_release() {
-  releases "$1" | tail -n 1
+  tail -n 1 tests/releases/list
 }
 
 # Unpacks the commit $1 into $target/releases/$1/source, unless it is there.

@@ -24,7 +24,7 @@ mod shelves;
 
 #[tokio::test]
 async fn directories_open_with_their_state_and_their_clock() {
-    for release in Release::keeping("data").iter().filter(|release| !release.is_first()) {
+    for release in Release::all().iter().filter(|release| !release.is_first()) {
         for name in ["app-log", "app-snapshot"] {
             let dir = release.unpack(name);
             let start = async || {
@@ -58,7 +58,7 @@ async fn directories_open_with_their_state_and_their_clock() {
 
 #[tokio::test]
 async fn hosts_open_with_all_their_groups() {
-    for release in Release::keeping("data").iter().filter(|release| release.has_hosts()) {
+    for release in Release::all().iter().filter(|release| release.has_hosts()) {
         let dir = release.unpack("host");
         for run in 0..2 {
             let builder = Node::builder(1).data_dir(dir.path().join("host"));
@@ -88,7 +88,7 @@ async fn hosts_open_with_all_their_groups() {
 
 #[tokio::test]
 async fn tables_open_from_their_directory_and_from_a_backup_of_all_groups() {
-    for release in Release::keeping("data").iter().filter(|release| release.has_tables()) {
+    for release in Release::all().iter().filter(|release| release.has_tables()) {
         let dir = release.unpack("tables");
         let in_dir = |name| Node::builder(1).data_dir(dir.path().join(name)).call_timeout(DEADLINE);
         for builder in

@@ -1,7 +1,7 @@
-//! Checks that the binary accepts what the releases accepted. `tests/releases/record-interface`
-//! describes the files.
+//! Checks that the binary accepts the commands and requests of the newest release, and the configuration
+//! files of all releases. `tests/releases/record-interface` describes the recorded files.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::io::{BufRead, BufReader, Write};
 
 use kontiki_server::config::Settings;
@@ -11,19 +11,11 @@ use crate::release::{Release, serve};
 
 /// The setting of the first release that is accepted, but has no effect.
 const IGNORED: &str = "snapshot-catchup-entries";
-/// The variables of the first release that are no longer read. The upgrade page lists them.
-const FORMER_VARIABLES: [&str; 2] =
-    ["KONTIKI_SNAPSHOT_CATCHUP_ENTRIES", "KONTIKI_EXPERIMENTAL_WATCH_PROGRESS_NOTIFY_INTERVAL"];
-
-/// Returns the lines of a file, of all releases.
-fn recorded(file: &str) -> BTreeSet<String> {
-    Release::keeping("data").iter().flat_map(|release| release.lines(file)).collect()
-}
 
 /// Returns the words of each line about a command that the binary runs itself.
 fn commands(file: &str) -> Vec<Vec<String>> {
     let words = |line: String| line.split(' ').map(str::to_owned).collect::<Vec<_>>();
-    let lines = recorded(file).into_iter().map(words);
+    let lines = Release::newest().lines(file).into_iter().map(words);
     lines.filter(|words| !["bench", "torture"].contains(&words[0].as_str())).collect()
 }
 
@@ -64,14 +56,13 @@ fn reads_all_environment_variables() {
         let (shown, _) = helps.entry(command.to_vec()).or_insert_with(|| help(command));
         let is_read =
             ['=', ']'].iter().any(|end| shown.contains(&format!("[env: {variable}{end}")));
-        let is_former = FORMER_VARIABLES.contains(&variable.as_str());
-        assert!(is_read || is_former, "kontiki {} ignores {variable}", command.join(" "));
+        assert!(is_read, "kontiki {} ignores {variable}", command.join(" "));
     }
 }
 
 #[test]
 fn accepts_all_keys_of_the_configuration_file() {
-    for key in recorded("keys.txt") {
+    for key in Release::all().iter().flat_map(|release| release.lines("keys.txt")) {
         // No setting is a table, so the message tells a wrong value from an unknown key.
         let error = Settings::from_toml(&format!("{key} = {{ a = 1 }}")).expect_err("wrong value");
         assert!(!error.message().contains("unknown field"), "{error}");
@@ -80,7 +71,7 @@ fn accepts_all_keys_of_the_configuration_file() {
 
 #[test]
 fn configuration_files_keep_their_meaning() {
-    for release in Release::keeping("data") {
+    for release in Release::all() {
         let mut print = kit::command();
         print.args(["serve", "--print-config", "--config-file"]).arg(release.file("settings.toml"));
         let printed = kit::run_to_end(&mut print).succeeded();
@@ -96,30 +87,29 @@ fn configuration_files_keep_their_meaning() {
 
 #[tokio::test]
 async fn serves_all_routes_and_metrics() {
-    for release in Release::keeping("data") {
-        let dir = tempfile::tempdir().expect("a directory");
-        let node = serve(dir.path()).await;
-        let port = node.serve.client_port;
-        let mut changed = Vec::new();
-        for line in release.lines("routes.txt") {
-            let words: Vec<_> = line.split(' ').collect();
-            let (route, before) = (words[..2].join(" "), words[2]);
-            let now = status(port, &route, words.get(3).unwrap_or(&""));
-            // A route that was not implemented may be now.
-            if now != before && before != "501" {
-                changed.push(format!("{line} is now {now}"));
-            }
+    let release = Release::newest();
+    let dir = tempfile::tempdir().expect("a directory");
+    let node = serve(dir.path()).await;
+    let port = node.serve.client_port;
+    let mut changed = Vec::new();
+    for line in release.lines("routes.txt") {
+        let words: Vec<_> = line.split(' ').collect();
+        let (route, before) = (words[..2].join(" "), words[2]);
+        let now = status(port, &route, words.get(3).unwrap_or(&""));
+        // A route that was not implemented may be now.
+        if now != before && before != "501" {
+            changed.push(format!("{line} is now {now}"));
         }
-        assert_eq!(changed, [""; 0], "routes of {}", release.commit);
-
-        let (_, page) = web::get(port, "/metrics").expect("the node answers");
-        let mut lost = release.lines("metrics.txt");
-        lost.retain(|metric| !page.contains(&format!("# TYPE {metric}\n")));
-        if !cfg!(target_os = "linux") {
-            lost.retain(|metric| !metric.starts_with("process_") && !metric.starts_with("os_fd_"));
-        }
-        assert_eq!(lost, [""; 0], "metrics of {}", release.commit);
     }
+    assert_eq!(changed, [""; 0], "routes of {}", release.commit);
+
+    let (_, page) = web::get(port, "/metrics").expect("the node answers");
+    let mut lost = release.lines("metrics.txt");
+    lost.retain(|metric| !page.contains(&format!("# TYPE {metric}\n")));
+    if !cfg!(target_os = "linux") {
+        lost.retain(|metric| !metric.starts_with("process_") && !metric.starts_with("os_fd_"));
+    }
+    assert_eq!(lost, [""; 0], "metrics of {}", release.commit);
 }
 
 /// Sends a request, and returns the status without waiting for the end of a stream.

@@ -6,7 +6,7 @@
 //! apps        so do the directories of an `App` and of a host
 //! interface   commands, flags, variables, files, routes and metrics are still there
 //! names       so are the first release's names at the root of the crate `kontiki`
-//! upgrade     a cluster is upgraded node by node, under load
+//! upgrade     a cluster of the newest release is stopped under load, and starts with today's binary
 //! incident    an upgrade is followed by a mistake, its repair, and restores
 //! ```
 #![cfg(unix)]

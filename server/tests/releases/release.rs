@@ -15,17 +15,15 @@ pub(crate) struct Release {
 }
 
 impl Release {
-    /// Returns the releases of which later ones keep `promise`: `data`, `api` or `peers`.
-    pub(crate) fn keeping(promise: &str) -> Vec<Self> {
+    /// Returns all releases, oldest first.
+    pub(crate) fn all() -> Vec<Self> {
         let list = read(&directory().join("list"));
-        let lines = list.lines().filter(|line| !line.starts_with('#'));
-        let releases: Vec<_> = lines
-            .filter_map(|line| line.split_once(' '))
-            .filter(|(_, promises)| promises.split_whitespace().any(|kept| kept == promise))
-            .map(|(commit, _)| Self { commit: commit.to_owned() })
-            .collect();
-        assert!(!releases.is_empty(), "no release in the list has {promise}");
-        releases
+        let commits = list.lines().filter(|line| !line.starts_with('#'));
+        commits.map(|commit| Self { commit: commit.to_owned() }).collect()
+    }
+
+    pub(crate) fn newest() -> Self {
+        Self::all().pop().expect("the list has a release")
     }
 
     /// Returns true for the first release, which had neither users nor `App`.
@@ -68,7 +66,7 @@ impl Release {
         dir
     }
 
-    /// Returns the path of the release's binary. The first call builds it, which takes minutes.
+    /// Returns the path of the release's `kontiki`. The first call builds it, which takes minutes.
     pub(crate) fn binary(&self) -> PathBuf {
         let mut build = Command::new(directory().join("build"));
         // Build scripts run again when they see the variables that cargo sets for a test.

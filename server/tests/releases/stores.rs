@@ -38,7 +38,7 @@ fn stopped_cases() -> Vec<(Release, &'static str, Content)> {
         ("store-users", Content::Users),
     ];
     let mut all = Vec::new();
-    for release in Release::keeping("data") {
+    for release in Release::all() {
         let known = cases.iter().filter(|(_, content)| *content <= Content::all_of(&release));
         all.extend(known.map(|&(name, content)| (release.clone(), name, content)));
         all.push((release.clone(), "store-restored", Content::all_of(&release)));
@@ -68,14 +68,14 @@ async fn directories_open_with_all_their_content() {
 
 #[tokio::test]
 async fn directories_of_killed_nodes_open_with_all_their_content() {
-    for release in Release::keeping("data") {
+    for release in Release::all() {
         check_directory(release.unpack("store-killed").path(), Content::all_of(&release)).await;
     }
 }
 
 #[tokio::test]
 async fn logs_and_snapshots_open_without_their_store() {
-    for release in Release::keeping("data") {
+    for release in Release::all() {
         for name in ["store-killed", "store-restored"] {
             let dir = release.unpack(name);
             std::fs::remove_dir_all(dir.path().join("node/store")).expect("removed");
@@ -86,7 +86,7 @@ async fn logs_and_snapshots_open_without_their_store() {
 
 #[tokio::test]
 async fn backups_are_restored_with_all_their_content() {
-    for release in Release::keeping("data") {
+    for release in Release::all() {
         let dir = release.unpack("backup");
         let mut restore = kit::command();
         restore.current_dir(dir.path()).args(["snapshot", "restore", "backup.db"]);
