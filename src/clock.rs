@@ -68,6 +68,16 @@ fn since_boot() -> Duration {
     ORIGIN.get_or_init(std::time::Instant::now).elapsed()
 }
 
+/// Returns the time since 1970 from which the first term of a restored or recovered group is derived.
+///
+/// That term grows by one every 100 ms. The call pauses first, so that the term exceeds the first terms
+/// of a group that was restored or recovered a moment ago.
+#[cfg(feature = "wal")]
+pub(crate) async fn time_for_term() -> Duration {
+    time::sleep(Duration::from_millis(300)).await;
+    Platform::current().unix_time()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -96,6 +96,15 @@ pub enum BackupError {
         /// The file.
         file: PathBuf,
     },
+    /// The time of day is before 2026, so the fencing tokens of the new group could go back.
+    #[error(
+        "the clock of this machine shows {} s since 1970, which cannot be right; set it, because the \
+         fencing tokens of the new group follow from the time of day", now.as_secs()
+    )]
+    WrongClock {
+        /// The time since 1970.
+        now: std::time::Duration,
+    },
     /// The state to back up cannot be read, or is not the announced one.
     #[error("cannot read the state for the backup: {0}; try again")]
     Source(String),

@@ -288,6 +288,15 @@ pub enum RecoverError {
         /// The id.
         cluster_id: u64,
     },
+    /// The time of day is before 2026, so the fencing tokens of the new cluster could go back.
+    #[error(
+        "the clock of this machine shows {} s since 1970, which cannot be right; set it, because the \
+         fencing tokens of the new cluster follow from the time of day", now.as_secs()
+    )]
+    WrongClock {
+        /// The time since 1970.
+        now: std::time::Duration,
+    },
     /// Writing the log failed. Retry once the disk works again.
     #[error("{0}")]
     Wal(#[from] WalError),

@@ -211,7 +211,7 @@ mod snapshots;
 mod wal;
 
 pub use applied::{AppliedState, ApplyError, MemoryState};
-pub use backup::recover::{Forced, force_new_cluster, force_new_cluster_at, recover_once};
+pub use backup::recover::{Forced, force_new_cluster, recover_once};
 pub use backup::restore::Restore;
 pub use backup::successor::{TERM_JUMP_MIN, is_successor};
 pub use backup::{Backup, BackupError, BackupWriter};

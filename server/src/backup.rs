@@ -21,6 +21,7 @@ use crate::store::{Renumbering, SnapshotStatus, StoreError, snapshot_status};
 
 mod continuation;
 pub(crate) mod former_members;
+pub(crate) mod recovery;
 mod restore;
 pub(crate) mod source;
 mod target;

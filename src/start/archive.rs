@@ -14,9 +14,9 @@ use kontiki_platform::spawn_blocking;
 use kontiki_storage::{Access, Archive, Disk, Identity, Options, Recovered, Wal, list_or_empty};
 
 use super::causes::{open_error, restore_error, storage_error};
-use super::disaster::time_for_term;
 use super::plan::Plan;
 use super::unused;
+use crate::clock::time_for_term;
 use crate::error::{StartError, StartErrorKind as Kind};
 
 /// The prefix of the marker's name. The checksum of the backup follows.

@@ -45,7 +45,7 @@ pub(super) fn recover_error(error: RecoverError) -> StartError {
     match error {
         RecoverError::Open(error) => open_error(error),
         RecoverError::Incomplete { .. } => Kind::Damaged.error(error),
-        RecoverError::Alone { .. } => Kind::Settings.error(error),
+        RecoverError::Alone { .. } | RecoverError::WrongClock { .. } => Kind::Settings.error(error),
         _ => storage_error(error),
     }
 }
@@ -54,6 +54,7 @@ pub(super) fn restore_error(error: BackupError) -> StartError {
     match error {
         BackupError::Create(error) => create_error(error),
         BackupError::Disk(_) => storage_error(error),
+        BackupError::WrongClock { .. } => Kind::Settings.error(error),
         _ => Kind::Backup.error(format!("{error}; {}", advice::BACKUP)),
     }
 }

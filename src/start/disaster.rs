@@ -6,27 +6,21 @@
 //! happens once, even if the setting stays.
 
 use std::path::{Path, PathBuf};
-use std::time::Duration;
 
 use kontiki_core::{Membership, NodeId, Saved};
 use kontiki_driver::life::Recovery;
-use kontiki_platform::{Platform, spawn_blocking};
+use kontiki_platform::spawn_blocking;
 use kontiki_storage::internal::{is_unrelated_backup, restore_snapshot};
 use kontiki_storage::{
     Identity, OpenError, Owner, RecoverError, Recovered, Restore, Snapshots, Wal, is_successor,
     recover_once,
 };
-use tokio::time::sleep;
 
 use super::causes::{recover_error, restore_error, storage_error};
 use super::plan::Plan;
 use super::unused;
+use crate::clock::time_for_term;
 use crate::error::StartError;
-
-/// The pause before the clock is read for the first term. The derived term grows by one every 100
-/// ms, so after the pause it exceeds the first terms of a group that was restored or recovered a
-/// moment ago.
-const CLOCK_PAUSE: Duration = Duration::from_millis(300);
 
 /// Creates the log of a founder from a backup.
 pub(super) async fn restore_log(
@@ -122,10 +116,4 @@ pub(super) async fn recover_log(
         ),
     }
     Ok(())
-}
-
-/// Returns the time since 1970, from which the first term of a new group is derived.
-pub(super) async fn time_for_term() -> Duration {
-    sleep(CLOCK_PAUSE).await;
-    Platform::current().unix_time()
 }

@@ -16,7 +16,7 @@ use kontiki_core::{
     Write,
 };
 
-use crate::backup::successor::{first_term, successor_id};
+use crate::backup::successor::{TermClock, successor_id};
 use crate::disk::DiskError;
 use crate::error::{OpenError, RecoverError};
 use crate::files::meta::{Copies, Meta};
@@ -47,9 +47,8 @@ pub struct Forced {
 /// when a majority of the old cluster is permanently lost. Surviving members still belong to the
 /// old cluster, and the new cluster rejects them.
 ///
-/// The term jumps by [`TERM_JUMP_MIN`](crate::TERM_JUMP_MIN), past the fencing tokens that the old
-/// cluster has issued without this node. [`force_new_cluster_at`] also passes those of an earlier
-/// recovery.
+/// The first term follows from `now`, the time since 1970, so that it exceeds the fencing tokens that the old
+/// cluster has issued without this node.
 ///
 /// If the call is interrupted, run it again. A log [with groups](Wal::has_groups) is refused.
 ///
@@ -57,19 +56,6 @@ pub struct Forced {
 /// See [`RecoverError`].
 #[doc(alias("disaster recovery", "unsafe recovery", "quorum loss"))]
 pub fn force_new_cluster(
-    dir: &Path,
-    cluster_id: u64,
-    options: &Options,
-) -> Result<Forced, RecoverError> {
-    force_new_cluster_at(dir, cluster_id, Duration::ZERO, options)
-}
-
-/// Does the same as [`force_new_cluster`], and lets the term jump further the later `now` is, the
-/// time since 1970.
-///
-/// # Errors
-/// See [`RecoverError`].
-pub fn force_new_cluster_at(
     dir: &Path,
     cluster_id: u64,
     now: Duration,
@@ -84,7 +70,7 @@ pub fn force_new_cluster_at(
     Ok(forced)
 }
 
-/// Does the same as [`force_new_cluster_at`] if the log in `dir` belongs to the cluster of `lost`.
+/// Does the same as [`force_new_cluster`] if the log in `dir` belongs to the cluster of `lost`.
 /// The new cluster has a [successor](crate::is_successor) of that id. Returns `None` if the log was
 /// recovered before, so the call may be repeated at every start, also after an interruption.
 ///
@@ -158,12 +144,12 @@ impl Survivor {
     /// Makes this node the only member of the cluster `cluster_id`.
     fn leave_cluster(&mut self, cluster_id: u64, now: Duration) -> Result<Forced, RecoverError> {
         let (alone, dropped) = self.split_members()?;
+        let clock = TermClock::at(now).ok_or(RecoverError::WrongClock { now })?;
         let (before, last) = (self.recovered.identity, self.recovered.log.last());
         // Change the cluster id first, so that no member of the old cluster can reach the new one.
         self.wal.set_cluster_id(cluster_id)?;
         let HardState { term, commit, .. } = self.recovered.hard_state;
-        let term =
-            first_term(term, now).or(first_term(term, Duration::ZERO)).unwrap_or(term.next());
+        let term = clock.first_term(term).unwrap_or(term.next());
         let membership = LogPosition { term, index: last.index.next() };
         let payload = Payload::Membership(alone.into());
         self.wal.persist(&[Write {

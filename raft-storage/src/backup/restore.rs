@@ -17,7 +17,7 @@ use std::time::Duration;
 use kontiki_core::{HardState, Index, Membership, Saved, Snapshot, SnapshotSource, Term, TermRuns};
 
 use crate::backup::archive::Archive;
-use crate::backup::successor::{TERM_JUMP_MIN, first_term, is_successor, successor_id};
+use crate::backup::successor::{TermClock, is_successor, successor_id};
 use crate::backup::{Backup, BackupError, BackupWriter, open_verified};
 use crate::disk::{Disk, DiskError};
 use crate::error::SnapshotError;
@@ -49,9 +49,10 @@ impl<'a> Restore<'a> {
     /// Returns the first term of the group that is restored from this backup.
     ///
     /// # Errors
-    /// [`BackupError::NoTermLeft`].
+    /// [`BackupError::WrongClock`] or [`BackupError::NoTermLeft`].
     pub fn first_term(&self, backup: &Backup) -> Result<Term, BackupError> {
-        let term = first_term(backup.snapshot.last.term, self.now);
+        let clock = TermClock::at(self.now).ok_or(BackupError::WrongClock { now: self.now })?;
+        let term = clock.first_term(backup.snapshot.last.term);
         term.ok_or_else(|| BackupError::NoTermLeft { file: self.file.to_owned() })
     }
 
@@ -68,9 +69,8 @@ impl Wal {
     /// the same backup, the same `founders` and the same cluster id.
     ///
     /// The log gets a [successor](crate::is_successor) of the cluster id in `identity`, which
-    /// depends on the backup and the founders. Its term is at least
-    /// [`TERM_JUMP_MIN`](crate::TERM_JUMP_MIN) above that of the backup. If the call is
-    /// interrupted and no log [exists](Self::exists), call it again.
+    /// depends on the backup and the founders. Its term follows from the time of the restore. If the
+    /// call is interrupted and no log [exists](Self::exists), call it again.
     ///
     /// # Errors
     /// See [`BackupError`]. Nothing is changed unless the backup is intact.
@@ -136,7 +136,7 @@ pub fn restore_snapshot(
 /// `given_id` is the cluster id in the settings, or zero. Reads only the ends of the file.
 ///
 /// Only a founder's log identifies its backup. The log of a node that has joined later shows whether
-/// the group was restored at all, and whether it is older than the backup.
+/// the group was restored at all, and whether the backup is of this group or of a later one.
 ///
 /// # Errors
 /// The file cannot be read, or is no backup.
@@ -163,8 +163,15 @@ fn is_unrelated(backup: &Backup, log: &Recovered, snapshots: &Snapshots, given_i
     if has_given_id && !log.founders.members().is_empty() {
         return first_id != successor_id(given_id, fingerprint(backup, &log.founders, given_id));
     }
-    let term_min = backup.snapshot.last.term.0.saturating_add(TERM_JUMP_MIN);
-    log.log.last_index() > Index::ZERO && log.hard_state.term.0 < term_min
+    // A restored group begins in a later term than its backup, and on other disks.
+    let is_older = log.hard_state.term <= backup.snapshot.last.term;
+    let in_backup = backup.snapshot.membership.members();
+    let shares_a_disk =
+        log.memberships.iter().flat_map(|(_, later)| later.members()).any(|member| {
+            member.incarnation.is_some()
+                && in_backup.iter().any(|saved| saved.incarnation == member.incarnation)
+        });
+    log.log.last_index() > Index::ZERO && (is_older || shares_a_disk)
 }
 
 /// Creates a log that begins in `term` with `source`, which is all or a part of `backup`.

@@ -4,9 +4,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use kontiki_core::{Index, Snapshot, SnapshotSource};
-use kontiki_storage::{
-    Backup, BackupError, BackupWriter, Disk, Recovered, Restore, TERM_JUMP_MIN, Wal,
-};
+use kontiki_storage::{Backup, BackupError, BackupWriter, Disk, Recovered, Restore, Wal};
 use kontiki_testkit::disk::SimDisk;
 
 use crate::model::{at, dir, identity, options, voters};
@@ -44,7 +42,7 @@ fn disk_with(bytes: &[u8]) -> SimDisk {
 }
 
 fn restore(disk: &SimDisk) -> Result<(Wal, Recovered), BackupError> {
-    let restore = Restore::new(Path::new(FILE), Duration::ZERO);
+    let restore = Restore::new(Path::new(FILE), Duration::from_secs(1_767_225_607));
     Wal::restore(dir(), identity(), &voters(), restore, &options(disk))
 }
 
@@ -116,7 +114,7 @@ fn a_power_cut_leaves_no_log_or_the_restored_one() {
     disk.keep_history();
     let (_, expected) = restore(&disk).expect("restored");
     assert_eq!((expected.log.base(), expected.snapshot), (at(9, 4), at(9, 4)));
-    assert_eq!(expected.hard_state.term.0, 4 + TERM_JUMP_MIN);
+    assert_eq!(expected.hard_state.term.0, (1 << 40) + 70);
     for (boundary, image) in disk.history().iter().enumerate() {
         for outcome in 0..5 {
             let disk = SimDisk::from_image(image.after_power_cut(outcome));

@@ -16,8 +16,10 @@ use crate::model::{
 };
 
 const NEW: u64 = 0xc9;
-/// The term after a recovery without a clock.
-const JUMPED: u64 = 5 + (1 << 20);
+/// Seven seconds into 2026.
+const NOW: Duration = Duration::from_secs(1_767_225_607);
+/// The term after a recovery at that time.
+const JUMPED: u64 = (1 << 40) + 70;
 
 /// Creates a log with four entries after a snapshot of the first, two of them committed.
 fn old_cluster() -> SimDisk {
@@ -38,7 +40,7 @@ fn old_cluster() -> SimDisk {
 #[test]
 fn one_member_continues_as_a_new_cluster_with_its_whole_log() {
     let disk = old_cluster();
-    let forced = force_new_cluster(dir(), NEW, &options(&disk)).expect("an intact log");
+    let forced = force_new_cluster(dir(), NEW, NOW, &options(&disk)).expect("an intact log");
     assert_eq!((forced.before, forced.identity.cluster_id), (identity(), NEW));
     assert_eq!(forced.identity.incarnation, identity().incarnation);
     assert_eq!((forced.commit, forced.last), (Index(2), at(4, 3)));
@@ -64,11 +66,11 @@ fn one_member_continues_as_a_new_cluster_with_its_whole_log() {
 fn an_interrupted_recovery_can_be_repeated() {
     let disk = old_cluster();
     disk.keep_history();
-    force_new_cluster(dir(), NEW, &options(&disk)).expect("an intact log");
+    force_new_cluster(dir(), NEW, NOW, &options(&disk)).expect("an intact log");
     for (boundary, image) in disk.history().iter().enumerate() {
         for outcome in 0..7 {
             let disk = SimDisk::from_image(image.after_power_cut(outcome));
-            match force_new_cluster(dir(), NEW + 1, &options(&disk)) {
+            match force_new_cluster(dir(), NEW + 1, NOW, &options(&disk)) {
                 Ok(forced) => assert_eq!(forced.last, at(4, 3), "{boundary}, {outcome}"),
                 // The first recovery had finished.
                 Err(RecoverError::Alone { .. }) => {
@@ -88,7 +90,7 @@ fn rejects_damaged_logs_and_logs_that_need_no_recovery() {
     let disk = old_cluster();
     let refused = |disk: &SimDisk, cluster_id| {
         let before = disk.files();
-        let refused = force_new_cluster(dir(), cluster_id, &options(disk));
+        let refused = force_new_cluster(dir(), cluster_id, NOW, &options(disk));
         assert_eq!(disk.files(), before, "the files are unchanged");
         refused.expect_err("refused")
     };
@@ -106,7 +108,7 @@ fn rejects_damaged_logs_and_logs_that_need_no_recovery() {
     assert!(matches!(error, RecoverError::Open(OpenError::Corrupt(_))), "{error}");
 
     drop(Wal::open(dir(), owner(), &options(&damaged)).expect("the log is repaired"));
-    let error = force_new_cluster(dir(), NEW, &options(&damaged)).expect_err("incomplete");
+    let error = force_new_cluster(dir(), NEW, NOW, &options(&damaged)).expect_err("incomplete");
     assert!(error.to_string().contains("it held entries up to 4:t3"), "{error}");
 
     let alone = SimDisk::new();
@@ -118,15 +120,15 @@ fn rejects_damaged_logs_and_logs_that_need_no_recovery() {
     let joining = SimDisk::new();
     let unknown = Membership::unknown();
     drop(Wal::create(dir(), identity(), &unknown, &options(&joining)).expect("a new log"));
-    let error = force_new_cluster(dir(), NEW, &options(&joining)).expect_err("the log is empty");
+    let error =
+        force_new_cluster(dir(), NEW, NOW, &options(&joining)).expect_err("the log is empty");
     assert!(matches!(error, RecoverError::NotJoined { .. }), "{error}");
 }
 
 #[test]
 fn a_recovery_at_every_start_happens_once_despite_power_cuts() {
-    let recover = |disk: &SimDisk| {
-        recover_once(dir(), owner(), Duration::ZERO, &options(disk)).expect("an intact log")
-    };
+    let recover =
+        |disk: &SimDisk| recover_once(dir(), owner(), NOW, &options(disk)).expect("an intact log");
     let disk = old_cluster();
     disk.keep_history();
     let identity = recover(&disk).expect("recovered").identity;
@@ -140,4 +142,15 @@ fn a_recovery_at_every_start_happens_once_despite_power_cuts() {
             assert_eq!(found.log.last(), at(5, JUMPED), "{boundary}, {outcome}");
         }
     }
+}
+
+#[test]
+fn a_clock_that_was_never_set_prevents_only_a_recovery_that_is_due() {
+    let disk = old_cluster();
+    let recover = |now| recover_once(dir(), owner(), now, &options(&disk));
+    let before = disk.files();
+    assert!(matches!(recover(Duration::ZERO), Err(RecoverError::WrongClock { .. })));
+    assert_eq!(disk.files(), before, "the files are unchanged");
+    assert!(recover(NOW).expect("the clock is set").is_some());
+    assert_eq!(recover(Duration::ZERO).expect("nothing is due"), None);
 }

@@ -1,4 +1,4 @@
-//! Lets the revisions of a restored cluster continue above those of all its predecessors.
+//! Lets the revisions of a restored or recovered cluster continue above those of all its predecessors.
 //!
 //! A backup has no record of its earlier restores, and the members are restored at different moments. So
 //! a restore only leaves a note in the data directory. Before the cluster serves, its first member raises
@@ -46,8 +46,10 @@ pub(crate) enum Step {
     /// The clock allows the shortest skip within two seconds.
     Wait,
     SkipToClock(SkipRevisions),
-    /// The clock is behind the revision, or far in the future.
+    /// The revision is ahead of the clock.
     SkipWithoutClock(SkipRevisions),
+    /// The time of day cannot be right, so any skip could repeat revisions.
+    WrongClock,
 }
 
 /// The note of a restore.
@@ -59,6 +61,11 @@ pub(crate) struct Continuation {
 }
 
 impl Continuation {
+    /// Returns the note for a cluster that has lost the writes after `revision`.
+    pub(crate) fn after_loss(revision: i64) -> Self {
+        Self { revision, compacts: true }
+    }
+
     /// Returns the revisions that a restore itself skips. It must not take them ahead of the clock.
     pub(super) fn first_bump(revision: i64) -> u64 {
         if revision < CLOCK_MIN { RevisionBump::default().by } else { 0 }
@@ -88,9 +95,10 @@ impl Continuation {
         let skip = |to| SkipRevisions { below, to, compacts: self.compacts };
         let without_clock = self.revision.saturating_add_unsigned(RevisionBump::default().by);
         match self.clock(now) {
+            None => Step::WrongClock,
+            Some(clock) if clock < self.revision => Step::SkipWithoutClock(skip(without_clock)),
             Some(clock) if clock < below => Step::Wait,
             Some(clock) => Step::SkipToClock(skip(clock)),
-            None => Step::SkipWithoutClock(skip(without_clock)),
         }
     }
 
@@ -106,7 +114,7 @@ impl Continuation {
         let now_us = i64::try_from(now.as_micros()).ok()?;
         let ticks = (now_us - EPOCH_US) / TICK_US;
         let clock = if self.revision < LONG_REVISION { ticks } else { now_us };
-        ((CLOCK_MIN..CLOCK_MAX).contains(&ticks) && clock >= self.revision).then_some(clock)
+        (CLOCK_MIN..CLOCK_MAX).contains(&ticks).then_some(clock)
     }
 }
 
@@ -153,15 +161,17 @@ mod tests {
     }
 
     #[test]
-    fn a_wrong_clock_is_replaced_by_a_fixed_skip() {
+    fn a_revision_that_is_ahead_of_the_clock_gets_a_fixed_skip() {
         let later = clock(7, year(2030));
-        for (backup, now, to) in [
-            (7, year(1970), 2_000_000_007),
-            (7, year(2099), 2_000_000_007),
-            (7, Duration::MAX, 2_000_000_007),
-            (later, year(2029), later + 1_000_000_000),
-        ] {
-            assert!(matches!(restore(backup, now), Step::SkipWithoutClock(skip) if skip.to == to));
+        let step = restore(later, year(2029));
+        assert!(matches!(step, Step::SkipWithoutClock(skip) if skip.to == later + 1_000_000_000));
+    }
+
+    #[test]
+    fn a_time_that_cannot_be_right_stops_only_a_cluster_that_has_not_served() {
+        for now in [year(1970), year(2099), Duration::MAX] {
+            assert_eq!(restore(7, now), Step::WrongClock);
+            assert_eq!(Continuation::after_loss(7).step(clock(7, year(2030)), now), Step::Serve);
         }
     }
 }

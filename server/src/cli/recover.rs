@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
-use std::time::{SystemTime, UNIX_EPOCH};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use clap::Args;
 use kontiki::NodeId;
@@ -17,6 +17,10 @@ use kontiki::kontiki_storage::{
 
 use super::wal::log_dir;
 use super::{Failure, show};
+use crate::backup::recovery;
+
+/// Lets the time of day, from which the new term follows, pass the terms of a recovery a moment ago.
+const CLOCK_PAUSE: Duration = Duration::from_millis(300);
 
 #[derive(Args)]
 pub(super) struct RecoverArgs {
@@ -55,21 +59,41 @@ pub(super) fn run(args: RecoverArgs) -> Result<ExitCode, Failure> {
     // The store persists its state itself, so the log needs no snapshot.
     let state_kept = kontiki_storage::StateKept::Elsewhere;
     let options = Options { state_kept, ..Default::default() };
+    if let Some(store) = store_around(&args.data_dir, &dir) {
+        let failed = |error| Failure::new(format!("cannot write to {}: {error}", store.display()));
+        recovery::mark(&store, report.cluster_id).map_err(failed)?;
+    }
+    std::thread::sleep(CLOCK_PAUSE);
+    let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     // The store keeps its log in a subdirectory.
     let forced = match dir == args.data_dir {
-        true => recover_embedded(&dir, &report, &options)?,
-        false => force_new_cluster(&dir, rand::random_range(1..=u64::MAX), &options)
+        true => recover_embedded(&dir, &report, now, &options)?,
+        false => force_new_cluster(&dir, rand::random_range(1..=u64::MAX), now, &options)
             .map_err(Failure::new)?,
     };
     show(outcome(&args.data_dir, &forced).as_bytes())
 }
 
+/// Returns the data directory of the store that owns `log`, also if the operator has named the log itself.
+fn store_around(data_dir: &Path, log: &Path) -> Option<PathBuf> {
+    if data_dir != log {
+        return Some(data_dir.to_owned());
+    }
+    let parent = log.join("..");
+    let is_log_of_store = parent.join("raft").canonicalize().ok()? == log.canonicalize().ok()?;
+    (is_log_of_store && parent.join("store").is_dir()).then_some(parent)
+}
+
 /// Recovers like `Builder::recover`, so that the program accepts the new cluster id.
-fn recover_embedded(dir: &Path, report: &Report, options: &Options) -> Result<Forced, Failure> {
+fn recover_embedded(
+    dir: &Path,
+    report: &Report,
+    now: Duration,
+    options: &Options,
+) -> Result<Forced, Failure> {
     let node_id = NodeId::new(report.node_id);
     let node_id =
         node_id.ok_or_else(|| Failure::new(RecoverError::NotJoined { dir: dir.into() }))?;
-    let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     let forced = recover_once(dir, Owner { cluster_id: report.cluster_id, node_id }, now, options);
     forced
         .map_err(Failure::new)?

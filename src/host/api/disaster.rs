@@ -14,6 +14,7 @@ use kontiki_platform::Platform;
 use kontiki_storage::{Archive, Backup, BackupError, Restore, SnapshotFile, copy_snapshot};
 
 use super::Host;
+use crate::clock::time_for_term;
 use crate::engine::reads::Consistency;
 use crate::error::ReadError;
 use crate::host::backup;
@@ -72,9 +73,9 @@ impl<R: App> Host<R> {
         if !founding.founders().contains(&local.cluster.this_host) {
             return Err(HostError::NotAmongHosts { group, host: self.root.status().given.id });
         }
+        let now = self.root.link().platform.scope(Box::pin(time_for_term())).await;
         let (file, term) = self
             .blocking(group, move || {
-                let now = Platform::current().unix_time();
                 let disk = Platform::current().log_options().disk;
                 if Archive::is_at(&*disk, &path) {
                     return Err(BackupError::OfAllGroups { file: path }.into());

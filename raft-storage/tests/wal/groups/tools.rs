@@ -66,7 +66,7 @@ fn recovery_refuses_a_directory_with_groups() {
     let (disk, _) = log();
     let before = disk.files();
     for error in [
-        force_new_cluster(dir(), 5, &options(&disk)).expect_err("refused"),
+        force_new_cluster(dir(), 5, Duration::ZERO, &options(&disk)).expect_err("refused"),
         recover_once(dir(), owner(), Duration::ZERO, &options(&disk)).expect_err("refused"),
     ] {
         assert!(error.to_string().contains("a host with several groups"), "{error}");

@@ -10,15 +10,18 @@ use tonic::Status;
 
 use super::backend::{Backend, stopped};
 use super::corruption::Checks;
-use crate::backup::{Continuation, LONG_REVISION, Step};
+use crate::backup::{Continuation, LONG_REVISION, Step, recovery};
 use crate::proto::kontiki::NodeCommand;
 use crate::server::observe::service_manager::ServiceManager;
+use crate::store::At;
 
 /// The message of refusals and of the status.
 pub(crate) const NOT_CAUGHT_UP: &str =
     "this member has not caught up with a leader since its start; use another one";
 
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
+/// The time between two looks at a clock that is wrong.
+const CLOCK_PAUSE: Duration = Duration::from_secs(5);
 
 /// The progress of a node since its start. Each phase admits more calls than the one before.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -78,12 +81,14 @@ pub(crate) async fn follow(backend: Backend, restore: Option<Continuation>) {
     }
 }
 
-/// Applies all acknowledged writes, and raises the revision of a cluster that was just restored.
+/// Applies all acknowledged writes, and raises the revision of a cluster that was just restored or
+/// recovered.
 async fn catch_up(backend: &Backend, restore: Option<Continuation>) -> Result<(), Status> {
     backend.linearizable().await?;
     if let Some(restore) = restore {
         raise_revision(backend, restore).await?;
     }
+    continue_after_loss(backend).await?;
     let revision = backend.reader.revision();
     if revision >= LONG_REVISION {
         tracing::warn!(
@@ -95,6 +100,24 @@ async fn catch_up(backend: &Backend, restore: Option<Continuation>) -> Result<()
     Ok(())
 }
 
+/// Raises the revision if this node has lost writes that no other member has: after a recovery, or as the
+/// only voter on a disk that was put back.
+async fn continue_after_loss(backend: &Backend) -> Result<(), Status> {
+    let dir = &backend.config.data_dir;
+    let fail = |error| {
+        backend.reader.fail(error);
+        stopped()
+    };
+    let is_alone = backend.node.membership().current().membership.voters().eq([backend.id]);
+    let is_recovered = recovery::is_pending(dir, backend.cluster_id).at(dir).map_err(fail)?;
+    if is_recovered || (backend.config.is_restored && is_alone) {
+        // No client is served before the mark is gone, so a crash may repeat the skip.
+        raise_revision(backend, Continuation::after_loss(backend.reader.revision())).await?;
+        recovery::clear(dir).at(dir).map_err(fail)?;
+    }
+    Ok(())
+}
+
 async fn raise_revision(backend: &Backend, restore: Continuation) -> Result<(), Status> {
     let from = backend.reader.revision();
     let skip = loop {
@@ -102,13 +125,21 @@ async fn raise_revision(backend: &Backend, restore: Continuation) -> Result<(), 
         match restore.step(from, now) {
             Step::Serve => return Ok(()),
             Step::Wait => sleep(RETRY_PAUSE).await,
+            Step::WrongClock => {
+                tracing::error!(
+                    unix_time = now.as_secs(),
+                    "waiting until the clock of this machine is set, because the revisions after a \
+                    restore or a recovery follow from the time of day"
+                );
+                sleep(CLOCK_PAUSE).await;
+            }
             Step::SkipToClock(skip) => break skip,
             Step::SkipWithoutClock(skip) => {
                 tracing::warn!(
                     revision = from,
                     unix_time = now.as_secs(),
                     "the clock is not trusted, \
-                    because it is behind the backup's revision or far in the future; this restore and \
+                    because it is behind the revision of the store; this restore and \
                     others may repeat fencing tokens; check the clock, and restore with a \
                     --bump-revision above all tokens in use"
                 );
