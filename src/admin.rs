@@ -40,14 +40,14 @@ pub(crate) struct Admin<R> {
     cluster: u64,
     /// Set when the node has started, which is after its peer port has opened.
     node: OnceLock<WeakHandle<R>>,
-    /// Empty unless the node is the root of a host.
-    host: Weak<HostService>,
+    /// `None` unless the node is the root of a host.
+    host: Option<Weak<HostService>>,
     /// `None` for a `StateMachine`.
     app: Option<AppSlot>,
 }
 
 impl<R: Send + 'static> Admin<R> {
-    pub(crate) fn new(cluster: u64, host: Weak<HostService>, app: Option<AppSlot>) -> Self {
+    pub(crate) fn new(cluster: u64, host: Option<Weak<HostService>>, app: Option<AppSlot>) -> Self {
         Self { cluster, node: OnceLock::new(), host, app }
     }
 
@@ -69,10 +69,9 @@ impl<R: Send + 'static> Admin<R> {
 
     fn host(&self) -> Result<Arc<HostService>, Failure> {
         self.node()?;
-        let host = self.host.upgrade().ok_or_else(Failure::not_a_host)?;
-        host.has_root()
-            .then_some(host)
-            .ok_or_else(|| Failure::Unavailable("the host is starting".to_owned()))
+        let host = self.host.as_ref().ok_or_else(Failure::not_a_host)?.upgrade();
+        host.filter(|host| host.has_root())
+            .ok_or_else(|| Failure::Unavailable("the host is starting or stopping".to_owned()))
     }
 
     async fn service_of(&self, group: GroupId) -> Result<Arc<dyn Relay>, Failure> {
@@ -155,6 +154,9 @@ impl<R: Send + 'static> Operated for Admin<R> {
     }
 
     async fn backup_all_groups(&self) -> Result<Arc<dyn SnapshotSource>, Failure> {
+        if self.host.is_none() {
+            return self.snapshot().await;
+        }
         self.host()?.backup_to_send().await.map_err(host_failure)
     }
 

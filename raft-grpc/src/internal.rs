@@ -5,6 +5,7 @@
 //! The services for callers, operators and join requests are off until the engine installs their
 //! handlers here. Each handler is set once: only the first call has an effect.
 
+mod download;
 mod former;
 pub mod wire;
 
@@ -43,6 +44,7 @@ pub mod calls {
 pub mod operator {
     pub use tonic::async_trait;
 
+    pub use super::download::download_backup;
     pub use crate::protocol::proto::{
         ActivateRequest, AppState, BackupPart, BackupRequest, ForceRequest, GroupIds, GroupState,
         HostState, InspectRequest, MemberView, NodeState, PlaceRequest, PlacedHost, PlacementState,

@@ -51,9 +51,9 @@ pub trait Operated: Send + Sync + 'static {
     /// Takes a snapshot with every acknowledged command, for a backup. This may take long.
     async fn snapshot(&self) -> Result<Arc<dyn SnapshotSource>, Failure>;
 
-    /// Takes one backup of all groups of the hosts. This may take long.
+    /// Takes one backup of all groups of the hosts, or of the only group of a node. This may take long.
     async fn backup_all_groups(&self) -> Result<Arc<dyn SnapshotSource>, Failure> {
-        Err(Failure::not_a_host())
+        self.snapshot().await
     }
 
     /// Activates a version of the service in a group.

@@ -83,6 +83,7 @@ impl Group {
         self.0.call(Retry::Safe, PlaceRequest { action }, call).await.map_err(failure)
     }
 
+    /// Requests a backup of all groups of the hosts, or of the only group of a node.
     pub(super) async fn backup_all_groups(&self) -> Result<Streaming<BackupPart>, Failure> {
         let call = |channel, request| async move {
             OperatorClient::new(channel).backup_all_groups(request).await
@@ -90,7 +91,7 @@ impl Group {
         self.0.call(Retry::Safe, BackupRequest {}, call).await.map_err(failure)
     }
 
-    /// Requests a backup from the first node that has all acknowledged commands.
+    /// Requests a backup of the root alone, from the first node that has all acknowledged commands.
     pub(super) async fn backup(&self) -> Result<Streaming<BackupPart>, Failure> {
         let call =
             |channel, request| async move { OperatorClient::new(channel).backup(request).await };

@@ -65,9 +65,12 @@ pub(super) struct ExtractArgs {
 pub(super) struct SaveArgs {
     /// Backup file to write, or - for standard output; an existing file is replaced
     file: PathBuf,
-    /// For embedded hosts: save all groups at one point in time, instead of only the root
+    /// For embedded hosts: save all groups at one point in time, which is the default
     #[arg(long)]
     all_groups: bool,
+    /// For embedded hosts: save only the root group, and no data of any other group
+    #[arg(long, conflicts_with = "all_groups")]
+    root_only: bool,
     #[command(flatten)]
     connect: Connect,
 }
@@ -146,10 +149,9 @@ pub(super) fn run(command: SnapshotCommand) -> Result<ExitCode, Failure> {
 async fn save(args: &SaveArgs) -> Result<ExitCode, Failure> {
     let client = args.connect.client()?;
     let mut part = begin_backup(&args.file)?;
-    let chunks = if args.all_groups { None } else { of_store(client.snapshot().await)? };
-    let Some(chunks) = chunks else {
+    let Some(chunks) = of_store(client.snapshot().await)? else {
         drop(part);
-        return embedded::save(&args.connect.group()?, args.all_groups, &args.file).await;
+        return embedded::save(args).await;
     };
     receive(&client, chunks, async |bytes| part.write_all(bytes)).await?;
     let backup = finish_backup(part, &args.file)?;
@@ -347,8 +349,8 @@ fn restore(args: RestoreArgs) -> Result<ExitCode, Failure> {
     if embedded::verify(&args.file)?.is_some() {
         return Err(Failure::usage(format!(
             "{} is a backup of an embedded group, not of the store; start each founder of the new \
-             group with Builder::found_from_backup and this file. Hosts get their other groups only from a file \
-             of snapshot save --all-groups",
+             group with Builder::found_from_backup and this file. A file of snapshot save --root-only \
+             lacks the other groups of the hosts",
             args.file.display()
         )));
     }

@@ -215,8 +215,13 @@ impl Opened {
         let (host, setup) = hosted.unzip();
         let weak_host = host.as_ref().map(Arc::downgrade).unwrap_or_default();
         let weak_notices = notices.downgrade();
-        let (close, attach) =
-            self.serve(Arc::clone(&transport), happened, notices, operators, weak_host.clone());
+        let (close, attach) = self.serve(
+            Arc::clone(&transport),
+            happened,
+            notices,
+            operators,
+            host.as_ref().map(Arc::downgrade),
+        );
         Ok(Connected {
             peers: transport,
             inbox,
@@ -255,7 +260,7 @@ impl Opened {
         events: mpsc::Receiver<PeerEvent>,
         notices: mpsc::Sender<Notice>,
         operators: Operators,
-        host: Weak<HostService>,
+        host: Option<Weak<HostService>>,
     ) -> (Boxed<'static, ()>, Attach<R>) {
         let admin = Arc::new(Admin::new(self.cluster_id(), host, self.grpc.app.take()));
         if operators == Operators::Served {

@@ -14,7 +14,7 @@ use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 use tonic::Streaming;
 
-use super::{ExtractArgs, RestoreArgs, incomplete};
+use super::{ExtractArgs, RestoreArgs, SaveArgs, incomplete};
 use crate::cli::embedded::Group;
 use crate::cli::status::size;
 use crate::cli::{Align, Failure, Table, show};
@@ -93,13 +93,10 @@ pub(super) fn stage(args: &RestoreArgs, archive: &Archive) -> Result<ExitCode, F
     show(text.as_bytes())
 }
 
-pub(super) async fn save(
-    group: &Group,
-    all_groups: bool,
-    path: &Path,
-) -> Result<ExitCode, Failure> {
-    let backup = download(group, all_groups, path).await?;
-    let contents = if all_groups {
+pub(super) async fn save(args: &SaveArgs) -> Result<ExitCode, Failure> {
+    let path = &args.file;
+    let backup = download(args, path).await?;
+    let contents = if Archive::is_at(&RealDisk, path) {
         format!("all groups, hash {:08x}", backup.check)
     } else {
         format!("index {}", backup.snapshot.last.index)
@@ -108,19 +105,10 @@ pub(super) async fn save(
     show(format!("Snapshot saved at {}: {contents}, {size}\n", path.display()).as_bytes())
 }
 
-pub(super) async fn download(
-    group: &Group,
-    all_groups: bool,
-    path: &Path,
-) -> Result<Backup, Failure> {
-    if all_groups {
-        return receive(group, group.backup_all_groups().await?, path).await;
-    }
-    let backup = receive(group, group.backup().await?, path).await?;
-    if group.inspect().await.is_ok_and(|node| node.host.is_some()) {
-        eprintln!("note: the file has only the root of the hosts; --all-groups saves all groups");
-    }
-    Ok(backup)
+pub(super) async fn download(args: &SaveArgs, path: &Path) -> Result<Backup, Failure> {
+    let group = args.connect.group()?;
+    let parts = if args.root_only { group.backup().await } else { group.backup_all_groups().await };
+    receive(&group, parts?, path).await
 }
 
 async fn receive(

@@ -24,12 +24,11 @@ pub(super) async fn save(args: &SaveArgs) -> Result<ExitCode, Failure> {
     }
     let client = args.connect.client()?;
     let failed = |error| Failure::new(format!("cannot write to standard output: {error}"));
-    let chunks = if args.all_groups { None } else { of_store(client.snapshot().await)? };
-    let Some(chunks) = chunks else {
+    let Some(chunks) = of_store(client.snapshot().await)? else {
         // The file of an embedded group is verified, and is known to be complete, only at its end.
         let dir = temporary_dir()?;
         let path = dir.path().join("backup");
-        embedded::download(&args.connect.group()?, args.all_groups, &path).await?;
+        embedded::download(args, &path).await?;
         let copied = File::open(path).and_then(|mut file| io::copy(&mut file, &mut io::stdout()));
         return copied
             .and_then(|_| io::Write::flush(&mut io::stdout()))

@@ -27,7 +27,7 @@ async fn assert_refused(endpoint: &str, flags: &[String], message: &str) {
         &["member", "replace", "1"],
         &["member", "move-leader"],
         &["snapshot", "save", &file],
-        &["snapshot", "save", "--all-groups", &file],
+        &["snapshot", "save", "--root-only", &file],
         &["placement", "pause"],
     ];
     for command in commands {

@@ -36,7 +36,14 @@ async fn a_host_is_drained_and_all_groups_are_saved_and_restored() {
     }
 
     let file = old.dir.path().join("backup").display().to_string();
-    old.run(&["snapshot", "save", "--all-groups", &file]).await.succeeded();
+    old.run(&["snapshot", "save", "--root-only", &file]).await.succeeded();
+    assert!(
+        !kontiki(&["snapshot", "status", "--json", &file]).await.succeeded().contains("groups")
+    );
+    for flags in [&["--all-groups"][..], &[]] {
+        let saved = old.run(&[&["snapshot", "save", &file], flags].concat()).await.succeeded();
+        assert!(saved.contains("all groups"), "{saved}");
+    }
     assert!(
         kontiki(&["snapshot", "status", "--json", &file])
             .await
