@@ -33,6 +33,7 @@ mod networks;
 mod parts;
 mod placement;
 mod poison;
+mod restores;
 mod runs;
 mod sizes;
 mod slowness;
@@ -129,6 +130,8 @@ pub(super) const KINDS: &[Kind] = kinds! {
     beginnings::lose_majority [Peers, Founding, Last],
     beginnings::lose_founders [Usual, FiveFounders, Founding, Last],
     beginnings::lose_log [Peers],
+    restores::restore_hosts [Usual, Last],
+    restores::restore_groups [Usual, Last],
     runs::cut_batches [Peers, Unpaced],
     runs::crowd [],
     calls::keep_order [Peers],
