@@ -5,7 +5,7 @@
 //! | [`Election`] | one leader; candidates queue | creation revision of its key | when the lease ends |
 //! | [`Mutex`] | one holder; waiters queue | creation revision of its key | when the lease ends |
 //! | [`LeaseElector`] | one leader, as in Kubernetes | revision of the acquisition | by polling |
-//! | [`TtlLock`] | one holder, as in Redis | acquisition counter | by polling |
+//! | [`TtlLock`] | one holder, as in Redis | creation revision of its key | by polling |
 //!
 //! None of them can prevent two writers alone: a process may be paused at any instruction and still
 //! believe that it leads when it resumes. Every acquisition therefore has a [`Token`] that is

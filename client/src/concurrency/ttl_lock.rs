@@ -1,6 +1,6 @@
 //! A lock with a time to live, as in Redis: a key that is created if absent, and that only its
-//! owner renews or releases. A counter provides fencing tokens. Nothing runs in the background, and
-//! `acquire` does not wait.
+//! owner renews or releases. The revision that created the key is the fencing token. Nothing runs in the
+//! background, and `acquire` does not wait.
 //!
 //! **Use it** for work that should not run twice at the same time but does no harm if it does, such
 //! as filling a cache. **Do not use it** as the only protection between two writers: an owner that
@@ -29,12 +29,14 @@ use crate::concurrency::metrics::{Kind, Meter, Tenure};
 use crate::concurrency::store::{first_keys, idempotent_txn, is_not_found};
 use crate::concurrency::validity::Validity;
 
+/// The beginning of the value of a lock that is held. A random number follows, which identifies the owner.
+pub const OWNER_PREFIX: &str = "ttl-lock:";
+
 /// A lock with a time to live.
 #[derive(Clone, Debug)]
 pub struct TtlLock {
     client: Client,
     key: Bytes,
-    counter: Bytes,
     ttl_s: i64,
     meter: Meter,
 }
@@ -72,13 +74,11 @@ pub enum RenewError {
 }
 
 impl TtlLock {
-    /// Creates a handle to the lock `key`. `ttl` is rounded up to whole seconds. Acquisitions are
-    /// counted in the key `KEY.fence`; never delete it, or tokens start again.
+    /// Creates a handle to the lock `key`. `ttl` is rounded up to whole seconds.
     pub fn new(client: &Client, key: &str, ttl: Duration) -> Self {
         let ttl_s = i64::try_from(ttl.as_millis().div_ceil(1000)).unwrap_or(i64::MAX).max(1);
         let meter = client.meters.meter(Kind::TtlLock, key);
-        let (key, counter) = (key.to_owned().into(), format!("{key}.fence").into());
-        Self { client: client.clone(), key, counter, ttl_s, meter }
+        Self { client: client.clone(), key: key.to_owned().into(), ttl_s, meter }
     }
 
     /// Acquires the lock if it is free; otherwise returns `None`.
@@ -87,21 +87,16 @@ impl TtlLock {
     /// Same as [`Client::txn`]. If the lock was acquired without an answer, it expires by itself.
     pub async fn acquire(&self) -> Result<Option<HeldTtlLock>, ClientError> {
         let grant = self.grant().await?;
-        let owner = Bytes::from(format!("{:032x}", rand::random::<u128>()));
+        let owner = Bytes::from(format!("{OWNER_PREFIX}{:032x}", rand::random::<u128>()));
         let put = PutRequest::new(self.key.clone(), owner.clone()).with_lease(grant.lease);
         let acquire = TxnRequest::when([Compare::create_revision(self.key.clone(), 0)])
             .then(put)
-            .then(PutRequest::new(self.counter.clone(), owner.clone()))
-            .then(RangeRequest::key(self.counter.clone()))
             .then(RangeRequest::key(self.key.clone()));
         let answer = match self.client.txn(acquire).await {
             Err(ClientError::Unknown { .. }) => {
-                // If the key has this owner's value, the lock was acquired, and no later
-                // acquisition can have changed the counter.
+                // If the key has this owner's value, the lock was acquired.
                 let ours = Compare::value(self.key.clone(), owner.clone());
-                let check = TxnRequest::when([ours])
-                    .then(RangeRequest::key(self.counter.clone()))
-                    .then(RangeRequest::key(self.key.clone()));
+                let check = TxnRequest::when([ours]).then(RangeRequest::key(self.key.clone()));
                 idempotent_txn(&self.client, &check).await?
             }
             outcome => outcome?,
@@ -110,10 +105,8 @@ impl TtlLock {
             self.revoke_in_background(grant.lease);
             return Ok(None);
         }
-        let mut found = first_keys(answer);
-        let count = found.next().flatten().map_or(0, |kv| kv.version);
-        let created = found.next().flatten().map_or(0, |kv| kv.create_revision);
-        let token = Token::of_revision(count);
+        let created = first_keys(answer).next().flatten().map_or(0, |kv| kv.create_revision);
+        let token = Token::of_revision(created);
         let validity = Arc::new(Validity::new(grant.sent_at, grant.deadline));
         if validity.deadline().is_none() {
             return Ok(None);
@@ -139,7 +132,7 @@ impl TtlLock {
 }
 
 impl HeldTtlLock {
-    /// Returns the fencing token: the number of acquisitions so far, including this one.
+    /// Returns the fencing token: the revision of the store at this acquisition.
     pub fn token(&self) -> Token {
         self.token
     }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use kontiki_client::concurrency::TtlLock;
 use kontiki_client::concurrency::ttl_lock::{HeldTtlLock, RenewError};
-use kontiki_client::proto::etcdserverpb::{DeleteRangeRequest, PutRequest};
+use kontiki_client::proto::etcdserverpb::{DeleteRangeRequest, PutRequest, RangeRequest};
 use kontiki_harness::with_deadline;
 use tokio::time::sleep;
 
@@ -42,7 +42,10 @@ async fn one_owner_at_a_time_and_each_gets_a_larger_token(store: &Store) {
     for lock in [&one, &other, &other, &one] {
         let held = lock.acquire().await.expect("answered").expect("the lock is free");
         assert!(held.is_valid());
-        assert_eq!(held.token().0, last + 1, "each acquisition increments the token");
+        let key =
+            store.client().range(RangeRequest::key("lock")).await.expect("read").kvs.remove(0);
+        assert_eq!(held.token().0, key.create_revision.cast_unsigned());
+        assert!(held.token().0 > last, "each acquisition has a larger token");
         last = held.token().0;
         assert!(one.acquire().await.expect("answered").is_none(), "the lock is taken");
         assert!(held.release().await.expect("answered"), "the owner can release it");

@@ -248,12 +248,12 @@ async fn all_kinds_of_holders_are_shown_until_they_release() {
         json!(["a record", "election", "job", "mutex", "secret record"])
     );
 
-    let _held = lock.acquire().await.expect("answered").expect("free");
+    let held = lock.acquire().await.expect("answered").expect("free");
     let all = list("");
     let kinds = ["lease record", "election", "lock", "lock", "lease record", "TTL lock"];
     assert_eq!(each(&all, "kind"), json!(kinds));
     assert_eq!(each(&all, "value"), json!(["anna", "dora", "emil", "", "cleo", null]));
-    assert_eq!(json!([all[0]["renewed"], all[5]["token"]]), json!(["noon", 2]));
+    assert_eq!(json!([all[0]["renewed"], all[5]["token"]]), json!(["noon", held.token().0]));
 
     enable(&cluster).await;
     let mut alice = Session::to(&cluster, 0);

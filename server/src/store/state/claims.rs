@@ -7,14 +7,13 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
+use kontiki_client::concurrency::ttl_lock::OWNER_PREFIX;
 
 /// The maximum number of noted keys.
 const CLAIMS_MAX: usize = 500;
 /// The maximum size of a noted key.
 const KEY_BYTES_MAX: usize = 1024;
 const RECORD_START: &[u8] = br#"{"holderIdentity":"#;
-/// The number of hexadecimal digits that identify the owner of a lock with a time to live.
-const OWNER_DIGITS: usize = 32;
 
 /// The keys whose newest value may name a holder.
 #[derive(Default)]
@@ -22,7 +21,7 @@ pub(in crate::store) struct Claims(BTreeSet<Bytes>);
 
 impl Claims {
     pub fn on_put(&mut self, key: &[u8], value: &[u8], lease: i64) {
-        let is_owner = || value.len() == OWNER_DIGITS && value.iter().all(u8::is_ascii_hexdigit);
+        let is_owner = || value.starts_with(OWNER_PREFIX.as_bytes());
         if !(value.starts_with(RECORD_START) || lease != 0 && is_owner()) {
             self.on_delete(key);
         } else if !self.is_full() && key.len() <= KEY_BYTES_MAX {
@@ -52,7 +51,7 @@ mod tests {
     fn notes_a_limited_number_of_keys_and_forgets_those_that_change() {
         let mut claims = Claims::default();
         claims.on_put(&[7; KEY_BYTES_MAX + 1], RECORD_START, 0);
-        claims.on_put(b"without a lease", &[b'a'; OWNER_DIGITS], 0);
+        claims.on_put(b"without a lease", OWNER_PREFIX.as_bytes(), 0);
         assert!(claims.0.is_empty());
         (0..CLAIMS_MAX + 1).for_each(|key| claims.on_put(&key.to_be_bytes(), RECORD_START, 0));
         assert_eq!(claims.0.len(), CLAIMS_MAX);

@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 use kontiki_client::concurrency::elector::Record;
+use kontiki_client::concurrency::ttl_lock::OWNER_PREFIX;
 
 use super::{Holding, VALUE_BYTES_MAX};
 use crate::store::error::StoreError;
@@ -11,39 +12,24 @@ use crate::store::model::span::Span;
 use crate::store::state::base::Base;
 use crate::store::state::{NEWEST, Selection, State};
 
-/// Follows the key of a lock with a time to live in the key that counts its acquisitions.
-const COUNTER_SUFFIX: &[u8] = b".fence";
+/// A noted key, readable without the lock.
+pub(super) struct Claim(Selection);
 
-/// A noted key and its counter, readable without the lock.
-pub(super) struct Claim {
-    key: Selection,
-    counter: Selection,
-}
-
-/// Selects the noted keys that the caller may read. A lock also needs its counter.
+/// Selects the noted keys that the caller may read.
 pub(super) fn select(state: &State, access: Access<'_>) -> Vec<Claim> {
-    let select = |key: Bytes| {
-        let is_readable = access.check_read(&key, &[]).is_ok();
-        state.select(if is_readable { Span::Point(key) } else { Span::Empty }, NEWEST)
-    };
-    let claim = |key: &Bytes| Claim {
-        key: select(key.clone()),
-        counter: select([key, COUNTER_SUFFIX].concat().into()),
-    };
-    state.claims.keys().map(claim).collect()
+    let readable = state.claims.keys().filter(|key| access.check_read(key, &[]).is_ok());
+    readable.map(|key| Claim(state.select(Span::Point(key.clone()), NEWEST))).collect()
 }
 
 impl Claim {
     /// Returns the key and its holder, if it has one.
     pub(super) fn read(self, base: &Base) -> Result<Option<(Bytes, Holding)>, StoreError> {
-        let Some((key, version, value)) = read(base, self.key)? else { return Ok(None) };
+        let Some((key, version, value)) = read(base, self.0)? else { return Ok(None) };
         let holding = match serde_json::from_slice::<Record>(&value) {
             Ok(record) => (!record.holder_identity.is_empty()).then_some(Holding::Record(record)),
-            Err(_) => {
-                read(base, self.counter)?.filter(|(_, _, last_owner)| *last_owner == value).map(
-                    |(_, count, _)| Holding::TtlLock { lease: version.lease, token: count.version },
-                )
-            }
+            Err(_) => value
+                .starts_with(OWNER_PREFIX.as_bytes())
+                .then_some(Holding::TtlLock { lease: version.lease, token: version.create }),
         };
         Ok(holding.map(|holding| (key, holding)))
     }
