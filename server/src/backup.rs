@@ -76,9 +76,9 @@ pub enum BackupError {
 /// The origin of a backup.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Origin {
-    /// A cluster that may have continued after the backup.
+    /// A cluster or an etcd that may have continued after the backup.
     Cluster,
-    /// Another store, which the new cluster replaces. A restore keeps its revisions.
+    /// An etcd that had no later write, and that the new cluster replaces. A restore keeps its revisions.
     Import,
 }
 

@@ -351,7 +351,7 @@ fn restores_an_etcd_for_members_with_tls() {
     let url = "--initial-advertise-peer-urls=https://a:1";
     let restore = ["snapshot", "restore", "backup", "--data-dir=made", url];
     let output = succeed(dir.path(), &restore);
-    assert!(!output.contains("raised"), "{output}");
+    assert!(output.contains("raised"), "etcd may have continued after its snapshot: {output}");
     assert_eq!(std::fs::read_dir(dir.path()).expect("read").count(), 2, "a part is left");
 }
 
@@ -371,6 +371,8 @@ fn restore_accepts_the_flags_of_etcd() {
         assert!(output.stderr.contains(&format!("{flag} has no effect")), "{output:?}");
     }
     assert!(!dir.path().join("wal").exists());
+    let unraised = restore("--data-dir=b --mark-compacted --bump-revision=0");
+    assert_fails(dir.path(), &unraised, &[], 2, "leave out --bump-revision 0");
     let both = restore("--data-dir=b --mark-compacted --keep-history");
     assert_fails(dir.path(), &both, &[], 2, "pass only one of them");
     std::fs::write(dir.path().join("backup"), "KONTIKIV").expect("written");

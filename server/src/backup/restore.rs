@@ -36,7 +36,7 @@ pub struct Restoration {
     pub members: Vec<Member>,
     /// The number of revisions to skip. `None`: a default that depends on the [`Origin`].
     pub bump_revision: Option<u64>,
-    /// Keeps old revisions readable. They always are after an import.
+    /// Keeps old revisions readable. They also are after an [import](Origin::Import) that skips no revisions.
     pub keep_history: bool,
 }
 
@@ -101,9 +101,13 @@ pub(crate) fn restore_with(
     Target::check(&wanted.data_dir)?;
     let mut backup = Backup::open(backup)?;
     let status = backup.status;
-    let mut bump = bump(&backup, wanted);
-    bump.mark_compacted |= history == ImportedHistory::Compacted;
-    let follows_clock = backup.origin == Origin::Cluster && wanted.bump_revision.is_none();
+    // A watcher learns of lost writes only if the revision is both raised and compacted, so asking for
+    // one of the two implies the other.
+    let has_continued =
+        history == ImportedHistory::Compacted || wanted.bump_revision.is_some_and(|by| by > 0);
+    let origin = if has_continued { Origin::Cluster } else { backup.origin };
+    let bump = bump(origin, status.revision, wanted);
+    let follows_clock = origin == Origin::Cluster && wanted.bump_revision.is_none();
     let cluster_id = new_cluster_id(&status, wanted, bump);
 
     let target = Target::claim(&wanted.data_dir)?;
@@ -131,12 +135,11 @@ pub(crate) fn restore_with(
     }
 }
 
-fn bump(backup: &Backup, wanted: &Restoration) -> RevisionBump {
-    let default = match backup.origin {
-        Origin::Cluster => RevisionBump {
-            by: Continuation::first_bump(backup.status.revision),
-            ..RevisionBump::default()
-        },
+fn bump(origin: Origin, revision: i64, wanted: &Restoration) -> RevisionBump {
+    let default = match origin {
+        Origin::Cluster => {
+            RevisionBump { by: Continuation::first_bump(revision), ..RevisionBump::default() }
+        }
         Origin::Import => RevisionBump::NONE,
     };
     RevisionBump {

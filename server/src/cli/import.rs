@@ -25,6 +25,9 @@ const WITHOUT_LOG: &str = "\
     This is the database of one member, without a hash to verify it. Its log (member/wal) was not \
     read: if etcd did not stop cleanly, the last acknowledged writes may be missing, and more if \
     this member lagged behind. Import from each member, and keep the highest revision.\n";
+/// The consequence of importing a file.
+const RAISED: &str = "\
+    etcd may have accepted later writes, so a restore raises the revision and compacts the history.\n";
 
 #[derive(Args)]
 #[command(
@@ -55,9 +58,10 @@ pub(super) fn run(mut args: ImportArgs) -> Result<ExitCode, Failure> {
             "the backup would replace {path}; choose another name"
         )));
     }
-    let backup = write(&args, &etcd)?;
-    let limits = if etcd.is_verified() { "" } else { WITHOUT_LOG };
-    show(summary(&args, &etcd, &backup, limits).as_bytes())
+    // No file shows whether etcd has accepted later writes.
+    let backup = write(&args, &etcd, Origin::Cluster)?;
+    let limits = format!("{}{RAISED}", if etcd.is_verified() { "" } else { WITHOUT_LOG });
+    show(summary(&args, &etcd, &backup, &limits).as_bytes())
 }
 
 /// Returns `path`, or the file `name` in it if it is a directory.
@@ -77,7 +81,9 @@ async fn copy_running(args: &ImportArgs) -> Result<ExitCode, Failure> {
     }
     let is_compared = compare_hash(&client, &etcd).await?;
     read_lease_times(&client, &mut etcd).await?;
-    let backup = write(args, &etcd)?;
+    let copied = etcd.state.revision;
+    let is_complete = newest_revision(&client).await? == copied;
+    let backup = write(args, &etcd, if is_complete { Origin::Import } else { Origin::Cluster })?;
 
     let text = summary(
         args,
@@ -90,10 +96,7 @@ async fn copy_running(args: &ImportArgs) -> Result<ExitCode, Failure> {
             }
         },
     );
-    // A linearizable read returns the newest revision of the cluster.
-    let any_key = RangeRequest { limit: 1, keys_only: true, ..RangeRequest::key("\0") };
-    let newest = client.range(any_key).await?.header.unwrap_or_default().revision;
-    let copied = etcd.state.revision;
+    let newest = newest_revision(&client).await?;
     show(text.as_bytes())?;
     if newest == copied {
         return Ok(ExitCode::SUCCESS);
@@ -105,10 +108,16 @@ async fn copy_running(args: &ImportArgs) -> Result<ExitCode, Failure> {
     .with_code(BEHIND))
 }
 
-fn write(args: &ImportArgs, etcd: &EtcdFile) -> Result<Backup, Failure> {
+async fn newest_revision(client: &Client) -> Result<i64, Failure> {
+    // A linearizable read returns the newest revision of the cluster.
+    let any_key = RangeRequest { limit: 1, keys_only: true, ..RangeRequest::key("\0") };
+    Ok(client.range(any_key).await?.header.unwrap_or_default().revision)
+}
+
+fn write(args: &ImportArgs, etcd: &EtcdFile, origin: Origin) -> Result<Backup, Failure> {
     write_backup(&args.file, |file| {
         let snapshot = etcd.snapshot().map_err(Failure::new)?;
-        let copied = io::copy(&mut Sealed::new(snapshot, Origin::Import), file);
+        let copied = io::copy(&mut Sealed::new(snapshot, origin), file);
         let failed = |error| Failure::new(format!("cannot write {}: {error}", args.file.display()));
         copied.map(drop).map_err(failed)
     })

@@ -106,13 +106,14 @@ pub(super) struct RestoreArgs {
     #[arg(long, value_name = "URLS")]
     initial_advertise_peer_urls: Option<UrlList>,
     /// Number to add to the revision; must exceed the writes of the old cluster since the backup
-    /// [default: continue at a number that grows with the time, or 0 for a file of kontiki import]
+    /// [default: continue at a number that grows with the time, or 0 for a complete import]
     #[arg(long, value_name = "N")]
     bump_revision: Option<u64>,
     /// Keep old revisions readable; watchers may miss writes that followed the backup
     #[arg(long)]
     keep_history: bool,
-    /// Mark old revisions as compacted; that is the default, except for a file of kontiki import
+    /// Mark old revisions as compacted; that is the default whenever the revision is raised, and
+    /// raises that of a complete import too
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     mark_compacted: Option<bool>,
     /// Has no effect, because the file is always verified; accepted for etcd's scripts
@@ -334,6 +335,10 @@ fn etcd_flags(args: &RestoreArgs) -> Result<ImportedHistory, Failure> {
     match args.mark_compacted {
         Some(true) if args.keep_history => Err(Failure::usage(
             "--mark-compacted contradicts --keep-history; pass only one of them",
+        )),
+        Some(true) if args.bump_revision == Some(0) => Err(Failure::usage(
+            "--mark-compacted cannot tell watchers of lost writes unless the revision is raised; \
+             leave out --bump-revision 0",
         )),
         Some(true) => Ok(ImportedHistory::Compacted),
         Some(false) | None => Ok(ImportedHistory::Kept),

@@ -1,11 +1,14 @@
-//! Backups through pipes, and the revisions after several restores.
+//! Backups through pipes, and the revisions after restores and recoveries.
 
 use std::fs::File;
 use std::path::Path;
 
-use kontiki_client::proto::etcdserverpb::{DeleteRangeRequest, RangeRequest};
+use kontiki_client::WatchError;
+use kontiki_client::proto::etcdserverpb::{DeleteRangeRequest, RangeRequest, WatchCreateRequest};
 use kontiki_client::proto::mvccpb::KeyValue;
+use kontiki_server::backup::{Backup, Origin, Sealed};
 
+use crate::files::copy_dir;
 use crate::kit::attacker::{Connection, Hello, TALK, VERSION};
 use crate::kit::{self, Client, ClientError, Cluster, Node, Serve, kontiki, run_to_end, until};
 
@@ -64,6 +67,104 @@ async fn revisions_grow_across_all_restores_of_all_backups() {
         backups.push(save(&cluster.endpoint(2)));
         last = revision;
     }
+}
+
+/// Checks that a store which has lost its writes up to the revision `lost` repeats none of these revisions,
+/// and tells a watcher that has seen them.
+async fn assert_continues_after(client: &mut Client, lost: i64) {
+    let revision = client.put_with_retry("key", "later").await;
+    assert!((lost + 1..LUA_LIMIT).contains(&revision), "{revision} after {lost}");
+    let resume =
+        WatchCreateRequest { key: "key".into(), start_revision: lost + 1, ..Default::default() };
+    let told = async { client.0.watch(resume).await?.next().await.map_err(Box::from) };
+    let told: Result<_, Box<dyn std::error::Error>> = kit::with_deadline("the watch", told).await;
+    let error = told.expect_err("the watcher has seen lost writes");
+    assert!(matches!(error.downcast_ref(), Some(WatchError::Compacted { .. })), "{error}");
+}
+
+/// Checks that a restart skips no revision.
+async fn assert_restarts_in_place(node: &mut Node) {
+    let mut client = Client::new(node.serve.client_port);
+    let before = client.put_with_retry("key", "").await;
+    node.kill();
+    node.start();
+    assert!(client.put_with_retry("key", "").await < before + 10);
+}
+
+fn recover(data_dir: &Path) -> kit::Ran {
+    let dir = format!("--data-dir={}", data_dir.display());
+    kontiki(&["recover", "--force-new-cluster", &dir, "--accept-that-data-may-be-lost"])
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn a_recovery_repeats_no_revision_and_tells_watchers() {
+    let mut cluster = Cluster::start().await;
+    cluster.client(0).put_with_retry("key", "kept").await;
+    cluster.converged().await;
+    recover(&cluster.nodes[0].serve.data_dir).failed(1, "in use by another process");
+    assert_restarts_in_place(&mut cluster.nodes[0]).await;
+
+    cluster.nodes[0].kill();
+    let mut lost = 0;
+    for _ in 0..20 {
+        lost = cluster.client(1).put_with_retry("key", "lost").await;
+    }
+    cluster.nodes[1..].iter_mut().for_each(Node::kill);
+    // The operator changes to another survivor, and names only its log.
+    for (at, subdirectory) in [(0, ""), (1, "raft")] {
+        let node = &mut cluster.nodes[at];
+        recover(&node.serve.data_dir.join(subdirectory)).succeeded();
+        node.start();
+        let mut client = Client::new(node.serve.client_port);
+        assert_continues_after(&mut client, lost).await;
+        assert_restarts_in_place(node).await;
+        lost = client.put_with_retry("key", "lost").await;
+        node.kill();
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn the_only_voter_repeats_no_revision_on_a_disk_that_was_put_back() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let mut node = Serve::new(kit::program(), dir.path(), "only").start();
+    let mut client = Client::new(node.serve.client_port);
+    client.put_with_retry("key", "kept").await;
+    node.stop();
+    let copy = dir.path().join("copy");
+    copy_dir(&node.serve.data_dir, &copy);
+    node.start();
+    let lost = client.put_with_retry("key", "lost").await;
+    node.stop();
+    node.serve.data_dir = copy;
+    node.serve.extra_args.push("--restored".into());
+    node.start();
+    assert_continues_after(&mut client, lost).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn an_import_that_may_be_behind_repeats_no_revision_and_tells_watchers() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let file = format!("{}/backup", dir.path().display());
+    let node = Serve::new(kit::program(), dir.path(), "old").start();
+    let copied = Client::new(node.serve.client_port).put_with_retry("key", "").await;
+    std::fs::write(&file, save(&node.serve.endpoint())).expect("written");
+    let mut backup = Backup::open(Path::new(&file)).expect("a backup");
+    let import = format!("{file}.import");
+    let snapshot = backup.snapshot().expect("a reader");
+    let mut sealed = Sealed::new(snapshot, Origin::Import);
+    std::io::copy(&mut sealed, &mut File::create(&import).expect("a file")).expect("written");
+
+    for (name, flag) in [("bumped", "--bump-revision=1000"), ("compacted", "--mark-compacted")] {
+        let (_node, mut client) = restore_alone(&import, name, &[flag]);
+        assert_continues_after(&mut client, copied + 5).await;
+    }
+    // These flags spell out the defaults of etcd.
+    let (_node, mut client) =
+        restore_alone(&import, "complete", &["--bump-revision=0", "--mark-compacted=false"]);
+    assert_eq!(client.get_with_retry("key").await.as_deref(), Some(""));
+    assert_eq!(client.dump_local().await.expect("the keys").0, copied);
+    let first = RangeRequest { revision: 1, ..RangeRequest::key("key") };
+    client.0.range(first).await.expect("the history is kept");
 }
 
 /// Restores and starts a single node beside the backup.
