@@ -37,6 +37,7 @@ use net::tls::{self, Security};
 use net::{limits, listener};
 use node::backend::Backend;
 use node::bootstrap::Origin;
+use node::corruption::Finding;
 use node::replica::Replica;
 use node::{corruption, data_dir, readiness, rebuild};
 use observe::audit::AuditFile;
@@ -56,7 +57,7 @@ const CLIENTS_END_MAX: Duration = Duration::from_secs(1);
 
 /// Runs a node until `stop`, or until it fails.
 ///
-/// A member of a cluster whose store is damaged sets it aside and rebuilds it. If it meets the damage
+/// A member of a cluster whose store is damaged or outvoted sets it aside and rebuilds it. If it meets the damage
 /// while it runs, it first stops and starts again within this call.
 ///
 /// # Errors
@@ -78,16 +79,20 @@ async fn run_under(
     config: ServeConfig,
     stop: impl Future<Output = ()>,
 ) -> Result<(), ServeError> {
-    let config = Arc::new(config);
+    let mut config = Arc::new(config);
     let mut stop = pin!(async {
         stop.await;
         manager.stopping();
     });
-    let mut ended = run_once(manager, Arc::clone(&config), stop.as_mut(), None).await?;
-    while let Ended::Damaged(damage) = ended {
-        ended = run_once(manager, Arc::clone(&config), stop.as_mut(), Some(damage)).await?;
+    let mut damage = None;
+    loop {
+        match run_once(manager, Arc::clone(&config), stop.as_mut(), damage.take()).await? {
+            Ended::Requested => return Ok(()),
+            Ended::Damaged(error) => damage = Some(error),
+            Ended::Disputed => rebuild::await_closed(&config).await,
+        }
+        Arc::make_mut(&mut config).is_restored = false;
     }
-    Ok(())
 }
 
 /// The reason why a node has stopped without an error.
@@ -95,6 +100,8 @@ enum Ended {
     Requested,
     /// The store is damaged. The next start decides whether it can be rebuilt.
     Damaged(StoreError),
+    /// The data differs from that of another voter. The next start refuses clients.
+    Disputed,
 }
 
 /// Starts the node, and runs it until it stops. `damage` has ended its previous run.
@@ -143,16 +150,13 @@ async fn run_once(
     let mut served = tokio::spawn({
         let (api, manager) = (api.clone(), manager.clone());
         async move {
-            manager
-                .busy("checking the store", corruption::check_at_start(&api, &api.checks))
-                .await?;
+            manager.busy("checking the store", corruption::await_first(&api, &api.checks)).await;
             log_serving(&api);
             let mut serving = pin!(connections.serve(listeners, services, clients_stopped));
             tokio::select! {
                 () = &mut serving => {}
                 () = readiness::announce(&manager, &api, &api.checks) => serving.await,
             }
-            Ok(())
         }
     });
 
@@ -161,13 +165,17 @@ async fn run_once(
     let stopped = node.stopped();
     tokio::pin!(stopped);
     let outcome = tokio::select! {
-        () = stop => Ok(()),
+        () = stop => Ok(Ended::Requested),
+        finding = corruption::supervise(&api, &api.checks) => match finding {
+            Finding::Outvoted => Ok(Ended::Damaged(rebuild::outvoted(&api.config))),
+            Finding::OutvotedAgain => Err(ServeError::Corrupt),
+            Finding::Disputed => Ok(Ended::Disputed),
+        },
         error = reader.failed() => Err(failed(error)),
         error = former_cluster.returned(&api) => Err(error),
         reason = &mut stopped => Err(ServeError::Stopped(reason)),
         served = &mut served => Err(match served {
-            Ok(Ok(())) => ServeError::Serve("the server stopped".to_owned()),
-            Ok(Err(error)) => error,
+            Ok(()) => ServeError::Serve("the server stopped".to_owned()),
             Err(panic) => ServeError::Serve(panic.to_string()),
         }),
     };
@@ -195,8 +203,8 @@ async fn run_once(
     match (failure, outcome, reason) {
         (Some(error), Err(_), _) if error.is_damage() => Ok(Ended::Damaged(error)),
         (Some(error), ..) => Err(failed(error)),
-        (None, Ok(()), StopReason::Shutdown) => Ok(Ended::Requested),
-        (None, Ok(()), reason) => Err(ServeError::Stopped(reason)),
+        (None, Ok(ended), StopReason::Shutdown) => Ok(ended),
+        (None, Ok(_), reason) => Err(ServeError::Stopped(reason)),
         (None, Err(error), _) => Err(error),
     }
 }

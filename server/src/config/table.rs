@@ -133,11 +133,10 @@ declare! {
         /// Data size above which writes are rejected, in bytes; 0 selects the default, a negative
         /// number disables the quota
         quota_backend_bytes: i64, "BYTES" = 2147483648 => Option<u64>, quota;
-        /// Compare the data with the other members before serving clients, and refuse to start if it
-        /// differs
+        /// Wait for the comparison of the data that follows each start, before serving clients
         initial_corrupt_check: bool, "BOOL" = false, or "experimental-initial-corrupt-check";
-        /// Interval for comparing the data of all members, such as 4h; 0 disables it
-        corrupt_check_time: Period, "TIME" = "0", or "experimental-corrupt-check-time";
+        /// Interval for comparing the data of all members; 0 compares only after starts
+        corrupt_check_time: Period, "TIME" = "4h", or "experimental-corrupt-check-time";
         /// Compare the data of all members after each compaction
         compact_hash_check: bool, "BOOL" = false, or "experimental-compact-hash-check-enabled";
         /// Interval for checking whether there was a compaction

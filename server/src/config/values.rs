@@ -87,7 +87,7 @@ pub enum AutoCompaction {
 /// The occasions on which the members compare their data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct CorruptionChecks {
-    /// Before this node serves clients.
+    /// This node serves clients only after the comparison that follows its start.
     pub at_start: bool,
     /// At this interval. `None`: disabled.
     pub every: Option<Duration>,

@@ -88,18 +88,12 @@ pub enum ServeError {
         /// The cause.
         error: StoreError,
     },
-    /// The data of this node differs from that of a majority.
+    /// The data of this node differs from that of a majority, even after a rebuild.
     #[error(
-        "the data of this node is corrupt: it differs from that of the other members; replace this \
-         node by a new member (kontiki member replace)"
+        "the data of this node is corrupt: it differs from that of the other members, even after a \
+         rebuild; check the memory of this machine, and replace the member (kontiki member replace)"
     )]
     Corrupt,
-    /// The members have different data, and no majority has the same.
-    #[error(
-        "the data of the members differs, and no majority has the same; find out which member is \
-         correct, and restore the others from it, or start without --initial-corrupt-check"
-    )]
-    Diverged,
     /// The keys for tokens cannot be read.
     #[error("{0}; correct --auth-token")]
     AuthToken(String),

@@ -1,11 +1,14 @@
-//! Members whose data differs. A check names the corrupt one, and replacing it repairs the cluster.
+//! Members whose data differs. An outvoted member rebuilds its store, and members in doubt refuse clients.
 
 use fjall::{Database, KeyspaceCreateOptions};
-use kontiki_server::proto::etcdserverpb::{AlarmMember, AlarmRequest, AlarmType};
 
-use crate::kit::{
-    Client, Cluster, Load, Node, Ran, advised_commands, eventually, kontiki, until, web,
-};
+use crate::kit::{Cluster, Load, Node, eventually, until, web};
+
+/// The log messages of a member that a majority has confirmed, and of one that it has outvoted.
+const CONFIRMED: &str = "a majority has the data of this member";
+const OUTVOTED: &str = "a majority has other data than this member";
+/// A part of the refusal of a suspect member.
+const SUSPECT: &str = "no majority has confirmed it";
 
 const WRITERS: usize = 3;
 
@@ -22,115 +25,130 @@ fn corrupt(node: &Node, key: &str) {
     changed.finish().expect("a writable table");
 }
 
-/// Returns how often three members were compared and had the same data.
-fn compared(cluster: &Cluster) -> usize {
-    let logs = cluster.nodes.iter().map(Node::log);
-    let is_equal = |line: &&str| line.contains("all are equal") && line.contains("compared=3");
-    logs.map(|log| log.lines().filter(is_equal).count()).sum()
-}
-
-/// Returns the alarms. The request goes through the log, so an election can make it fail.
-async fn alarms(client: &Client) -> Vec<AlarmMember> {
-    until("a list of alarms", async || client.0.alarm(AlarmRequest::default()).await.ok())
-        .await
-        .alarms
-}
-
-/// ```text
-/// n1 n2 n3   equal under load, with compactions and a restart: no alarm
-/// n1         a value changes on its disk, and it leads: alarm for n1, which resigns
-/// n1         refuses to start with the initial check
-/// n1         is replaced with the commands that kontiki status advises: the alarm ends
-/// ```
-#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
-#[ignore = "slow: restarts nodes several times"]
-async fn a_check_names_the_corrupt_member_and_its_replacement_ends_the_alarm() {
-    let flags = ["--corrupt-check-time=1s", "--auto-compaction-retention=2s"];
-    let mut cluster = Cluster::start_with(&flags).await;
-    let mut client = cluster.client(1);
-    client.put_with_retry("a", "1").await;
+/// Returns a cluster with `a=1`, whose first member is stopped and has `a=0`.
+async fn with_first_corrupt(flags: &[&str]) -> Cluster {
+    let mut cluster = Cluster::start_with(flags).await;
+    cluster.client(1).put_with_retry("a", "1").await;
     let load = Load::start("load", &cluster.endpoints(), WRITERS);
-    until("the members are compared under load", async || (compared(&cluster) >= 3).then_some(()))
-        .await;
+    load.wait_for_writes(300).await;
     load.stop().await;
-    assert_eq!(alarms(&client).await, []);
-
-    let ids = cluster.ids().await;
+    cluster.converged().await;
     // Defragmenting writes everything to the tables. Otherwise, the log would restore the value.
     cluster.client(0).0.defragment().await.expect("defragmented");
     cluster.nodes[0].stop();
     corrupt(&cluster.nodes[0], "a");
-    cluster.nodes[0].start();
-    cluster.leader().await;
-    // A new member would get the data of a corrupt leader, so this one has to resign.
-    drop(cluster.client(0).transfer(Some(ids[0])).await);
-    let alarm = AlarmMember { member_id: ids[0], alarm: AlarmType::Corrupt.into() };
-    until("the alarm is raised", async || {
-        let raised = Some(alarms(&client).await).filter(|raised| !raised.is_empty())?;
-        assert_eq!(raised, [alarm], "only the corrupt member is named");
-        Some(())
+    cluster
+}
+
+fn has_file(node: &Node, name: &str) -> bool {
+    node.serve.data_dir.join(name).exists()
+}
+
+/// Returns the first value of `a` that a member serves.
+async fn first_served(cluster: &Cluster, at: usize) -> Option<String> {
+    until("the member serves", async || cluster.client(at).get_local("a").await.ok()).await
+}
+
+async fn until_suspect(cluster: &Cluster, at: usize) {
+    eventually("the member refuses, and says why", async || {
+        let read = cluster.client(at).get_local("a").await;
+        read.is_err_and(|error| error.to_string().contains(SUSPECT))
     })
     .await;
-    // The pages and the status below show the local state of each node.
-    for at in 0..3 {
-        cluster
-            .until(at, "the node knows of the alarm", |it| {
-                it.members.iter().any(|member| !member.alarms.is_empty())
-            })
-            .await;
-    }
-    until("the corrupt member does not lead", async || (cluster.leader().await != 0).then_some(()))
-        .await;
-    assert_eq!(cluster.client(0).get_local("a").await.expect("a response").as_deref(), Some("0"));
-    assert_eq!(client.get_local("a").await.expect("a response").as_deref(), Some("1"));
+}
 
-    client.put("a", "2").await.expect_err("the alarm blocks writes");
-    let (status, page) = web::get(cluster.client_ports()[2], "/health").expect("a page");
-    assert!(status == 503 && page.contains("ALARM CORRUPT"), "{status} {page}");
-    let (_, page) = web::get(cluster.client_ports()[2], "/metrics").expect("a page");
-    let metric = format!("alarms{{alarm_type=\"CORRUPT\",server_id=\"{:x}\"}} 1", ids[0]);
-    assert!(page.contains(&metric), "{page}");
-    let endpoints = format!("--endpoints={}", cluster.endpoints().join(","));
-    let status = kontiki(&["status", &endpoints]);
-    status.failed(1, &format!("member n1 ({:x}) is corrupt", ids[0]));
-
-    cluster.nodes[0].stop();
-    let mut checked = cluster.nodes[0].serve.clone();
-    checked.extra_args.push("--experimental-initial-corrupt-check".to_owned());
-    let Ran { code, stderr: message, .. } = checked.run_to_failure();
-    assert_eq!(code, Some(4), "{message}");
-    assert!(message.contains("the data of this node is corrupt"), "{message}");
-
-    let mut printed = String::new();
-    for command in advised_commands(&status.stderr) {
-        printed = kontiki(&command).succeeded();
+/// Checks that the first member ends with the right data, and that only its store was set aside.
+async fn assert_only_first_is_rebuilt(cluster: &Cluster) {
+    cluster.nodes[0].wait_for_log(OUTVOTED).await;
+    cluster.nodes[0].wait_for_log("set the damaged store aside").await;
+    for (at, node) in cluster.nodes.iter().enumerate() {
+        assert_eq!(first_served(cluster, at).await.as_deref(), Some("1"));
+        assert_eq!(has_file(node, "store.damaged"), at == 0);
     }
-    let serve = &mut cluster.nodes[0].serve;
-    std::fs::remove_dir_all(&serve.data_dir).expect("removed");
-    for (name, value) in
-        printed.lines().filter_map(|it| it.strip_prefix("KONTIKI_")?.split_once('='))
-    {
-        let flag = name.to_lowercase().replace('_', "-");
-        serve.extra_args.push(format!("--{flag}={}", value.trim_matches('"')));
-    }
-    cluster.nodes[0].start();
-    cluster.voters(1, &[cluster.id(0).await, ids[1], ids[2]]).await;
-    client.put_with_retry("a", "2").await;
-    // The new member has its data from a snapshot.
-    let before = compared(&cluster);
-    until("the new member is compared", async || (compared(&cluster) > before + 1).then_some(()))
-        .await;
-    assert_eq!(alarms(&client).await, []);
+    cluster.client(0).put_with_retry("b", "2").await;
     cluster.same_hash().await;
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn an_outvoted_member_rebuilds_its_store_while_the_majority_serves() {
+    // The member replays its own log, or gets a snapshot.
+    for flags in [&[][..], &["--snapshot-count=50", "--log-retention-bytes=1000"]] {
+        let mut cluster = with_first_corrupt(flags).await;
+        let load = Load::start("later", &cluster.endpoints()[1..], WRITERS);
+        cluster.nodes[0].start();
+        cluster.nodes[0].wait_for_log(OUTVOTED).await;
+        load.wait_for_writes(50).await;
+        let acknowledged = load.stop().await;
+        assert_only_first_is_rebuilt(&cluster).await;
+        cluster.assert_stored(&acknowledged).await;
+        assert!(cluster.nodes[1..].iter().all(|node| !node.log().contains(SUSPECT)));
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn with_the_initial_check_a_member_never_serves_other_data() {
+    let mut cluster = with_first_corrupt(&["--experimental-initial-corrupt-check"]).await;
+    cluster.nodes[0].start();
+    assert_eq!(first_served(&cluster, 0).await.as_deref(), Some("1"));
+    assert_only_first_is_rebuilt(&cluster).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn a_member_that_a_rebuild_has_not_repaired_exits() {
+    let cluster = with_first_corrupt(&[]).await;
+    let serve = &cluster.nodes[0].serve;
+    for marker in ["store.suspect", "store.rebuilding"] {
+        std::fs::write(serve.data_dir.join(marker), "").expect("written");
+    }
+    serve.run_to_failure().failed(4, "even after a rebuild");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+#[ignore = "slow: waits for a report that does not come"]
+async fn two_members_that_differ_refuse_clients_until_the_third_decides() {
+    let mut cluster = with_first_corrupt(&[]).await;
+    cluster.nodes[2].stop();
+    cluster.nodes[0].start();
+    for at in [0, 1] {
+        until_suspect(&cluster, at).await;
+        assert!(!has_file(&cluster.nodes[at], "store.damaged"), "no majority has decided");
+    }
+    cluster.nodes[0].kill();
+    cluster.nodes[0].start();
+    until_suspect(&cluster, 0).await;
+    let (status, page) = web::get(cluster.client_ports()[0], "/health").expect("a page");
+    assert!(status == 503 && page.contains(SUSPECT), "{status} {page}");
+
+    cluster.nodes[2].start();
+    assert_eq!(first_served(&cluster, 0).await.as_deref(), Some("1"));
+    assert_only_first_is_rebuilt(&cluster).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+#[ignore = "slow: waits for a report that does not come"]
+async fn an_operator_ends_a_dispute_by_moving_the_wrong_store_away() {
+    let mut cluster = with_first_corrupt(&[]).await;
+    cluster.nodes[2].stop();
+    cluster.nodes[0].start();
+    for at in [0, 1] {
+        until_suspect(&cluster, at).await;
+    }
+    cluster.nodes[0].stop();
+    let dir = &cluster.nodes[0].serve.data_dir;
+    std::fs::rename(dir.join("store"), dir.join("wrong")).expect("moved");
+    cluster.nodes[0].start();
+    for at in [0, 1] {
+        assert_eq!(first_served(&cluster, at).await.as_deref(), Some("1"));
+    }
+}
+
 /// Each member replays its log after a kill, or receives a snapshot, and compares itself at its start.
+/// Meanwhile the others compare themselves without it.
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 #[ignore = "slow: restarts nodes several times"]
-async fn members_that_are_killed_and_catch_up_under_load_raise_no_alarm() {
+async fn members_that_are_killed_and_catch_up_under_load_are_never_suspect() {
     let mut cluster = Cluster::start_with(&[
         "--corrupt-check-time=1s",
-        "--experimental-initial-corrupt-check",
         "--auto-compaction-retention=1s",
         "--snapshot-count=100",
         "--log-retention-bytes=5000",
@@ -140,11 +158,13 @@ async fn members_that_are_killed_and_catch_up_under_load_raise_no_alarm() {
     for (at, missed_writes) in [(0, 5), (1, 1000), (2, 5), (0, 1000)] {
         cluster.nodes[at].kill();
         load.wait_for_writes(missed_writes).await;
-        let before = compared(&cluster);
+        let confirmations = |node: &Node| node.log().matches(CONFIRMED).count();
+        let before = confirmations(&cluster.nodes[at]);
         cluster.nodes[at].start();
-        eventually("all members are compared", async || compared(&cluster) > before + 1).await;
-        assert_eq!(alarms(&cluster.client(at)).await, []);
+        eventually("it is compared", async || confirmations(&cluster.nodes[at]) > before + 1).await;
     }
     load.stop().await;
-    assert!(cluster.nodes.iter().all(|node| !node.log().contains("the members differs")));
+    for node in &cluster.nodes {
+        assert!(!node.log().contains(OUTVOTED) && !node.log().contains(SUSPECT));
+    }
 }

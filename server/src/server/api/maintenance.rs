@@ -21,7 +21,6 @@ use crate::proto::kontiki::command::Action;
 use crate::server::api::streams::disk::Messages;
 use crate::server::node::backend::mismatch;
 use crate::server::node::readiness::{NOT_CAUGHT_UP, Phase};
-use crate::server::node::rebuild::REBUILDING;
 use crate::server::node::refusal;
 use crate::store::{Answer, Failure};
 
@@ -42,8 +41,8 @@ impl Maintenance for Api {
         let (status, size) = (self.node.status(), self.reader.size());
         let leader = status.leadership.leader.map_or(0, |leader| leader.get());
         let mut errors = errors(&status);
-        if self.checks.is_rebuilding() {
-            errors.push(REBUILDING.to_owned());
+        if let Some(refusal) = self.checks.refusal() {
+            errors.push(refusal.to_owned());
         } else if leader != 0 && self.phase() != Phase::CaughtUp {
             errors.push(NOT_CAUGHT_UP.to_owned());
         }

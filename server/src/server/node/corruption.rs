@@ -1,62 +1,121 @@
-//! Compares the data of all members, and raises the CORRUPT alarm for one whose data differs.
+//! Compares the data of all members, and takes a member with other data out of service.
 //!
 //! ```text
-//!   proposer      HashCheck ───▶ log ─▶ each member hashes its state as of this entry
-//!   each member   HashReport ──▶ log ─▶ the proposer compares the hashes
+//!   any member    HashCheck ───▶ log ─▶ each member hashes its state as of this entry
+//!   each member   HashReport ──▶ log ─▶ each member compares its own hash with the others
 //! ```
 //! All members hash exactly the same state, however far they are behind, and a check needs no
-//! connections besides those of Raft. The leader proposes checks periodically, and a starting node
-//! proposes one before it serves clients.
+//! connections besides those of Raft. The leader proposes checks periodically, and a member proposes
+//! one after each start with an existing store.
+//!
+//! | a majority of the voters has | the member |
+//! |---|---|
+//! | the same hash | serves |
+//! | another hash | becomes *suspect*, and [rebuilds](super::rebuild) its store |
+//! | no common hash, and a voter differs | waits for further reports, and then becomes suspect |
+//!
+//! Invariant: a suspect member refuses clients until a majority has confirmed its hash. The file
+//! `store.suspect` keeps that state across restarts.
+
+mod verdict;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::fs::{self, File};
+use std::future::pending;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use kontiki::NodeId;
 use tokio::sync::{oneshot, watch};
-use tokio::time::{Instant, sleep, timeout};
-use tonic::Status;
+use tokio::time::{Instant, sleep, timeout_at};
 
-use super::backend::{Backend, mismatch, stopped};
-use crate::proto::etcdserverpb::alarm_request::AlarmAction;
-use crate::proto::etcdserverpb::{AlarmMember, AlarmRequest, AlarmType};
+use super::backend::Backend;
+use super::data_dir::{store_dir, suspect_marker};
 use crate::proto::kontiki::command::Action;
 use crate::proto::kontiki::{HashCheck, HashReport};
-use crate::server::ServeError;
-use crate::store::{Answer, Caller, Response, StateView, StoreError};
+use crate::store::{self, Answer, At, Caller, Response, StateView, StoreError};
+use verdict::Verdict;
 
-/// The member id in an alarm if the corrupt member cannot be determined, as in etcd.
-const UNKNOWN_MEMBER: u64 = 0;
+/// The messages of refusals, of the status and of health checks.
+const REBUILDING: &str = "this member is rebuilding its store; use another one";
+const SUSPECT: &str = "the data of this member has differed from that of another member, and no \
+    majority has confirmed it since; start all voters, or stop the member with the wrong data, move \
+    its directory `store` away, and start it again";
+
 /// The number of checks whose reports are kept.
 const CHECKS_MAX: usize = 8;
-/// The minimum time to wait for the reports of other members after this one has reported.
-const REPORTS_WAIT_MIN: Duration = Duration::from_secs(5);
+/// The least time to wait for the reports of other members after this one has its hash.
+const REPORTS_WAIT_MIN: Duration = Duration::from_secs(10);
+/// The factor by which another member may hash more slowly than this one.
+const SLOWNESS_MAX: u32 = 4;
+/// The time between the checks of a suspect member.
+const SUSPECT_INTERVAL: Duration = Duration::from_secs(60);
+const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
-/// The reports of one check, by member.
-type Reports = BTreeMap<u64, HashReport>;
+/// The condition of the store at the start of a node.
+#[derive(Clone, Copy)]
+pub(crate) struct Condition {
+    /// The node has never had any data.
+    pub(crate) is_new: bool,
+    pub(crate) is_rebuilding: bool,
+    pub(crate) is_suspect: bool,
+}
+
+/// The reason why a member has become suspect. It must close the streams of its clients.
+pub(crate) enum Finding {
+    /// A majority has other data.
+    Outvoted,
+    /// A majority has other data, although the store was just rebuilt for that reason.
+    OutvotedAgain,
+    /// Another voter has other data, and no majority decides.
+    Disputed,
+}
 
 /// The known state of this node's data, and the checks that it has applied.
 pub(crate) struct Checks {
     /// The newest state that this node has to hash.
     due: watch::Sender<Option<StateView>>,
-    /// The reports of the latest checks, by the index of the check.
-    reports: watch::Sender<BTreeMap<u64, Reports>>,
+    /// The latest checks, by their index.
+    latest: watch::Sender<BTreeMap<u64, Check>>,
+    /// True once a check of this run has ended without finding a difference.
+    is_compared: watch::Sender<bool>,
+    at_start: Condition,
     is_rebuilding: AtomicBool,
+    is_suspect: AtomicBool,
+}
+
+#[derive(Default)]
+struct Check {
+    /// The reports in the log, by member.
+    reports: BTreeMap<u64, HashReport>,
+    /// The report of this run, and the time until which it waits for the others.
+    own: Option<(HashReport, Instant)>,
 }
 
 impl Checks {
-    pub(crate) fn new(is_rebuilding: bool) -> Self {
-        let (due, reports) = Default::default();
-        Self { due, reports, is_rebuilding: AtomicBool::new(is_rebuilding) }
+    pub(crate) fn new(at_start: Condition) -> Self {
+        Self {
+            due: watch::Sender::default(),
+            latest: watch::Sender::default(),
+            is_compared: watch::Sender::default(),
+            at_start,
+            is_rebuilding: at_start.is_rebuilding.into(),
+            is_suspect: at_start.is_suspect.into(),
+        }
+    }
+
+    /// Returns the reason why the store must not be served, if there is one.
+    pub(crate) fn refusal(&self) -> Option<&'static str> {
+        if self.is_rebuilding() { Some(REBUILDING) } else { self.is_suspect().then_some(SUSPECT) }
     }
 
     /// Returns true until a store that was damaged or missing has every acknowledged write again.
-    pub(crate) fn is_rebuilding(&self) -> bool {
+    pub(super) fn is_rebuilding(&self) -> bool {
         self.is_rebuilding.load(Ordering::Acquire)
     }
 
-    pub(crate) fn on_rebuilt(&self) {
+    pub(super) fn on_rebuilt(&self) {
         self.is_rebuilding.store(false, Ordering::Release);
     }
 
@@ -65,7 +124,7 @@ impl Checks {
         for answer in responses.iter().flatten() {
             match answer {
                 Answer::HashCheck(view) => {
-                    self.reports.send_modify(|checks| {
+                    self.latest.send_modify(|checks| {
                         checks.entry(view.applied().0).or_default();
                         while checks.len() > CHECKS_MAX {
                             checks.pop_first();
@@ -73,33 +132,183 @@ impl Checks {
                     });
                     self.due.send_replace(Some(view.clone()));
                 }
-                Answer::HashReport(report) => self.record(report),
+                Answer::HashReport(report) => self.change(report.check, |check| {
+                    check.reports.insert(report.member, report.clone());
+                }),
                 _ => {}
             }
         }
     }
 
-    fn record(&self, report: &HashReport) {
-        self.reports.send_if_modified(|checks| {
-            let reports = checks.get_mut(&report.check);
-            reports.is_some_and(|it| it.insert(report.member, report.clone()).is_none())
-        });
+    fn is_suspect(&self) -> bool {
+        self.is_suspect.load(Ordering::Acquire)
+    }
+
+    fn change(&self, index: u64, change: impl FnOnce(&mut Check)) {
+        self.latest.send_if_modified(|checks| checks.get_mut(&index).map(change).is_some());
     }
 }
 
-/// Reports the hash of this node for each check, and proposes checks while this node is the leader.
+/// Reports the hash of this node for each check, and proposes the periodic checks.
 pub(crate) async fn run(backend: Backend, checks: Arc<Checks>) {
     let config = backend.config.corruption_checks;
+    let leads = || backend.node.leadership().current().is_leader() && has_peers(&backend);
     let mut checked = backend.reader.compacted();
     let is_compacted = || {
         let compacted = backend.reader.compacted();
-        std::mem::replace(&mut checked, compacted) != compacted
+        leads() && std::mem::replace(&mut checked, compacted) != compacted
     };
     tokio::join!(
         report(&backend, &checks),
-        check_every(&backend, &checks, config.every, || true),
-        check_every(&backend, &checks, config.after_compaction, is_compacted),
+        check_every(&backend, config.every, leads),
+        check_every(&backend, config.after_compaction, is_compacted),
+        check_every(&backend, Some(SUSPECT_INTERVAL), || checks.is_suspect()),
     );
+}
+
+/// Proposes the check of this start, and judges this member by all further checks. Returns when it has
+/// become suspect.
+pub(crate) async fn supervise(backend: &Backend, checks: &Checks) -> Finding {
+    while backend.linearizable().await.is_err() {
+        sleep(RETRY_PAUSE).await;
+    }
+    // Earlier checks may have the reports of stores that were rebuilt since.
+    let first = backend.reader.applied().0 + 1;
+    let Condition { is_new, is_suspect, .. } = checks.at_start;
+    let is_requested = backend.config.corruption_checks.at_start;
+    if is_suspect || (has_peers(backend) && (is_requested || !is_new)) {
+        while !propose_check(backend).await {
+            sleep(RETRY_PAUSE).await;
+        }
+    } else {
+        checks.is_compared.send_replace(true);
+    }
+    match judge_from(backend, checks, first).await {
+        Ok(finding) => finding,
+        Err(error) => {
+            backend.reader.fail(error);
+            pending().await
+        }
+    }
+}
+
+/// Waits for the check of this start, if the settings ask for that. Without a quorum, the node starts
+/// unchecked, as in etcd.
+pub(crate) async fn await_first(backend: &Backend, checks: &Checks) {
+    // A suspect member refuses clients anyway, and must tell operators why.
+    if !backend.config.corruption_checks.at_start || checks.is_suspect() {
+        return;
+    }
+    tracing::info!("comparing the data with the other members");
+    let mut is_compared = checks.is_compared.subscribe();
+    tokio::select! {
+        _ = is_compared.wait_for(|is_compared| *is_compared) => {}
+        status = backend.leaderless() => {
+            tracing::warn!(%status, "cannot compare the data with the other members, starting");
+        }
+    }
+}
+
+async fn judge_from(backend: &Backend, checks: &Checks, first: u64) -> Result<Finding, StoreError> {
+    let mut latest = checks.latest.subscribe();
+    let mut confirmed = 0;
+    // The end of the wait for missing reports, counted from the first check with the present verdict.
+    let mut waiting: Option<(Verdict, Instant)> = None;
+    loop {
+        let members = backend.node.membership().current().membership;
+        let voters = members.voters().map(NodeId::get).collect();
+        let judged = judge_latest(&latest.borrow_and_update(), first, &voters);
+        match judged {
+            None => {}
+            Some(Judged { verdict: Verdict::Confirmed, index, hashes, .. }) => {
+                waiting = None;
+                if std::mem::replace(&mut confirmed, index) != index {
+                    tracing::info!(check = index, hashes, "a majority has the data of this member");
+                }
+                set_suspect(backend, checks, false).await?;
+                checks.is_compared.send_replace(true);
+            }
+            Some(Judged { verdict: Verdict::Outvoted, index, hashes, .. }) => {
+                tracing::error!(
+                    check = index,
+                    hashes,
+                    "a majority has other data than this member"
+                );
+                set_suspect(backend, checks, true).await?;
+                let is_again = checks.at_start.is_suspect && checks.at_start.is_rebuilding;
+                return Ok(if is_again && confirmed == 0 {
+                    Finding::OutvotedAgain
+                } else {
+                    Finding::Outvoted
+                });
+            }
+            Some(Judged { verdict, index, hashes, deadline }) => {
+                let earlier = waiting.filter(|(earlier, _)| *earlier == verdict);
+                let (_, deadline) = *waiting.insert(earlier.unwrap_or((verdict, deadline)));
+                if Instant::now() < deadline {
+                    drop(timeout_at(deadline, latest.changed()).await);
+                    continue;
+                }
+                if verdict == Verdict::Open {
+                    checks.is_compared.send_replace(true);
+                } else if !checks.is_suspect() {
+                    tracing::error!(check = index, hashes, "{SUSPECT}");
+                    set_suspect(backend, checks, true).await?;
+                    return Ok(Finding::Disputed);
+                }
+            }
+        }
+        // `checks` holds the sender, so the channel stays open.
+        drop(latest.changed().await);
+    }
+}
+
+/// A check that this member has hashed.
+struct Judged {
+    verdict: Verdict,
+    index: u64,
+    /// The hash of each member, for the log.
+    hashes: String,
+    deadline: Instant,
+}
+
+/// Returns the newest check from `first` on that has a result, or else the newest one that is open.
+fn judge_latest(
+    checks: &BTreeMap<u64, Check>,
+    first: u64,
+    voters: &BTreeSet<u64>,
+) -> Option<Judged> {
+    let judged = checks.range(first..).filter_map(|(&index, Check { reports, own })| {
+        let (own, deadline) = own.as_ref()?;
+        let others = reports.values().filter(|other| other.member != own.member);
+        let hashes = [own].into_iter().chain(others);
+        let hashes = hashes.map(|report| format!("{:x}={:08x}", report.member, report.hash));
+        let hashes = hashes.collect::<Vec<_>>().join(" ");
+        let verdict = verdict::judge(own, reports, voters);
+        Some(Judged { verdict, index, hashes, deadline: *deadline })
+    });
+    // A slow member completes only earlier checks, so an outvoted one must not wait for the newest.
+    judged.max_by_key(|check| {
+        (check.verdict == Verdict::Outvoted, check.verdict != Verdict::Open, check.index)
+    })
+}
+
+/// Records durably whether this member is suspect.
+async fn set_suspect(
+    backend: &Backend,
+    checks: &Checks,
+    is_suspect: bool,
+) -> Result<(), StoreError> {
+    if checks.is_suspect.swap(is_suspect, Ordering::AcqRel) == is_suspect {
+        return Ok(());
+    }
+    let marker = suspect_marker(&store_dir(&backend.config));
+    let recording = tokio::task::spawn_blocking(move || {
+        let changed =
+            if is_suspect { File::create(&marker).map(drop) } else { fs::remove_file(&marker) };
+        changed.at(&marker).and_then(|()| store::sync_parent(&marker))
+    });
+    recording.await.unwrap_or(Err(StoreError::Closed))
 }
 
 /// Hashes each state that is due, and reports the hash. If a new check begins in the meantime, the
@@ -109,6 +318,7 @@ async fn report(backend: &Backend, checks: &Checks) {
     while due.wait_for(Option::is_some).await.is_ok() {
         let Some(view) = checks.due.send_replace(None) else { continue };
         let check = view.applied().0;
+        let began = Instant::now();
         let hash = match hash(view).await {
             Ok(hash) => hash,
             Err(error) => {
@@ -118,9 +328,13 @@ async fn report(backend: &Backend, checks: &Checks) {
         };
         let version = env!("CARGO_PKG_VERSION").to_owned();
         let report = HashReport { check, member: backend.id.get(), hash, version };
-        checks.record(&report);
-        if let Err(status) = backend.propose(&Caller::Node, Action::HashReport(report)).await {
-            tracing::warn!(check, %status, "cannot report the hash of this member");
+        let deadline = Instant::now() + REPORTS_WAIT_MIN.max(SLOWNESS_MAX * began.elapsed());
+        checks.change(check, |check| check.own = Some((report.clone(), deadline)));
+        // A lost report could leave a healthy member without its majority.
+        while backend.propose(&Caller::Node, Action::HashReport(report.clone())).await.is_err()
+            && checks.due.borrow().is_none()
+        {
+            sleep(RETRY_PAUSE).await;
         }
     }
 }
@@ -140,188 +354,25 @@ async fn hash(view: StateView) -> Result<u32, StoreError> {
     hashed.await.unwrap_or_else(|_| Err(StoreError::panicked("hashing the store")))
 }
 
-/// Compares the members every `interval` if this node is the leader and `is_due` returns true.
+/// Proposes a check every `interval` if `is_due` returns true.
 async fn check_every(
     backend: &Backend,
-    checks: &Checks,
     interval: Option<Duration>,
     mut is_due: impl FnMut() -> bool,
 ) {
     let Some(interval) = interval else { return };
     loop {
         sleep(interval).await;
-        if !backend.node.leadership().current().is_leader() || !is_due() {
-            continue;
-        }
-        match compare(backend, checks, |_, _| false).await {
-            Ok(corrupt) => {
-                let must_leave = corrupt.contains(&backend.id.get());
-                raise_alarms(backend, corrupt).await;
-                // New members get their data from the leader.
-                if must_leave && let Err(status) = backend.transfer(None).await {
-                    tracing::error!(%status,
-                        "this member is corrupt, but cannot transfer its leadership");
-                }
-            }
-            Err(status) => tracing::warn!(%status, "cannot compare the members"),
+        if is_due() && !propose_check(backend).await {
+            tracing::warn!("cannot begin a comparison of the members");
         }
     }
 }
 
-async fn raise_alarms(backend: &Backend, corrupt: BTreeSet<u64>) {
-    let alarm = AlarmType::Corrupt.into();
-    for member_id in corrupt {
-        // A check takes seconds, in which the operator may have removed the member and ended its alarm.
-        let members = backend.node.membership().current().membership;
-        let was_removed = NodeId::new(member_id).is_some_and(|id| members.was_removed(id));
-        if was_removed || backend.reader.alarms().contains(&AlarmMember { member_id, alarm }) {
-            continue;
-        }
-        let action = AlarmAction::Activate.into();
-        let raise = Action::Alarm(AlarmRequest { action, member_id, alarm });
-        if let Err(status) = backend.propose(&Caller::Node, raise).await {
-            tracing::error!(%status, "cannot raise the CORRUPT alarm");
-        }
-    }
+async fn propose_check(backend: &Backend) -> bool {
+    backend.propose(&Caller::Node, Action::HashCheck(HashCheck {})).await.is_ok()
 }
 
-/// Compares this node with the other members before it serves clients. Without a quorum, the node
-/// starts unchecked, as in etcd.
-///
-/// # Errors
-/// Fails if the data of this node differs.
-pub(crate) async fn check_at_start(backend: &Backend, checks: &Checks) -> Result<(), ServeError> {
-    if !backend.config.corruption_checks.at_start {
-        return Ok(());
-    }
-    tracing::info!("comparing the data with the other members");
-    // An equal majority is enough. Otherwise, every report counts.
-    let is_enough = |reports: &Reports, voters: &BTreeSet<u64>| {
-        is_majority(reports.keys(), voters) && corrupt_members(reports, voters).is_empty()
-    };
-    let mut compared = compare(backend, checks, is_enough).await;
-    // The first proposal is easily lost while the connections open.
-    if compared.is_err() && backend.node.leadership().current().leader.is_some() {
-        compared = compare(backend, checks, is_enough).await;
-    }
-    match compared {
-        Ok(corrupt) if corrupt.contains(&backend.id.get()) => Err(ServeError::Corrupt),
-        Ok(corrupt) if corrupt.contains(&UNKNOWN_MEMBER) => Err(ServeError::Diverged),
-        Ok(_) => Ok(()),
-        Err(status) => {
-            tracing::warn!(%status, "cannot compare the data with the other members, starting");
-            Ok(())
-        }
-    }
-}
-
-/// Starts a check, waits for the reports of all members or until `is_enough`, and returns the
-/// members whose data is corrupt.
-async fn compare(
-    backend: &Backend,
-    checks: &Checks,
-    is_enough: impl Fn(&Reports, &BTreeSet<u64>) -> bool,
-) -> Result<BTreeSet<u64>, Status> {
-    let began = Instant::now();
-    let check = match backend.propose(&Caller::Node, Action::HashCheck(HashCheck {})).await? {
-        Answer::HashCheck(view) => view.applied().0,
-        other => return Err(mismatch(&other)),
-    };
-    let members = backend.node.membership().current().membership;
-    let voters = members.voters().map(NodeId::get).collect();
-    let own = backend.id.get();
-    let has_own = |reports: &Reports| reports.contains_key(&own);
-    let is_complete = |reports: &Reports| {
-        let mut ids = members.members().iter().map(|member| member.id.get());
-        has_own(reports) && (ids.all(|id| reports.contains_key(&id)) || is_enough(reports, &voters))
-    };
-    // Members skip this check if another node has proposed a later one, which is as good.
-    let mut checks = checks.reports.subscribe();
-    let own_report = checks.wait_for(|checks| checks.range(check..).any(|(_, it)| has_own(it)));
-    own_report.await.map_err(|_| stopped())?;
-    // The other members need about as long as this one.
-    let wait = REPORTS_WAIT_MIN.max(2 * began.elapsed());
-    let complete = checks.wait_for(|checks| checks.range(check..).any(|(_, it)| is_complete(it)));
-    drop(timeout(wait, complete).await);
-
-    let checks = checks.borrow().clone();
-    let most = checks.range(check..).max_by_key(|(_, reports)| reports.len());
-    let Some((check, reports)) = most else { return Ok(BTreeSet::new()) };
-    let corrupt = corrupt_members(reports, &voters);
-    let (compared, took) = (reports.len(), began.elapsed());
-    if corrupt.is_empty() {
-        tracing::info!(check, compared, ?took, "compared the members, all are equal");
-    } else {
-        let hashes = reports.values().map(|it| format!("{:x}={:08x}", it.member, it.hash));
-        let hashes = hashes.collect::<Vec<_>>().join(" ");
-        let corrupt = corrupt.iter().map(|id| format!("{id:x}")).collect::<Vec<_>>().join(" ");
-        tracing::error!(check, corrupt, hashes, "the data of the members differs");
-    }
-    Ok(corrupt)
-}
-
-/// Returns the members whose hash differs from that of a majority, or [`UNKNOWN_MEMBER`] if no
-/// majority has the same hash. Members of different releases are not compared.
-fn corrupt_members(reports: &Reports, voters: &BTreeSet<u64>) -> BTreeSet<u64> {
-    let mut releases = BTreeMap::<&str, BTreeMap<u32, BTreeSet<u64>>>::new();
-    for report in reports.values() {
-        let members = releases.entry(&report.version).or_default().entry(report.hash).or_default();
-        members.insert(report.member);
-    }
-    let corrupt = |hashes: BTreeMap<u32, BTreeSet<u64>>| {
-        if hashes.len() < 2 {
-            BTreeSet::new()
-        } else if hashes.values().any(|members| is_majority(members, voters)) {
-            let minorities = hashes.into_values().filter(|members| !is_majority(members, voters));
-            minorities.flatten().collect()
-        } else {
-            BTreeSet::from([UNKNOWN_MEMBER])
-        }
-    };
-    releases.into_values().flat_map(corrupt).collect()
-}
-
-fn is_majority<'a>(members: impl IntoIterator<Item = &'a u64>, voters: &BTreeSet<u64>) -> bool {
-    members.into_iter().filter(|member| voters.contains(member)).count() > voters.len() / 2
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    /// Compares reports of `(member, hash, release)` in a cluster with the voters 1 to `voters`.
-    fn corrupt(voters: u64, reports: &[(u64, u32, &str)]) -> Vec<u64> {
-        let report = |&(member, hash, version): &(u64, u32, &str)| {
-            (member, HashReport { check: 7, member, hash, version: version.to_owned() })
-        };
-        let reports = reports.iter().map(report).collect();
-        corrupt_members(&reports, &(1..=voters).collect()).into_iter().collect()
-    }
-
-    #[test]
-    fn names_the_members_that_differ_from_a_majority() {
-        assert_eq!(corrupt(3, &[(1, 5, "a"), (2, 5, "a"), (3, 5, "a")]), [0; 0]);
-        assert_eq!(corrupt(3, &[(1, 5, "a"), (2, 6, "a"), (3, 5, "a")]), [2]);
-        assert_eq!(
-            corrupt(5, &[(1, 5, "a"), (2, 6, "a"), (3, 5, "a"), (4, 7, "a"), (5, 5, "a")]),
-            [2, 4]
-        );
-        // A learner does not count towards the majority, but can be corrupt.
-        assert_eq!(corrupt(3, &[(1, 5, "a"), (2, 5, "a"), (9, 6, "a")]), [9]);
-        assert_eq!(corrupt(3, &[(1, 5, "a"), (8, 6, "a"), (9, 6, "a")]), [UNKNOWN_MEMBER]);
-    }
-
-    #[test]
-    fn does_not_guess_without_a_majority() {
-        assert_eq!(corrupt(2, &[(1, 5, "a"), (2, 6, "a")]), [UNKNOWN_MEMBER]);
-        assert_eq!(corrupt(3, &[(1, 5, "a"), (3, 6, "a")]), [UNKNOWN_MEMBER]);
-        assert_eq!(corrupt(3, &[(1, 5, "a")]), [0; 0]);
-        assert_eq!(corrupt(3, &[]), [0; 0]);
-    }
-
-    #[test]
-    fn does_not_compare_different_releases() {
-        assert_eq!(corrupt(3, &[(1, 5, "a"), (2, 6, "b"), (3, 5, "a")]), [0; 0]);
-        assert_eq!(corrupt(3, &[(1, 5, "a"), (2, 6, "b"), (3, 7, "a")]), [UNKNOWN_MEMBER]);
-    }
+fn has_peers(backend: &Backend) -> bool {
+    backend.node.membership().current().membership.members().len() > 1
 }

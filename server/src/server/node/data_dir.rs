@@ -99,3 +99,8 @@ pub(super) fn store_dir(config: &ServeConfig) -> PathBuf {
 pub(super) fn rebuild_marker(path: &Path) -> PathBuf {
     path.with_extension("rebuilding")
 }
+
+/// Returns the file that exists while the store in `path` is [suspect](super::corruption).
+pub(super) fn suspect_marker(path: &Path) -> PathBuf {
+    path.with_extension("suspect")
+}

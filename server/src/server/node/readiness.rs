@@ -168,7 +168,7 @@ pub(crate) async fn announce(manager: &ServiceManager, backend: &Backend, checks
         }
         let catch_up = async {
             backend.reach(Phase::CaughtUp).await;
-            while checks.is_rebuilding() {
+            while checks.refusal().is_some() {
                 sleep(RETRY_PAUSE).await;
             }
         };

@@ -1,4 +1,5 @@
-//! Opens the store of a node, and rebuilds it if it is damaged or missing.
+//! Opens the store of a node, and rebuilds it if it is missing or damaged. A store that a majority has
+//! [outvoted](super::corruption) counts as damaged.
 //!
 //! ```text
 //!   store            the only voter                a member of a cluster
@@ -29,14 +30,11 @@ use tokio::sync::oneshot;
 
 use super::backend::Backend;
 use super::bootstrap;
-use super::corruption::Checks;
-use super::data_dir::{log_dir, rebuild_marker, store_dir};
+use super::corruption::{Checks, Condition};
+use super::data_dir::{log_dir, rebuild_marker, store_dir, suspect_marker};
 use crate::config::{ServeConfig, UrlList};
 use crate::server::ServeError;
 use crate::store::{self, At, Options, Store, StoreError, StoreReader};
-
-/// The message of refusals, of the status and of health checks.
-pub(crate) const REBUILDING: &str = "this member is rebuilding its store; use another one";
 
 /// The time in which the readers of a failed store are dropped.
 const CLOSE_TIME_MAX: Duration = Duration::from_secs(30);
@@ -51,7 +49,7 @@ pub(crate) struct Storage {
     pub(crate) opened: Opened,
     pub(crate) store: Store,
     pub(crate) reader: StoreReader,
-    pub(crate) is_rebuilding: bool,
+    pub(crate) condition: Condition,
 }
 
 /// Finds out whether the error that has stopped the store comes from a file that is unreadable.
@@ -135,7 +133,21 @@ pub(crate) fn open(
     let create = || Store::open(path, &Options::default());
     let (store, reader) = found.map_or_else(create, Ok).map_err(refuse)?;
     let is_rebuilding = rebuild_marker(path).try_exists().at(path).map_err(refuse)?;
-    Ok(Storage { opened, store, reader, is_rebuilding })
+    let is_suspect = suspect_marker(path).try_exists().at(path).map_err(refuse)?;
+    let condition = Condition { is_new, is_rebuilding, is_suspect };
+    Ok(Storage { opened, store, reader, condition })
+}
+
+/// Returns the damage with which the next start rebuilds a store that a majority has outvoted.
+pub(crate) fn outvoted(config: &ServeConfig) -> StoreError {
+    StoreError::damaged(&store_dir(config), "a majority of the voters has other data")
+}
+
+/// Waits until the store of the last run can be opened again, or for some time.
+pub(crate) async fn await_closed(config: &ServeConfig) {
+    let path = store_dir(config);
+    // Ignore the outcome: the next start reports a store that is in use.
+    drop(tokio::task::spawn_blocking(move || is_closed_in_time(&path)).await);
 }
 
 /// Ends the rebuild of the store, if there is one, once it has every acknowledged write.
@@ -225,7 +237,8 @@ fn set_aside(path: &Path, opened: &Opened) -> Result<PathBuf, StoreError> {
 /// Undoes [`set_aside`] if that store is intact after all, and no other one has received anything.
 fn take_back(path: &Path, opened: &Opened) -> Result<(), StoreError> {
     let aside = path.with_extension("damaged");
-    if !rebuild_marker(path).exists() || !aside.exists() {
+    // The files of an outvoted store are intact too.
+    if !rebuild_marker(path).exists() || !aside.exists() || suspect_marker(path).exists() {
         return Ok(());
     }
     let is_missing = store::is_missing_or_empty(path)?;

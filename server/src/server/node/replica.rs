@@ -49,7 +49,7 @@ impl Replica {
         if let Some(trace) = trace {
             builder = builder.trace(trace.sink());
         }
-        if config.is_restored && damage.is_none() {
+        if config.is_restored {
             builder = builder.rolled_back();
         }
         let sources = rebuild::sources(&config, &path);
@@ -63,7 +63,7 @@ impl Replica {
             let config = Arc::clone(&config);
             move || rebuild::open(&config, &path, id, opened, damage, stopped)
         });
-        let Storage { mut opened, store, reader, is_rebuilding } = tokio::select! {
+        let Storage { mut opened, store, reader, condition } = tokio::select! {
             // This can take long, and can be interrupted like by a crash.
             () = stop => return Ok(None),
             storage = storage => storage.map_err(|panic| ServeError::Serve(panic.to_string()))??,
@@ -81,7 +81,7 @@ impl Replica {
             opened.require_revision(protocol);
         }
         let lessor = Lessor::new(reader.clone(), config.lease_checkpoint_interval);
-        let checks = Arc::new(Checks::new(is_rebuilding));
+        let checks = Arc::new(Checks::new(condition));
         let transfers = Transfers::new(&store, opened.snapshots());
         let snapshots = Arc::new(transfers.clone());
         let log = &opened.recovered().log;

@@ -1,5 +1,6 @@
 //! Keeps the calls of clients from a store that is not the group's state yet. They wait until the
-//! node has [caught up](crate::server::node::readiness), and are refused while it rebuilds its store.
+//! node has [caught up](crate::server::node::readiness), and are refused while it rebuilds its store or is
+//! [suspect](crate::server::node::corruption).
 
 use std::convert::Infallible;
 use std::future::ready;
@@ -15,7 +16,6 @@ use tower::{Service, ServiceExt};
 
 use crate::server::api::Api;
 use crate::server::node::readiness::Phase;
-use crate::server::node::rebuild::REBUILDING;
 
 /// The calls with which operators follow a node. They return no keys, leases or users.
 const ALWAYS: [&str; 2] = ["/etcdserverpb.Maintenance/Status", "/kontiki.Admin/Inspect"];
@@ -54,13 +54,13 @@ where
 
     fn call(&mut self, request: Request<Body>) -> Self::Future {
         let path = request.uri().path();
-        let is_rebuilding = self.api.checks.is_rebuilding();
+        let refusal = self.api.checks.refusal();
         let is_due = self.api.phase() == Phase::CaughtUp || path == HEALTH;
-        if (is_due && !is_rebuilding) || ALWAYS.contains(&path) {
+        if (is_due && refusal.is_none()) || ALWAYS.contains(&path) {
             return Either::Left(self.inner.call(request));
         }
-        if is_rebuilding {
-            return Either::Right(Box::pin(ready(Ok(Status::unavailable(REBUILDING).into_http()))));
+        if let Some(refusal) = refusal {
+            return Either::Right(Box::pin(ready(Ok(Status::unavailable(refusal).into_http()))));
         }
         let (api, inner) = (Arc::clone(&self.api), self.inner.clone());
         let (phase, metadata) = match WITHOUT_QUORUM.contains(&path) {

@@ -3,7 +3,7 @@
 //!
 //! | check | `/livez` | `/readyz` | fails when |
 //! |---|---|---|---|
-//! | `data_corruption` | | ✓ | any member has raised the CORRUPT alarm, or this node is rebuilding its store |
+//! | `data_corruption` | | ✓ | this node is rebuilding its store or is suspect, or the CORRUPT alarm is active |
 //! | `serializable_read` | ✓ | ✓ | this node cannot read its own store |
 //! | `linearizable_read` | | ✓ | no leader or quorum confirms that the store is up to date |
 //! | `non_learner` | | ✓ | this node is a learner, which refuses most requests |
@@ -22,7 +22,6 @@ use crate::proto::etcdserverpb::kv_server::Kv;
 use crate::proto::etcdserverpb::{AlarmType, RangeRequest};
 use crate::server::api::{Api, auth};
 use crate::server::node::backend::timed_out;
-use crate::server::node::rebuild::REBUILDING;
 use crate::store::Caller;
 
 /// The body of `/health`.
@@ -59,10 +58,10 @@ impl Check {
 
     async fn run(self, api: &Api) -> Result<(), String> {
         let done = match self {
-            Self::DataCorruption if api.checks.is_rebuilding() => {
-                return Err(REBUILDING.to_owned());
-            }
             Self::DataCorruption => {
+                if let Some(refusal) = api.checks.refusal() {
+                    return Err(refusal.to_owned());
+                }
                 let corrupt = AlarmType::Corrupt.as_str_name();
                 return match alarms(api).contains(&corrupt) {
                     true => Err(format!("alarm activated: {corrupt}")),
@@ -98,8 +97,8 @@ pub(crate) async fn health(api: &Api, query: &str) -> Response<Body> {
 
 async fn find_problem(api: &Api, query: &str) -> Option<String> {
     let error = |status: Status| format!("RANGE ERROR:{}", status.message());
-    if api.checks.is_rebuilding() {
-        return Some(error(Status::unavailable(REBUILDING)));
+    if let Some(refusal) = api.checks.refusal() {
+        return Some(error(Status::unavailable(refusal)));
     }
     let excluded: Vec<&str> = values(query, "exclude").collect();
     if let Some(alarm) = alarms(api).into_iter().find(|alarm| !excluded.contains(alarm)) {

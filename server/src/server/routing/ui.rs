@@ -25,7 +25,6 @@ use crate::config::ANY;
 use crate::proto::kontiki::InspectRequest;
 use crate::server::api::Api;
 use crate::server::net::tls::Encrypted;
-use crate::server::node::rebuild::REBUILDING;
 use crate::server::observe::audit::AuditLog;
 use crate::store::{AuthError, Caller};
 
@@ -127,8 +126,8 @@ async fn answer_state(
 /// Returns the caller, if that is any user.
 async fn user(api: &Api, request: &tonic::Request<InspectRequest>) -> Result<Caller, Status> {
     // An incomplete store may lack the users that protect it.
-    if api.checks.is_rebuilding() {
-        return Err(Status::unavailable(REBUILDING));
+    if let Some(refusal) = api.checks.refusal() {
+        return Err(Status::unavailable(refusal));
     }
     let caller = api.caller(request).await?;
     match api.reader.auth().access(&caller) {
