@@ -276,6 +276,32 @@ fn cluster_rejects_flags_that_contradict_its_directory() {
 }
 
 #[test]
+fn client_commands_read_the_variables_of_etcdctl_where_ours_are_not_set() {
+    let dir = directory();
+    let [theirs, ours] = [free_address(), free_address()];
+    let profile = [("ETCDCTL_ENDPOINTS", theirs.as_str())];
+    for args in [
+        &["get", "key"][..],
+        &["lock", "job", "--", "true"],
+        &["elect", "job"],
+        &["member", "list"],
+        &["user", "list"],
+        &["placement", "pause"],
+        &["snapshot", "save", "file"],
+        &["import", "file"],
+        &["status"],
+    ] {
+        kontiki(dir.path(), args, &profile).failed(1, &theirs);
+    }
+    // The certificates of a profile apply only to its own store.
+    for (endpoints, code, expected) in [(&ours, 1, ours.as_str()), (&theirs, 2, "absent.crt")] {
+        let variables =
+            [profile[0], ("ETCDCTL_CACERT", "absent.crt"), ("KONTIKI_ENDPOINTS", endpoints)];
+        assert_fails(dir.path(), &["get", "key"], &variables, code, expected);
+    }
+}
+
+#[test]
 fn client_commands_report_errors() {
     let dir = directory();
     let endpoint = free_address();

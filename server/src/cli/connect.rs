@@ -1,12 +1,14 @@
 //! The flags of all commands that connect to a cluster.
 
+mod etcdctl;
+
 use std::fs::File;
 use std::io::{self, BufRead, BufReader, IsTerminal, stdin};
 use std::os::fd::AsFd;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use clap::Args;
+use clap::{ArgMatches, Args, Command, FromArgMatches};
 use kontiki::Secret;
 use kontiki::kontiki_grpc::internal::oddity;
 use kontiki_client::tls::{Authority, ClientTls, Connector, Identity, Pem, Protocol};
@@ -19,10 +21,15 @@ use super::{Failure, seconds};
 use crate::cluster::process::quote;
 
 /// The endpoints and the time limits of a command, and how it proves who it is.
+#[derive(Clone, Debug)]
+pub(crate) struct Connect(Flags);
+
+/// The settings of [`Connect`], before the variables of etcdctl complete them.
 #[derive(Args, Clone, Debug)]
-pub(crate) struct Connect {
+#[group(skip)]
+struct Flags {
     /// Client addresses of the store, or peer addresses of an embedded group; comma-separated and
-    /// tried in this order
+    /// tried in this order. ETCDCTL_ENDPOINTS and etcdctl's other variables apply where ours are not set
     #[arg(
         long,
         env = "KONTIKI_ENDPOINTS",
@@ -78,13 +85,38 @@ pub struct Access {
         requires = "user"
     )]
     password: Option<String>,
+    /// Uses TLS with the authorities of the system, even if no other setting asks for TLS.
+    #[arg(skip)]
+    requires_tls: bool,
+}
+
+impl Args for Connect {
+    fn augment_args(command: Command) -> Command {
+        Flags::augment_args(command)
+    }
+
+    fn augment_args_for_update(command: Command) -> Command {
+        Flags::augment_args_for_update(command)
+    }
+}
+
+impl FromArgMatches for Connect {
+    fn from_arg_matches(matches: &ArgMatches) -> Result<Self, clap::Error> {
+        let mut flags = Flags::from_arg_matches(matches)?;
+        etcdctl::complete(&mut flags, matches, |name| std::env::var_os(name))?;
+        Ok(Self(flags))
+    }
+
+    fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), clap::Error> {
+        Self::from_arg_matches(matches).map(|updated| *self = updated)
+    }
 }
 
 impl Connect {
     /// Returns a client. Asks for the password if necessary.
     pub(super) fn client(&self) -> Result<Client, Failure> {
-        let timeouts = Timeouts { dial: self.dial_timeout, command: self.command_timeout };
-        let client = Client::new(self.endpoints.clone(), self.access.options(timeouts)?);
+        let timeouts = Timeouts { dial: self.0.dial_timeout, command: self.0.command_timeout };
+        let client = Client::new(self.0.endpoints.clone(), self.0.access.options(timeouts)?);
         Ok(client.with_tls_advice(|mismatch| match mismatch {
             TlsMismatch::Missing => {
                 "the endpoint uses TLS; pass --cacert, or the --secret-file of an embedded group"
@@ -95,14 +127,16 @@ impl Connect {
 
     /// Returns a client for the same endpoints as an embedded group, which has no users.
     pub(super) fn group(&self) -> Result<Group, Failure> {
-        let access = Access { user: None, ..self.access.clone() };
-        Self { access, ..self.clone() }.client().map(Group)
+        let access = Access { user: None, ..self.0.access.clone() };
+        Self(Flags { access, ..self.0.clone() }).client().map(Group)
     }
 
     /// Returns one client of an embedded group for each endpoint.
     pub(super) fn nodes(&self) -> Result<Vec<Group>, Failure> {
-        let only = |url: &ClientUrl| Self { endpoints: vec![url.clone()], ..self.clone() }.group();
-        self.endpoints.iter().map(only).collect()
+        let only = |url: &ClientUrl| {
+            Self(Flags { endpoints: vec![url.clone()], ..self.0.clone() }).group()
+        };
+        self.0.endpoints.iter().map(only).collect()
     }
 
     /// Returns the flags with which another command in a shell reaches `endpoints` with the same
@@ -116,7 +150,8 @@ impl Connect {
             secret_file,
             user,
             password,
-        } = &self.access;
+            requires_tls: _,
+        } = &self.0.access;
         let mut flags = vec![format!("--endpoints={}", endpoints.join(","))];
         for (flag, file) in [("cacert", cacert), ("cert", cert), ("key", key_file)] {
             flags.extend(file.as_ref().map(|file| format!("--{flag}={}", file.display())));
@@ -163,7 +198,7 @@ impl Access {
         let servers = match &self.cacert {
             _ if self.insecure_skip_tls_verify => None,
             Some(file) => Some(Authority { certificates: Pem::file(file), revocations: None }),
-            None if identity.is_none() => return Ok(None),
+            None if identity.is_none() && !self.requires_tls => return Ok(None),
             None => Some(Authority::system().map_err(Failure::usage)?),
         };
         Ok(Some(ClientTls { servers, identity, protocol: Protocol::default() }))
@@ -208,13 +243,11 @@ pub(super) fn piped_password() -> io::Result<Option<String>> {
 
 #[cfg(test)]
 mod tests {
-    use clap::{Command, FromArgMatches};
-
     use super::*;
 
-    fn parse(args: &[&str]) -> Result<Connect, clap::Error> {
-        let command = Connect::augment_args(Command::new("get").no_binary_name(true));
-        Connect::from_arg_matches(&command.try_get_matches_from(args)?)
+    fn parse(args: &[&str]) -> Result<Flags, clap::Error> {
+        let command = Flags::augment_args(Command::new("get").no_binary_name(true));
+        Flags::from_arg_matches(&command.try_get_matches_from(args)?)
     }
 
     #[test]

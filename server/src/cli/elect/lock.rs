@@ -48,6 +48,8 @@ impl LockOptions {
             return Ok(0);
         }
         let id = super::holders::id(&holder.value);
+        // etcdctl publishes no id.
+        let id = if id.is_empty() { "another client" } else { &id };
         let message = format!("{id} holds {name}, so the program was not run; see --wait");
         Err(Failure::new(message).with_code(self.conflict_exit_code))
     }
