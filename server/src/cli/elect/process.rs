@@ -37,6 +37,15 @@ impl Process {
         Self("self".to_owned())
     }
 
+    /// Returns whether every descendant can be signalled. A hidden one is reached by its id, which only a
+    /// `/proc` of the same PID namespace tells.
+    pub(super) fn can_reach_descendants() -> bool {
+        let is_foreign =
+            Self::own().status("NSpid").is_some_and(|ids| ids.split_whitespace().count() > 1);
+        let hides_processes = Self("1".to_owned()).read("stat").is_none();
+        !(is_foreign && hides_processes)
+    }
+
     /// Returns the child of this process with an id.
     pub(super) fn child(pid: Pid) -> Option<Self> {
         Self::own().children().into_iter().find(|child| child.pid() == Some(pid))

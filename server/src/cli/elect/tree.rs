@@ -60,6 +60,12 @@ impl Tree {
                  later, with /proc"
             ))
         })?;
+        if !Process::can_reach_descendants() {
+            return Err(Failure::new(
+                "cannot supervise the children of a program, because /proc hides processes and \
+                 belongs to another PID namespace; mount a new /proc in this namespace",
+            ));
+        }
         Ok(Self {
             inherited: Process::own().children(),
             terminated: BTreeSet::new(),

@@ -1,7 +1,7 @@
 //! Programs that a `/proc` with `hidepid` hides from their own user. A file that the user cannot read has
 //! that effect, as a file capability does.
 
-use kontiki_harness::{Process, command, skip};
+use kontiki_harness::{Process, command, run_to_end, skip};
 use rustix::process::Signal;
 
 use super::{LONG, Stage, code, exists};
@@ -12,7 +12,7 @@ use crate::kit::{BINARY, eventually};
 const WRAPPER: &str = r#"
     chmod 777 .; install -m 111 /bin/sh hidden-sh; touch kontiki
     mount --bind "$0" kontiki; mount -t proc -o "hidepid=$HIDEPID" proc /proc
-    exec setpriv --reuid 65534 --regid 65534 --clear-groups ./kontiki "$@""#;
+    exec $NAMESPACE setpriv --reuid 65534 --regid 65534 --clear-groups ./kontiki "$@""#;
 
 /// Notes its signals in the file `$1`, and runs until the directory is removed.
 const STUBBORN: &str = r#"
@@ -61,4 +61,31 @@ async fn a_hidden_daemon_counts_as_the_program() {
     candidate.signal(Signal::TERM);
     assert_eq!(code(&mut candidate), Some(137));
     assert!(!exists(daemon));
+}
+
+#[tokio::test]
+async fn a_proc_of_another_namespace_is_refused_only_if_it_hides_processes() {
+    let mount = [
+        "--mount",
+        "--pid",
+        "--fork",
+        "mount",
+        "-t",
+        "proc",
+        "-o",
+        "hidepid=invisible",
+        "proc",
+        "/proc",
+    ];
+    let Ok(_) = run("unshare", &mount).map_err(skip) else { return };
+    for hidepid in ["off", "invisible", "noaccess"] {
+        let stage = Stage::start().await;
+        let mut command =
+            stage.prepare(command("unshare"), &["--mount", "sh", "-ec", WRAPPER, BINARY]);
+        command.args(["lock", "e", "--", "touch", "ran"]);
+        let ran =
+            run_to_end(command.env("HIDEPID", hidepid).env("NAMESPACE", "unshare --pid --fork"));
+        assert_eq!(stage.path("ran").exists(), hidepid == "off", "{ran:?}");
+        assert_eq!(ran.stderr.contains("mount a new /proc"), hidepid != "off", "{ran:?}");
+    }
 }
