@@ -13,13 +13,13 @@ use crate::kit::DEADLINE;
 use crate::release::{Release, read};
 
 #[allow(dead_code)] // Its `main` writes the test data.
-#[path = "../../../tests/releases/ledger.rs"]
+#[path = "../../../tests/releases/programs/ledger.rs"]
 mod ledger;
 #[allow(dead_code)] // Its `main` writes the test data.
-#[path = "../../../tests/releases/profiles.rs"]
+#[path = "../../../tests/releases/programs/profiles.rs"]
 mod profiles;
 #[allow(dead_code)] // Its `main` writes the test data.
-#[path = "../../../tests/releases/shelves.rs"]
+#[path = "../../../tests/releases/programs/shelves.rs"]
 mod shelves;
 
 #[tokio::test]

@@ -4,6 +4,8 @@
 //! ```text
 //! stores      data directories and backups of the store open with all their content
 //! apps        so do the directories of an `App` and of a host
+//! killed      so do groups and hosts that were killed under load, and the backup of an `App`
+//! sessions    so does a state machine with sessions
 //! interface   commands, flags, variables, files, routes and metrics are still there
 //! names       so are the first release's names at the root of the crate `kontiki`
 //! upgrade     a cluster of the newest release is stopped under load, and starts with today's binary
@@ -14,10 +16,12 @@
 mod apps;
 mod incident;
 mod interface;
+mod killed;
 #[allow(dead_code, unused_imports)] // The process tests use the rest.
 #[path = "../process/kit/mod.rs"]
 mod kit;
 mod names;
 mod release;
+mod sessions;
 mod stores;
 mod upgrade;

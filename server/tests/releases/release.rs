@@ -1,5 +1,6 @@
 //! The list of releases, with their test data and their binaries.
 
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
@@ -31,7 +32,8 @@ impl Release {
         self.commit == "e115928"
     }
 
-    /// Returns true for the releases from the first one with `Host` on.
+    /// Returns true for the releases from the first one with `Host` on. They also have timers, versions, and
+    /// backups of an `App`.
     pub(crate) fn has_hosts(&self) -> bool {
         !self.is_first() && self.commit != "6570a09"
     }
@@ -39,6 +41,11 @@ impl Release {
     /// Returns true for the releases from the first one with `Tables` on.
     pub(crate) fn has_tables(&self) -> bool {
         self.has_hosts() && self.commit != "33db866"
+    }
+
+    /// Returns true for the releases from the first one with idempotency keys on.
+    pub(crate) fn has_keys(&self) -> bool {
+        self.has_tables() && !["0e990a9", "55c627f"].contains(&self.commit.as_str())
     }
 
     /// Returns the path of a file of the test data.
@@ -101,6 +108,28 @@ pub(crate) async fn serve(dir: &Path) -> Node {
 
 pub(crate) fn read(path: &Path) -> String {
     std::fs::read_to_string(path).unwrap_or_else(|error| panic!("{}: {error}", path.display()))
+}
+
+/// Asserts that `state` has each line of the file `acknowledged` at the position with which that line begins,
+/// and that it has no command twice.
+#[track_caller]
+pub(crate) fn assert_acknowledged(acknowledged: &Path, state: &[String]) {
+    let lines = read(acknowledged);
+    assert!(!lines.is_empty(), "{} is empty", acknowledged.display());
+    for line in lines.lines() {
+        let position = line.split(' ').next().and_then(|word| word.parse::<usize>().ok());
+        let found = state.get(position.expect("a position")).map(String::as_str);
+        assert_eq!(found, Some(line), "{}", acknowledged.display());
+    }
+    let mut names = BTreeSet::new();
+    for line in state {
+        assert!(names.insert(name_in(line)), "{line} was executed twice");
+    }
+}
+
+/// Returns the name of the command that wrote a line.
+pub(crate) fn name_in(line: &str) -> &str {
+    line.split(' ').nth(1).expect("a name")
 }
 
 fn directory() -> PathBuf {
