@@ -118,14 +118,9 @@ fn numbers(machine: &Runner<Numbers>) -> Vec<u64> {
 
 #[test]
 fn commands_that_panic_are_rejected_and_change_nothing() {
-    let commands = [
-        encoded(&Command::Append(1)),
-        encoded(&Command::Trap),
-        encoded(&Command::Append(2)),
-        encoded(&Command::Trap),
-        encoded(&Command::Append(3)),
-    ];
-    let entries = entries(2, commands);
+    // In format 1: the opening of a session, and `Append(1)`, `Trap`, `Append(2)`, `Trap`, `Append(3)`.
+    let log = group::Log::recorded(format::unhex(include_str!("tests/format-1.txt")));
+    let entries = log.entries[1..].to_vec();
     let panicked = Err(Rejected::Panicked);
     let expected = [Ok(1), panicked, Ok(3), panicked, Ok(6)];
     // The outcome depends neither on the batches nor on snapshots between them.
@@ -168,7 +163,8 @@ fn an_unconverted_group_stops_at_a_command_that_it_cannot_decode() {
 #[test]
 fn a_command_in_bincode_after_the_conversion_asks_for_another_snapshot() {
     let mut machine = machine();
-    let payload = Payload::Command(protocol::Control::Convert.encode());
+    // The recorded entry that converts a group.
+    let payload = Payload::Command(Bytes::from_static(b"\xf5K\x02\x01"));
     machine
         .apply(&[Entry { index: Index(2), term: Term(1), payload }], &mut Vec::new())
         .expect("converted");

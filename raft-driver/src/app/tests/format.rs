@@ -55,24 +55,25 @@ fn recorded_entries_and_their_snapshot_give_the_recorded_state() {
     check_recording(FORMAT_3, Format::Three);
 }
 
-/// Returns the entries and the snapshot of a recording.
-pub(super) fn read(recorded: &str) -> (Vec<Bytes>, Bytes) {
-    let unhex = |line: &str| -> Bytes {
+/// Returns the bytes of each line of a recording.
+pub(super) fn unhex(recorded: &str) -> Vec<Bytes> {
+    let unhex_line = |line: &str| -> Bytes {
         let byte = |at| u8::from_str_radix(&line[at..at + 2], 16).expect("hexadecimal");
         (0..line.len()).step_by(2).map(byte).collect()
     };
-    let mut lines: Vec<Bytes> = recorded.lines().map(unhex).collect();
+    recorded.lines().map(unhex_line).collect()
+}
+
+/// Returns the entries and the snapshot of a recording.
+pub(super) fn read(recorded: &str) -> (Vec<Bytes>, Bytes) {
+    let mut lines = unhex(recorded);
     let snapshot = lines.pop().expect("not empty");
     (lines, snapshot)
 }
 
 fn check_recording(recorded: &str, format: Format) {
     let (lines, snapshot) = read(recorded);
-    let mut log = Log::founded(Notes::default());
-    log.entries.clear();
-    for entry in lines {
-        log.push(entry);
-    }
+    let log = Log::recorded(lines);
     let mut replayed = Node::restarted(1, Notes::default(), &log);
     for end in 1..=log.entries.len() {
         replayed.0.apply(&log.entries[end - 1..end], &mut Vec::new()).expect("readable");

@@ -29,6 +29,20 @@ impl Log {
         log
     }
 
+    /// Returns the log with these recorded entries. Further commands continue its last session.
+    pub(super) fn recorded(entries: Vec<Bytes>) -> Self {
+        let format = Format::NEWEST;
+        let mut log = Self { entries: Vec::new(), term: Term(1), unix_ms: 0, format, session: 0 };
+        for entry in entries {
+            let request = Frame::decode(&entry).map(|frame| frame.request);
+            let index = log.push(entry);
+            if matches!(request, Some(Request::Open { .. })) {
+                log.session = index;
+            }
+        }
+        log
+    }
+
     pub(super) fn founded_in<A: App>(format: Format, state: A) -> Self {
         let mut log = Self { entries: Vec::new(), term: Term(1), unix_ms: 0, format, session: 0 };
         let founder = Runner::new(state).expect("encodable");

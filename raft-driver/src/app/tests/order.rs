@@ -2,10 +2,11 @@
 
 use super::group::{Log, Node};
 use super::*;
-use crate::protocol::{Control, Format, Prepared, Replica, Response};
+use crate::protocol::{Format, Prepared, Replica, Response};
 use crate::sessions::{Head, Order};
 
-/// The entries of [`recording`] in hexadecimal, and then their snapshot.
+/// A group in format 4 with the commands 3 after 1, then 1, then 3 again, and then twice 7 with the same key.
+/// See [`super::format`] for the layout.
 const FORMAT_4: &str = include_str!("format-4.txt");
 
 /// Appends the command with this number, which appends that number.
@@ -69,23 +70,10 @@ fn a_session_keeps_more_responses_in_format_4() {
     assert_eq!(numbers_after(&log).len(), 1100);
 }
 
-fn recording() -> Log {
-    let mut log = Log::founded(Numbers::default());
-    log.push(Control::BeginFormat3.encode_in_format_4());
-    append(&mut log, 3, Some(1), 1);
-    append(&mut log, 1, None, 1);
-    append(&mut log, 3, Some(1), 1);
-    append_with_key(&mut log, Some("key"), 7, 4, Order::Any, 3);
-    append_with_key(&mut log, Some("key"), 7, 5, Order::Any, 3);
-    log
-}
-
 #[test]
 fn the_recorded_entries_and_their_snapshot_give_the_recorded_state() {
-    let mut log = recording();
     let (entries, snapshot) = format::read(FORMAT_4);
-    let written = Vec::from_iter(log.entries.iter().map(|entry| entry.payload.clone()));
-    assert_eq!(written, Vec::from_iter(entries.into_iter().map(Payload::Command)));
+    let mut log = Log::recorded(entries);
     let mut replayed = Node::new(1, Numbers::default());
     replayed.follow(&log);
     let mut restored = Node::new(1, Numbers::default());

@@ -6,6 +6,8 @@ use crate::protocol::{Control, FormatNumber, Response, Roster};
 
 /// A group after a check with the origin 7, at the time zero. See [`super::format`] for the layout.
 const FORMAT_5: &str = include_str!("format-5.txt");
+/// Four checks of format 5, an hour apart. The first two name the origin 7, and the others the origin 8.
+const CHECKS: &str = include_str!("format-5-checks.txt");
 
 /// Responds with the replicated time in seconds.
 #[derive(Default, Serialize, Deserialize)]
@@ -20,19 +22,10 @@ impl App for Watch {
     }
 }
 
-fn check(log: &mut Log, origin: u64) {
-    let roster = Roster { voters: vec![1, 2, 3], learners: Vec::new() };
-    let check = Control::Check { roster, unix_ms: log.unix_ms, is_start: false };
-    log.push(check.encode_with_origin(origin));
-}
-
 #[test]
 fn the_clock_of_a_recorded_group_jumps_with_its_origin_and_not_with_its_term() {
     let (entries, snapshot) = format::read(FORMAT_5);
-    let mut log = Log::founded(Watch);
-    log.entries.clear();
-    entries.into_iter().for_each(|entry| _ = log.push(entry));
-    log.session = log.entries.len() as u64 - 1;
+    let mut log = Log::recorded(entries);
     let mut nodes = [Node::new(1, Watch), Node::new(2, Watch)];
     nodes[0].follow(&log);
     nodes[1].0.restore(Index(log.entries.len() as u64), &mut &snapshot[..]).expect("readable");
@@ -40,9 +33,8 @@ fn the_clock_of_a_recorded_group_jumps_with_its_origin_and_not_with_its_term() {
         assert_eq!(node.0.view().look(|replica| replica.format()), FormatNumber::FIVE);
     }
     log.term = Term(1 << 30);
-    for (origin, seconds) in [(7, 0), (8, 3630), (8, 3630)] {
-        log.unix_ms += 3_600_000;
-        check(&mut log, origin);
+    for (check, seconds) in format::unhex(CHECKS).into_iter().skip(1).zip([0, 3630, 3630]) {
+        log.push(check);
         for node in &mut nodes {
             assert_eq!(node.execute(&mut log, ()), Response::Executed(seconds));
         }
@@ -53,7 +45,7 @@ fn the_clock_of_a_recorded_group_jumps_with_its_origin_and_not_with_its_term() {
 fn a_check_in_format_6_begins_that_format_and_names_its_origin() {
     let mut log = Log::founded(Watch);
     let mut node = Node::new(1, Watch);
-    check(&mut log, 7);
+    log.push(format::unhex(CHECKS).remove(0));
     // The origin 8, and a check without members at the time zero.
     log.push(Bytes::from_static(b"\xf5K\x08\x08\0\0\0\0\0\0\0\x03\0\0\0\0"));
     let roster = Roster { voters: Vec::new(), learners: Vec::new() };

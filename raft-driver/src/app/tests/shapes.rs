@@ -233,7 +233,8 @@ fn the_log_and_a_snapshot_have_the_names_of_a_struct_once() {
 #[test]
 fn a_group_in_an_earlier_format_gets_names() {
     let mut log = Log::founded(First::default());
-    log.push(Control::BeginFormat3.encode_in(protocol::FormatNumber::FIVE));
+    // The recorded entry that begins format 5.
+    log.push(Bytes::from_static(b"\xf5K\x05\x0a"));
     let mut node = Node::new(1, First::default());
     for _ in 0..2 {
         node.follow(&log);

@@ -305,9 +305,7 @@ fn the_retry_of_an_unordered_command_has_its_fingerprint() {
 #[test]
 fn the_recorded_snapshot_of_format_6_names_its_unstable_field() {
     let (entries, snapshot) = format::read(FORMAT_6);
-    let mut log = Log::founded(Ledger::<false>::default());
-    log.entries.clear();
-    entries.into_iter().for_each(|entry| _ = log.push(entry));
+    let mut log = Log::recorded(entries);
     let mut nodes = [1, 2, 3].map(|id| Node::new(id, Ledger::<false>::default()));
     nodes[0].0.restore(Index(log.entries.len() as u64), &mut &snapshot[..]).expect("readable");
     assert_sound(&mut log, &mut nodes);

@@ -57,6 +57,11 @@ impl App for Shop {
     }
 }
 
+/// Returns a recorded log, which has one entry per line in hexadecimal.
+fn recorded(entries: &str) -> Log {
+    Log::recorded(format::unhex(entries))
+}
+
 fn refusal<A: App>(command: A::Command, format: Format) -> String {
     Prepared::new::<A>(&command, format).expect_err("it would be changed").to_string()
 }
@@ -112,29 +117,34 @@ fn a_response_with_a_null_in_an_option_arrives_in_each_format() {
             Some(json!(null))
         }
     }
-    for format in [Format::Two, Format::Three] {
-        let response = node::<Null>().execute(&mut Log::founded_in(format, Null), ());
-        assert_eq!(response, Response::Executed(Some(Value::Null)));
-    }
+    let expected = Response::Executed(Some(Value::Null));
+    assert_eq!(node::<Null>().execute(&mut Log::founded(Null), ()), expected);
+    let response = node::<Null>().last_response(&recorded(include_str!("format-2-null.txt")));
+    assert_eq!(Response::decode::<Null>(Format::Two, &response), Ok(expected));
 }
 
 #[test]
 fn all_of_a_snapshot_is_checked() {
-    let restored = |format, step| {
-        let mut log = Log::founded_in(format, Shop::default());
-        let mut writer = node::<Shop>();
+    let written = |step| {
+        let mut log = Log::founded(Shop::default());
         log.command::<Shop>(Step::Write(1 << 20));
         log.command::<Shop>(step);
+        log
+    };
+    let restored = |log: Log| {
+        let mut writer = node::<Shop>();
         writer.follow(&log);
         let (index, snapshot) = writer.snapshot()?;
         let mut reader = node::<Shop>();
         reader.0.restore(index, &mut &snapshot[..]).expect("a snapshot can be read");
         Ok::<_, String>(reader.state(|it| (it.text.len(), it.notes.clone())))
     };
-    assert_eq!(restored(Format::Three, Step::Note), Ok((1 << 20, vec![Some(json!(null))])));
-    let error = restored(Format::Two, Step::Note).expect_err("bincode cannot read JSON");
+    assert_eq!(restored(written(Step::Note)), Ok((1 << 20, vec![Some(json!(null))])));
+    // The same two commands in format 2.
+    let error = restored(recorded(include_str!("format-2-shop.txt")))
+        .expect_err("bincode cannot read JSON");
     assert_says(&error, &["could not be restored", "upgrade Kontiki on all members"]);
-    let error = restored(Format::Three, Step::Pay).expect_err("the receipt would be lost");
+    let error = restored(written(Step::Pay)).expect_err("the receipt would be lost");
     assert_says(&error, &["could not be restored", "`orders.*.receipt`", "`untagged`"]);
     assert!(Runner::new(Shop { orders: vec![PAID], ..Shop::default() }).is_err());
 }
@@ -169,10 +179,10 @@ impl App for Jobs {
 
 #[test]
 fn a_group_learns_when_all_members_know_format_3_and_then_compares_as_a_whole() {
-    let mut log = Log::founded_in(Format::Two, Jobs::default());
+    // A group in format 2 with one command.
+    let mut log = recorded(include_str!("format-2-jobs.txt"));
     let mut nodes =
         [1, 2, 3].map(|id| Node::new(id, Jobs { is_reversed: id == 1, ..Jobs::default() }));
-    log.command::<Jobs>(());
     log.compare(&mut nodes[..2]);
     assert_eq!(nodes[0].overview().known_format, None, "node 3 is silent");
     let check = log.entries.len() as u64 - 2;
