@@ -231,6 +231,7 @@ pub fn describe(cluster: u64, status: &Status) -> NodeState {
             .collect(),
         release: env!("CARGO_PKG_VERSION").to_owned(),
         awaited_voters: status.awaited_voters.iter().flatten().map(|id| id.get()).collect(),
+        awaited_founders: status.awaited_founders.iter().map(|id| id.get()).collect(),
         app: status.app.as_ref().map(app_state),
         host: None,
         conflicts: status.conflicts.clone(),

@@ -224,6 +224,13 @@ pub enum NotExecuted {
     /// each with the cause, such as a mistake with TLS or a load balancer in the way.
     #[error("the command was not executed, because running members cannot be reached: {0}")]
     Unreachable(String),
+    /// The group is new, and its first election needs these founders too. Start them, and retry.
+    #[error(
+        "the command was not executed: a new group needs all of its founders, and waits for {}; start \
+         them, check their addresses, and retry",
+        nodes(.0)
+    )]
+    AwaitsFounders(Vec<NodeId>),
     /// An earlier command of the [stream](crate::Node::execute_stream) has failed. Continue in a new stream.
     #[error("the command was not executed: an earlier command of its stream has failed")]
     Interrupted,
@@ -553,6 +560,10 @@ pub enum StopReason {
     /// another member turns out to have a group without it.
     #[error("{0}")]
     WrongDisk(String),
+}
+
+fn nodes(ids: &[NodeId]) -> String {
+    ids.iter().map(|id| format!("node {id:#}")).collect::<Vec<_>>().join(", ")
 }
 
 fn known(leader: &Option<NodeId>) -> String {

@@ -64,9 +64,8 @@ impl<R: Send + 'static> Handle<R> {
     /// This is the lower interface: it never retries if the outcome is unknown. On a
     /// [`Node`](crate::Node), call [`execute`](crate::Node::execute) instead.
     ///
-    /// Once it is acknowledged, the command survives a crash of all nodes. With
-    /// [`never_found`](crate::Builder::never_found), it also survives the loss of the disks of any
-    /// minority of the voters. Dropping the future leaves the outcome open.
+    /// Once it is acknowledged, the command survives a crash of all nodes, and the loss of the disks of
+    /// a [minority](crate::Builder::never_found) of the voters. Dropping the future leaves the outcome open.
     ///
     /// # Errors
     /// See [`ProposeError`]; only [`Unknown`](ProposeError::Unknown) leaves open whether the

@@ -57,9 +57,8 @@
 //!   second command: if your clients repeat requests, let them send a key for
 //!   [`Node::execute_with_key`].
 //! - **In order.** [`Node::execute_many`] and [`Node::execute_stream`] keep the order of their commands.
-//! - **Durable.** Once `execute` has returned a response, the effect survives a crash of all nodes.
-//!   With [`never_found`](Builder::never_found), it also survives the loss of the disks of any
-//!   minority.
+//! - **Durable.** Once `execute` has returned a response, the effect survives a crash of all nodes,
+//!   and the loss of the disks of a [minority](Builder::never_found).
 //! - **Linearizable reads.** [`Node::read`] sees the effect of every command that completed on any
 //!   node before the read began.
 //! - **Available with a majority.** Three nodes tolerate the loss of one, and five nodes the loss

@@ -13,6 +13,7 @@
 mod addresses;
 mod archive;
 mod builder;
+mod called;
 mod causes;
 #[cfg(feature = "grpc-plaintext")]
 mod connect;

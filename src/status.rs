@@ -180,8 +180,11 @@ pub struct Status {
     /// a host's group, the list is empty until all hosts have answered, and may then name learners.
     #[doc(alias = "rollback protection")]
     pub awaited_voters: Option<Vec<NodeId>>,
-    /// The voters that do not count for a majority yet: founders that have missed the first election. A
-    /// majority of the other voters must run to record their disks.
+    /// The founders for which a new group waits, because its first election needs all of them. Set
+    /// once an attempt at that election has failed, which takes two to four election timeouts.
+    pub awaited_founders: Vec<NodeId>,
+    /// The voters that do not count for a majority yet, because the group has not recorded their disks.
+    /// That needs a majority of the other voters.
     pub unrecorded_voters: Vec<NodeId>,
     /// The member to which this leader is transferring its leadership.
     pub transferring_to: Option<NodeId>,
@@ -331,6 +334,7 @@ impl Status {
             snapshot_failure: None,
             repair_target: None,
             awaited_voters: None,
+            awaited_founders: Vec::new(),
             unrecorded_voters: Vec::new(),
             transferring_to: None,
             is_storage_stalled: false,
@@ -367,6 +371,7 @@ impl Status {
         self.snapshot = raft.snapshot().index;
         self.repair_target = raft.repair_target();
         self.awaited_voters = raft.awaited_voters().map(Iterator::collect);
+        raft.awaited_founders().clone_into(&mut self.awaited_founders);
         self.unrecorded_voters.clear();
         self.unrecorded_voters.extend(raft.unrecorded_voters());
         self.transferring_to = raft.transferring_to();

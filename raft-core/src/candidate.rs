@@ -60,7 +60,14 @@ impl PreCandidate {
     }
 
     pub(crate) fn wins(&self, node: &Node) -> bool {
-        !self.has_withdrawn && self.votes.wins(node)
+        // A new group needs every founder; see `node/founding.rs`.
+        let lacks_founder = node.would_found() && self.missing_voters(node).next().is_some();
+        !self.has_withdrawn && !lacks_founder && self.votes.wins(node)
+    }
+
+    /// Returns the voters that have not granted their pre-vote.
+    pub(crate) fn missing_voters(&self, node: &Node) -> impl Iterator<Item = NodeId> {
+        node.membership.voters().filter(|voter| !self.votes.0.contains(voter))
     }
 }
 

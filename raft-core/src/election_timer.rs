@@ -20,6 +20,7 @@
 //!
 //! | while | a campaign is postponed |
 //! |---|---|
+//! | it is the only founder, and has just started | for half an election timeout; see `node/founding.rs` |
 //! | a leader's lease may rely on this node | until the lease has ended |
 //! | the state machine is [behind](crate::backlog) | if it is early, so that the others try first |
 //! | it has just resigned because it [could not commit](crate::leader::Stall) | until the others have had their election; see [`resignations`] |
@@ -76,6 +77,8 @@ pub(crate) enum Input {
     /// The node starts, changes its role, or grants a vote.
     Reset,
     OnlyVoter,
+    /// The only founder waits for a call of an existing group until this time.
+    Listening(Instant),
     /// The group expects an election, and this voter has the highest priority.
     PreferredVoter,
     NewerTerm(PreviousRole),
@@ -170,6 +173,7 @@ impl ElectionTimer {
             }
             Input::Reset => self.reset(context),
             Input::OnlyVoter => self.election_at = now,
+            Input::Listening(until) => self.delay_until(until),
             Input::PreferredVoter => {
                 // A voter that has started a moment later still rejects the request, because of its
                 // lease promise. The early elections are the retries.

@@ -6,6 +6,7 @@
 //! current term.
 
 mod disks;
+mod founding;
 mod history;
 mod lost;
 mod outbox;
@@ -99,6 +100,8 @@ pub(crate) struct Node {
     pub(crate) identified: BTreeMap<NodeId, Incarnation>,
     /// True if a disk counts only after it is recorded; see `disks.rs`.
     pub(crate) needs_records: bool,
+    /// The voters that have not granted this founder's pre-vote, since a round ended without them.
+    pub(crate) awaited_founders: Untracked<Vec<NodeId>>,
     /// True if the messages of other groups may be queued before those of this node.
     pub(crate) shares_links: bool,
     pub(crate) lease_promises: Untracked<LeasePromises>,
@@ -186,6 +189,7 @@ impl Node {
             open_transfer: None,
             identified: BTreeMap::new(),
             needs_records: false,
+            awaited_founders: Untracked::default(),
             shares_links: false,
             lease_promises: Untracked(LeasePromises::new(now, &config)),
             failed: false,

@@ -27,8 +27,8 @@ use crate::leader::Leader;
 use crate::node::Node;
 use crate::reads::Reader;
 use crate::{
-    AdminRequest, Config, ConfigError, Effect, Entries, Event, Index, Instant, NodeId, Refusal,
-    RequestId, Requests, RoleChange, RoleKind, Saved, Ticket,
+    AdminRequest, Config, ConfigError, Effect, Entries, Event, Incarnation, Index, Instant, NodeId,
+    Refusal, RequestId, Requests, RoleChange, RoleKind, Saved, Ticket,
 };
 
 /// A node of a Raft group.
@@ -148,9 +148,12 @@ impl Raft {
     }
 
     /// Makes a voter count towards quorums only once the group has recorded its disk, apart from
-    /// the first election. Call it right after [`restore`](Self::restore). Otherwise an initial
-    /// member that starts late can acknowledge entries, lose its disk, and elect a stale node that
-    /// has never heard of that disk.
+    /// the first election. Call it right after [`restore`](Self::restore). Otherwise a member can
+    /// acknowledge entries, lose its disk, and elect a stale node that has never heard of that disk.
+    ///
+    /// The first election then needs the pre-vote of [every founder](Self::awaited_founders), so that
+    /// empty disks found no second group. The only founder waits for half an election timeout if it has
+    /// an address.
     ///
     /// Set [`Config::incarnation`], report every peer with [`Event::Identified`], and refuse a peer whose
     /// disk differs from that in the newest configuration.
@@ -285,9 +288,7 @@ impl Raft {
             Event::Propose { requests, entries } => self.on_propose(requests, entries),
             Event::Read { requests, lease } => self.on_read(requests, lease),
             Event::Admin { request, operation } => self.on_admin(request, operation),
-            Event::Identified { peer, incarnation } => {
-                self.node.identified.insert(peer, incarnation);
-            }
+            Event::Identified { peer, incarnation } => self.on_identified(peer, incarnation),
             Event::PeerGone(peer) => self.on_lost(peer),
             Event::Persisted(ticket) => self.on_persisted(ticket),
             Event::StorageFailed => {
@@ -313,6 +314,16 @@ impl Raft {
                     role.on_snapshot_sent(&mut self.node, peer, last.map(|last| last.index));
                 }
             }
+        }
+    }
+
+    /// Records the disk of a peer. A founder may return with another disk before the first election. The
+    /// earlier disk may have voted, so an election that began with it must not count the new one.
+    fn on_identified(&mut self, peer: NodeId, disk: Incarnation) {
+        let earlier = self.node.identified.insert(peer, disk);
+        let is_campaigning = matches!(self.role, Role::PreCandidate(_) | Role::Candidate(_));
+        if is_campaigning && self.node.would_found() && earlier.is_some_and(|old| old != disk) {
+            self.become_follower(None);
         }
     }
 

@@ -113,6 +113,13 @@ impl Raft {
         group.voters().filter(move |id| has_records && !self.node.counts(*id))
     }
 
+    /// Returns the founders without which this node cannot found its group, once an attempt has failed.
+    /// Each is down, unreachable, or has entries of an existing group.
+    pub fn awaited_founders(&self) -> &[NodeId] {
+        let is_waiting = self.node.would_found() && self.leader().is_none();
+        if is_waiting { &self.node.awaited_founders.0 } else { &[] }
+    }
+
     /// Returns the disk of this node, if it has [one](crate::Config::incarnation) and
     /// [counts recorded disks](Self::counting_recorded_disks). Otherwise one lost disk can lose committed entries.
     pub fn counted_incarnation(&self) -> Option<Incarnation> {

@@ -186,7 +186,11 @@ impl Handshaker {
             },
             revision: Revision::CURRENT,
             is_host: self.is_host(),
-            claim: Claim { standing: self.foreign.standing(), your_disk: peer.disk() },
+            claim: Claim {
+                standing: self.foreign.standing(),
+                your_disk: peer.disk(),
+                has_majority: self.has_majority(),
+            },
         }
     }
 }

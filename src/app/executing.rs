@@ -24,9 +24,8 @@ impl<A: App> Node<A> {
     /// Executes a command exactly once, and returns the response of [`App::apply`].
     ///
     /// The call waits for a leader, and retries automatically until the outcome is known or the
-    /// call times out. Once it has returned, the effect survives a crash of all nodes. With
-    /// [`never_found`](crate::Builder::never_found), it also survives the loss of the disks of any
-    /// minority of the voters.
+    /// call times out. Once it has returned, the effect survives a crash of all nodes, and the loss
+    /// of the disks of a [minority](crate::Builder::never_found) of the voters.
     ///
     /// While `apply` cannot keep up, the call waits before it is proposed. It fails as
     /// [`Overloaded`](NotExecuted::Overloaded) once it could no longer end in time. If callers give up or

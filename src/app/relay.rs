@@ -81,7 +81,9 @@ impl From<NotExecuted> for Attempt {
             NotExecuted::ReplicaDown(down) => Self::Down(down.reason),
             NotExecuted::Stopped => Self::Failed(NoAnswer::Stopped),
             NotExecuted::TooLarge => Self::Failed(NoAnswer::TooLarge),
-            NotExecuted::Unavailable => Self::Failed(NoAnswer::NoLeader),
+            NotExecuted::Unavailable | NotExecuted::AwaitsFounders(_) => {
+                Self::Failed(NoAnswer::NoLeader)
+            }
             NotExecuted::Overloaded => Self::Overloaded,
             NotExecuted::Behind { applied, committed } => {
                 Self::Behind { applied: applied.0, committed: committed.0 }

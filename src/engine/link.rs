@@ -229,7 +229,14 @@ impl<R: Send + 'static> Link<R> {
             Some(leader) => ids.contains(&leader),
             None => !ids.is_empty() && 2 * ids.len() >= group.voters().count(),
         };
-        if blocks { NotExecuted::Unreachable(causes.join("; ")) } else { NotExecuted::Unavailable }
+        let founders = &status.awaited_founders;
+        if blocks || ids.iter().any(|id| founders.contains(id)) {
+            NotExecuted::Unreachable(causes.join("; "))
+        } else if founders.is_empty() {
+            NotExecuted::Unavailable
+        } else {
+            NotExecuted::AwaitsFounders(founders.clone())
+        }
     }
 
     /// Returns the reason why a command has waited behind others until its time was up. Commands also pile

@@ -52,6 +52,7 @@ impl NotExecuted {
     pub fn retry(&self) -> Retry {
         match self {
             Self::Unavailable
+            | Self::AwaitsFounders(_)
             | Self::Unreachable(_)
             | Self::Overloaded
             | Self::Behind { .. }

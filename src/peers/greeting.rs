@@ -147,7 +147,9 @@ impl Records {
         let known = match (self.recorded_disk(greeting.from), self.seen.get(&greeting.from)) {
             (Some(recorded), _) => Known::Recorded(recorded),
             // An earlier greeting of the same disk does not prove that the disk belongs to this group.
-            (None, Some(seen)) if *seen != greeting.disk => Known::Seen(*seen),
+            (None, Some(seen)) if *seen != greeting.disk && !self.awaits_first_leader() => {
+                Known::Seen(*seen)
+            }
             (None, _) => Known::Nothing,
         };
         let claim = if greeting.removes_receiver {
@@ -163,6 +165,12 @@ impl Records {
             known,
             claim,
         }
+    }
+
+    /// The first election needs every founder, also one that has lost its disk meanwhile.
+    fn awaits_first_leader(&self) -> bool {
+        let members = self.newest.members();
+        !members.is_empty() && members.iter().all(|member| member.incarnation.is_none())
     }
 
     fn is_recorded(&self) -> bool {
@@ -259,7 +267,11 @@ mod tests {
 
     #[test]
     fn a_second_disk_of_an_unrecorded_peer_is_admitted_only_once_it_is_recorded() {
-        let mut member = node(1, 11, &[]);
+        let mut founder = node(1, 11, &[]);
+        greet(&node(3, 33, &[]), &mut founder).expect("the first disk");
+        greet(&node(3, 99, &[]), &mut founder).expect("the first election needs this founder");
+
+        let mut member = node(1, 11, &[(2, 22)]);
         greet(&node(3, 33, &[]), &mut member).expect("the first disk");
         greet(&node(3, 99, &[]), &mut member).expect_err("the first disk may have voted");
         greet(&node(3, 99, &[(2, 22), (3, 99)]), &mut member).expect("the group counts this one");

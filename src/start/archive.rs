@@ -28,6 +28,7 @@ pub(super) fn find_staged_backup(plan: &mut Plan) {
     if plan.options.disk.open(&staged, Access::Read).is_ok() {
         plan.settings.backup = Some(staged);
         plan.intent.has_backup = true;
+        plan.intent.is_backup_staged = true;
     }
 }
 

@@ -5,13 +5,13 @@
 //! backup, and has lost no entries. A *mark* is the part of a disk id that discovery replies show.
 
 use kontiki_core::handshake::mark;
-use kontiki_core::{Incarnation, Index};
+use kontiki_core::{Incarnation, Index, Membership};
 use kontiki_driver::life::{Disk, Knows, Log, Provisional, Reply, Senders, is_known};
 #[cfg(feature = "grpc-plaintext")]
 use kontiki_grpc::internal::{Found, find_groups};
 #[cfg(feature = "grpc-plaintext")]
 use kontiki_grpc::{Config, Discovered};
-use kontiki_storage::{Identity, Recovered, Wal};
+use kontiki_storage::{Identity, Recovered, TERM_JUMP_MIN, Wal};
 
 use super::log::Log as OpenLog;
 use super::own_log;
@@ -80,7 +80,21 @@ pub(super) fn of_log(log: &OpenLog, recovered: &Recovered) -> Log {
         marks: members.filter_map(|member| Some((member.id, mark(member.incarnation?)))).collect(),
         knows,
         provisional: provisional(log, recovered),
+        is_alone: is_alone(log, recovered),
     }
+}
+
+/// A group that was restored or recovered may have had other members, whose addresses are still in the
+/// settings. A recovery leaves only its high term.
+fn is_alone(log: &OpenLog, recovered: &Recovered) -> bool {
+    let has_no_other = |group: &Membership| {
+        let ids = group.members().iter().map(|member| member.id);
+        ids.eq([recovered.identity.node_id]) && group.removed().is_empty()
+    };
+    recovered.log.last_index() > Index::ZERO
+        && log.knowledge().backup_term.0 == 0
+        && recovered.hard_state.term.0 < TERM_JUMP_MIN
+        && recovered.memberships.iter().all(|(_, group)| has_no_other(group))
 }
 
 /// Returns `None` unless the log still ends in the term with which it was created. A restore stores
@@ -113,5 +127,6 @@ fn reply(found: &Found) -> Reply {
         joined,
         marks,
         expects_history: found.expects_history,
+        has_majority: found.has_majority,
     }
 }

@@ -30,7 +30,7 @@ use super::request::{RequestOutcome, Requester};
 #[cfg(feature = "grpc-plaintext")]
 use super::servers::PeerListener;
 use super::settings::Settings;
-use super::{archive, disaster};
+use super::{archive, called, disaster};
 #[cfg(feature = "grpc-plaintext")]
 use super::{opened::Grpc, plan::check_reachable};
 use crate::error::StartError;
@@ -70,6 +70,8 @@ pub(super) async fn open(settings: Settings, program: Program) -> Result<Opened,
     archive::find_staged_backup(&mut plan);
     let (directory, found) = Directory::find(&plan)?;
     plan.intent.never_founds |= directory.lost_log.is_some();
+    plan.intent.was_called =
+        called::is_marked(&*plan.options.disk, &plan.settings.data_dir).map_err(storage_error)?;
     match found {
         Some(found) => archive::finish_restore(&plan, found).await?,
         None => _ = plan.founders()?,
@@ -274,6 +276,9 @@ fn finish(plan: &Plan, intent: Intent, entered: Entered) -> Result<Opened, Start
     // Refuse before the state machine is opened, so that nothing on this disk changes.
     if let Some(contradiction) = log.knowledge().contradiction {
         return Err(StartError::Contradiction(contradiction));
+    }
+    if plan.intent.was_called {
+        called::clear(&*plan.options.disk, &settings.data_dir).map_err(storage_error)?;
     }
     if settings.is_restored {
         let mut knowledge = log.knowledge();

@@ -113,6 +113,8 @@ fn intent(settings: &Settings, id: NodeId) -> Intent {
         joins: !settings.join.is_empty(),
         never_founds: !settings.may_found,
         has_backup: settings.backup.is_some(),
+        is_backup_staged: false,
+        was_called: false,
         recovery: settings.recovery,
         rejoins: settings.rejoins,
         auto_joins: settings.joins_as.is_some(),

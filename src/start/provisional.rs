@@ -6,15 +6,21 @@
 //! group exists without that log, the log is *superseded*: the node stops, and its next start joins
 //! the group as with an empty directory.
 
-use std::sync::atomic::Ordering;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use kontiki_core::{Index, NodeId};
 use kontiki_driver::life::{Intent, Knows, Log, Provisional, superseding};
 use kontiki_grpc::{Config, PeerEvent, Refused};
+use kontiki_platform::spawn_blocking;
+use kontiki_storage::Disk;
 use tokio::time::sleep;
 
+use super::called;
 use super::facts::Discovery;
+use super::plan::Plan;
 use crate::engine::link::Link;
 use crate::sync::lock;
 
@@ -26,12 +32,21 @@ pub(super) struct ProvisionalNode {
     /// The end of the log at the start.
     last: Index,
     transport: Config,
+    disk: Arc<dyn Disk>,
+    dir: PathBuf,
+    /// True if a member of an existing group has called this node.
+    was_called: AtomicBool,
 }
 
 impl ProvisionalNode {
-    /// Returns `None` unless the log is provisional, and the node has others to ask.
-    pub(super) fn new(intent: Intent, mut log: Log, transport: Config) -> Option<Self> {
-        let last = match log.provisional.filter(|_| intent.has_seeds)? {
+    /// Returns `None` unless the log is provisional.
+    pub(super) fn new(
+        plan: &Plan,
+        intent: Intent,
+        mut log: Log,
+        transport: Config,
+    ) -> Option<Self> {
+        let last = match log.provisional? {
             Provisional::Restored(last) => last.index,
             Provisional::Unused | Provisional::Empty => {
                 // A running founder takes part in a group whose members have changed since.
@@ -39,7 +54,9 @@ impl ProvisionalNode {
                 Index::ZERO
             }
         };
-        Some(Self { intent, log, last, transport })
+        let disk = Arc::clone(&plan.options.disk);
+        let dir = plan.settings.data_dir.clone();
+        Some(Self { intent, log, last, transport, disk, dir, was_called: AtomicBool::new(false) })
     }
 
     /// Repeats the discovery after each pause, while the log is provisional. Returns the reason to
@@ -47,7 +64,7 @@ impl ProvisionalNode {
     pub(super) async fn watch<R>(&self, link: &Link<R>, pause: Duration) -> Option<String> {
         loop {
             sleep(pause).await;
-            if !self.is_provisional(link) {
+            if !self.intent.has_seeds || !self.is_provisional(link) {
                 return None;
             }
             let discovery = Discovery::run(&self.transport).await;
@@ -62,8 +79,12 @@ impl ProvisionalNode {
     /// Returns the reason to stop if an event of the transport shows that the log is superseded.
     pub(super) fn reason_to_stop<R>(&self, link: &Link<R>, event: &PeerEvent) -> Option<String> {
         let informant = match event {
-            PeerEvent::FoundedBefore { peer, cluster } => {
-                self.intent.is_own_cluster(cluster.0, &self.log).then_some(peer)
+            &PeerEvent::FoundedBefore { ref peer, cluster, has_majority } => {
+                let is_own = self.intent.is_own_cluster(cluster.0, &self.log)
+                    || self.intent.yields_to(cluster.0, has_majority);
+                let informant = Some(peer).filter(|_| is_own && self.is_provisional(link));
+                self.was_called.fetch_or(informant.is_some(), Ordering::AcqRel);
+                informant
             }
             PeerEvent::RefusedUs { reason: Refused::Removed, .. } if self.is_leaving(link) => None,
             // A removal may concern an earlier disk, whose member was replaced. The next start finds out.
@@ -75,6 +96,16 @@ impl ProvisionalNode {
             _ => None,
         };
         informant.filter(|_| self.is_provisional(link)).map(|peer| advice(*peer))
+    }
+
+    /// Stores that a member has called this node. Call it before the node counts as stopped.
+    pub(super) async fn close(self: Arc<Self>) {
+        if self.was_called.load(Ordering::Acquire)
+            && let Ok(Err(error)) =
+                spawn_blocking(move || called::mark(&*self.disk, &self.dir)).await
+        {
+            tracing::error!(%error, "cannot store that the group of this node exists");
+        }
     }
 
     /// Returns whether the node has got its id from the group, and has asked for its removal since.
@@ -90,7 +121,7 @@ impl ProvisionalNode {
 fn advice(informant: NodeId) -> String {
     format!(
         "this node has begun with an empty directory, but its group exists already, says node \
-         {informant:#}; start this node again, so that it joins the group; if it stops again, add the \
-         present members to its settings, or stop node {informant:#} if that group was given up"
+         {informant:#}; to join it, start this node again, with the addresses of present members in its \
+         settings; if that group was given up, stop its members and empty the directory"
     )
 }

@@ -31,6 +31,7 @@ struct Node<'a> {
     repair_target: Option<Index>,
     replay_target: Option<Index>,
     awaited_voters: Option<Vec<u64>>,
+    awaited_founders: Vec<u64>,
     unrecorded_voters: Vec<u64>,
     transferring_to: Option<u64>,
     is_storage_stalled: bool,
@@ -95,6 +96,7 @@ impl Serialize for Status {
                 .awaited_voters
                 .as_ref()
                 .map(|voters| voters.iter().copied().map(given).collect()),
+            awaited_founders: self.awaited_founders.iter().copied().map(given).collect(),
             unrecorded_voters: self.unrecorded_voters.iter().copied().map(given).collect(),
             transferring_to: self.transferring_to.map(given),
             is_storage_stalled: self.is_storage_stalled,

@@ -16,6 +16,12 @@ async fn add_voter(site: &Site, member: &Running, number: u64) {
     member.node.change_membership(Change::AddVoter(new).into()).await.expect("added");
 }
 
+async fn found_pair(site: &Site, numbers: [u64; 2]) -> [Running; 2] {
+    let members = numbers.map(|number| (number, site.new_address(number)));
+    let [one, other] = numbers.map(|number| site.node(number).members(members.clone()));
+    [Running::start(one).await, Running::start(other).await]
+}
+
 async fn shows_conflicts(running: &Running, count: usize) {
     eventually("the conflicts show", || running.node.status().conflicts.len() == count).await;
     assert!(running.node.metrics().contains(&format!("\nkontiki_conflicts {count}\n")));
@@ -53,8 +59,9 @@ fn a_stranger_that_has_removed_the_same_id_stops_no_member() {
         stop(theirs).await;
 
         // Our member 3 never comes, so nobody knows its disk.
-        let nodes = [Running::start(site.founder(1)).await, Running::start(site.founder(2)).await];
+        let nodes = found_pair(&site, [1, 2]).await;
         nodes[0].add("ours").await;
+        add_voter(&site, &nodes[0], 3).await;
         sleep(ELECTION).await;
         let stranger = Running::start(earlier(site.founder(3))).await;
         sleep(5 * ELECTION).await;
@@ -165,8 +172,9 @@ fn groups_that_were_founded_apart_show_the_conflict_when_they_meet() {
         let first = Site::new(1).establish("first", |it| it).await;
         let site = Site::new(3);
         world().network().isolate(1);
-        let second = [Running::start(site.founder(2)).await, Running::start(site.founder(3)).await];
+        let second = found_pair(&site, [2, 3]).await;
         second[0].add("second").await;
+        add_voter(&site, &second[0], 1).await;
         sleep(ELECTION).await;
         world().network().heal();
         shows_conflicts(&first[0], 2).await;

@@ -3,13 +3,14 @@
 use std::collections::{BTreeSet, HashMap, HashSet};
 use std::time::Duration;
 
+use kontiki::membership::{Change, NewMember};
 use kontiki::{App, Caller, CallerLimits, Context, ExecuteError, NotExecuted, Rejected};
 use kontiki_testkit::world::World;
 use serde::{Deserialize, Serialize};
 use tokio::time::sleep;
 
 use crate::kit::site::Site;
-use crate::kit::{simulate, world};
+use crate::kit::{id, simulate, world};
 
 /// Counts its commands. It has room for three short keys.
 #[derive(Default, Serialize, Deserialize)]
@@ -158,10 +159,12 @@ fn variants_without_names_and_without_data_are_told_apart() {
 #[test]
 fn each_node_warns_and_refuses_at_its_own_limit_and_keeps_the_keys_of_the_others() {
     simulate(async {
-        // The third founder never starts.
-        let site = Site::new(3);
+        let site = Site::new(2);
         let start = |id, bytes| site.founder(id).key_memory_bytes(bytes).start(Counter(0));
         let (small, large) = tokio::try_join!(start(1, 160), start(2, 10_000)).expect("they start");
+        // The third member never starts.
+        let absent = NewMember { id: id(3), address: site.new_address(3) };
+        small.change_membership(Change::AddLearner(absent).into()).await.expect("added");
         let warnings = || {
             world().timeline().iter().filter(|line| line.contains("keys is nearly full")).count()
         };

@@ -1,41 +1,15 @@
-//! Late founders, logs that must not be given up, and settings that must work or be refused.
+//! Logs that must not be given up, and settings that must work or be refused.
 
 use std::sync::Arc;
 
 use kontiki::membership::{Change, NewMember};
-use kontiki::{Consistency, JoinAs, StartErrorKind as Kind};
+use kontiki::{JoinAs, StartErrorKind as Kind};
 use kontiki_core::{Entries, HardState, LogStore, Term, Ticket, Write};
 use kontiki_storage::{Options, Owner, TERM_JUMP_MIN, Wal};
 use tokio::time::sleep;
 
 use crate::kit::site::{Running, Site, stop};
-use crate::kit::{ELECTION, command, eventually, id, simulate};
-
-/// Starts the founders 1 and 2, stops 2, and only then starts 3. Returns 1 and 3.
-async fn with_late_founder(site: &Site) -> Vec<Running> {
-    let one = Running::start(site.founder(1).call_timeout(ELECTION * 8)).await;
-    let two = Running::start(site.founder(2)).await;
-    one.add("old").await;
-    sleep(ELECTION).await;
-    stop(vec![two]).await;
-    vec![one, Running::start(site.founder(3)).await]
-}
-
-#[test]
-fn the_lost_disk_of_a_late_founder_takes_no_acknowledged_write_with_it() {
-    simulate(async {
-        let site = Site::new(3);
-        let nodes = with_late_founder(&site).await;
-        let is_acknowledged = nodes[0].node.propose(command("new")).await.is_ok();
-        stop(nodes).await;
-        site.lose_disk(3);
-
-        let two = Running::start(site.founder(2).never_found().call_timeout(ELECTION * 8)).await;
-        let _three = Running::start(site.founder(3).never_found()).await;
-        let serves = two.node.read(Consistency::Linearizable).await.is_ok();
-        assert_eq!((is_acknowledged, serves), (false, false), "{:?}", two.list.contents());
-    });
-}
+use crate::kit::{ELECTION, eventually, id, simulate};
 
 #[test]
 fn a_log_with_acknowledged_writes_stays_however_far_its_term_is_ahead() {
@@ -150,21 +124,6 @@ fn the_address_of_a_new_member_replaces_one_that_it_could_bind_too() {
         stop(vec![two]).await;
         let _two = start().await;
         knows(&one, 2, &new, "").await;
-    });
-}
-
-#[test]
-fn a_late_founder_counts_once_the_others_have_recorded_its_disk() {
-    simulate(async {
-        let site = Site::new(3);
-        let mut nodes = with_late_founder(&site).await;
-        sleep(ELECTION * 5).await;
-        assert_eq!(nodes[0].node.status().unrecorded_voters, [id(3)]);
-        let two = Running::start(site.founder(2)).await;
-        two.settle(3).await;
-        stop(vec![nodes.remove(0)]).await;
-        assert_eq!(nodes[0].read().await, ["old"]);
-        assert_eq!(two.node.status().unrecorded_voters, []);
     });
 }
 

@@ -13,6 +13,7 @@ mod durable;
 mod erasure;
 mod events;
 mod exchanged;
+mod founding;
 mod given_ids;
 mod history;
 mod hosts;

@@ -313,28 +313,3 @@ fn no_member_is_replaced_for_a_node_that_the_leader_cannot_reach() {
         expect_members(&nodes[0], "1, 2, 3").await;
     });
 }
-
-#[test]
-fn a_founder_that_has_only_seen_a_disk_follows_the_recorded_one() {
-    simulate(async {
-        let site = Site::new(3);
-        let slow = |number| {
-            site.founder(number).election_timeout(20 * ELECTION).call_timeout(100 * ELECTION)
-        };
-        let two = Running::start(slow(2)).await;
-        let one = Running::start(slow(1)).await;
-        eventually("they meet", || two.node.metrics().contains(r#"peer_connected{peer="1"} 1"#))
-            .await;
-        stop(vec![one]).await;
-        site.lose_disk(1);
-        world().network().isolate(2);
-        let one = Running::start(site.founder(1)).await;
-        let _three = Running::start(site.founder(3)).await;
-        one.node.change_membership(Change::SetPriority(id(1), 1).into()).await.expect("changed");
-        eventually("it leads", || one.node.fencing_token().is_some()).await;
-        one.add("a").await;
-        world().network().heal();
-        assert_eq!(two.read().await, ["a"]);
-        assert_eq!(one.node.status().stopped, None);
-    });
-}

@@ -10,7 +10,7 @@
 //! 2. Until those disks form a majority, the disks in the newest configuration count. The first entry of
 //!    the first leader is such a configuration, so every log with an entry names a majority of disks.
 //! 3. Without such a configuration, every identified disk counts. This is the first election, which
-//!    bootstraps the group.
+//!    [founds](super::founding) the group.
 
 use alloc::vec::Vec;
 

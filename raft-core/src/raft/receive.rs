@@ -304,6 +304,7 @@ impl Raft {
             && asked == self.node.term
         {
             role.record_vote(from, granted);
+            self.node.awaited_founders.0.retain(|founder| !granted || *founder != from);
             if role.wins(&self.node) {
                 self.become_candidate(CampaignReason::Timeout);
             } else if !granted {

@@ -62,11 +62,14 @@ impl Raft {
 
     /// Starts an election, unless the expired timer postpones it.
     pub(super) fn campaign(&mut self) {
+        if let Some(until) = self.node.listens_until() {
+            return self.node.tell_timer(Input::Listening(until));
+        }
         self.node.tell_timer(Input::Expired);
         if !self.node.has_timed_out() {
             return;
         }
-        if self.node.config.pre_vote {
+        if self.node.config.pre_vote || self.node.would_found() {
             self.become_pre_candidate();
         } else {
             self.become_candidate(CampaignReason::Timeout);
@@ -89,6 +92,11 @@ impl Raft {
     }
 
     pub(super) fn become_pre_candidate(&mut self) {
+        if let Role::PreCandidate(failed) = &self.role
+            && self.node.would_found()
+        {
+            self.node.awaited_founders.0 = failed.missing_voters(&self.node).collect();
+        }
         self.leave_role();
         let role = PreCandidate::new(&mut self.node, self.role.candidacy().cloned());
         let wins = role.wins(&self.node);

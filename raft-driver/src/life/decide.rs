@@ -9,6 +9,8 @@
 //!   count. The node's log is then [provisional](Provisional) until a leader writes to it.
 //! - An empty disk takes part in a first election only if its node, or the node that replies, may found a
 //!   group. Otherwise it could replace a lost disk beside a founder that no leader has reached.
+//! - A node that an existing group has called founds none, and a node that has always been alone does not
+//!   start beside another group at the addresses in its settings.
 //! - Only a provisional log is deleted, and only when the node can join the group with a new log.
 //!
 //! The disk decides first. With an empty one, the node asks its peers, and then founds or joins.
@@ -102,8 +104,9 @@ fn resume(intent: &Intent, log: &Log, heard: Heard<'_>, senders: Senders) -> Ste
     let lacks_address = intent.listens_as_member && log.knows != Knows::Itself;
     let needs_group = intent.has_seeds && (lacks_address || log.knows == Knows::Nobody);
     let may_be_superseded = intent.has_seeds && (log.provisional.is_some() || intent.returns);
+    let may_be_second = intent.has_seeds && log.is_alone;
     let replies = match heard {
-        Heard::NotAsked if needs_group || may_be_superseded => return Step::Ask,
+        Heard::NotAsked if needs_group || may_be_superseded || may_be_second => return Step::Ask,
         Heard::NotAsked => &[],
         Heard::Again([]) => return Step::Wait(Cause::Unreachable),
         Heard::First(replies) | Heard::Again(replies) => replies,
@@ -124,6 +127,15 @@ fn resume(intent: &Intent, log: &Log, heard: Heard<'_>, senders: Senders) -> Ste
     }
     if lacks_address {
         return Step::Refuse(Cause::NoAddress(log.id));
+    }
+    // The only founder may have elected itself while it stopped.
+    if intent.was_called && (log.provisional.is_some() || log.marks.len() == 1) {
+        let cause = Cause::FoundedBefore;
+        return if may_be_superseded { Step::Wait(cause) } else { Step::Refuse(cause) };
+    }
+    let is_other = |group: &&Reply| !group.joined.is_empty() && !shares_disk(group, log);
+    if let Some(group) = replies.iter().find(is_other).filter(|_| log.is_alone) {
+        return Step::Refuse(Cause::OwnGroup { peer: group.node });
     }
     match log.provisional {
         // The group that has superseded this log a moment ago no longer replies.
@@ -198,7 +210,9 @@ fn is_unwanted_founding(intent: &Intent, group: &Reply) -> bool {
 fn exists(intent: &Intent, id: NodeId, group: &Reply) -> bool {
     // Another cluster id or a backup says that a new group succeeds one with the same members.
     let is_succeeded = !intent.accepts_cluster(group.cluster)
-        || intent.has_backup && !intent.would_found(group.cluster);
+        || intent.has_backup
+            && !intent.would_found(group.cluster)
+            && !intent.yields_to(group.cluster, group.has_majority);
     let is_predecessor =
         is_known(&group.membership, id) && is_succeeded || intent.is_lost_cluster(group.cluster);
     !group.joined.is_empty() && !is_predecessor
@@ -219,17 +233,18 @@ fn supersedes(intent: &Intent, group: &Reply, log: &Log, senders: Senders) -> bo
     let is_same_cluster = group.cluster == log.cluster;
     let is_removed = is_same_cluster && group.membership.was_removed(id);
     let Some(provisional) = log.provisional else {
-        // A foreign group may have the same ids, but none of the same disks.
-        let shares_disk = log.marks.iter().any(|(id, mark)| group.marks.get(id) == Some(mark));
-        // The own group has none either, once it has replaced them all.
+        // The own group shares no disk either, once it has replaced them all.
         let is_renewed = senders == Senders::Certified
             && log.marks.keys().all(|id| group.membership.was_removed(*id));
-        return intent.returns && is_removed && (shares_disk || is_renewed);
+        return intent.returns && is_removed && (shares_disk(group, log) || is_renewed);
     };
     if !is_same_cluster && intent.is_deliberate(log) {
         return false;
     }
     let has_missed_restore = !is_same_cluster && intent.is_own_cluster(group.cluster, log);
+    let has_restored_in_vain = !is_same_cluster
+        && is_known(&group.membership, id)
+        && intent.yields_to(group.cluster, group.has_majority);
     // A stale reply knows only the generations before this one.
     let is_replaced = is_known(&group.membership, id) && intent.id_in(&group.membership, id) != id;
     let has_lost_disk =
@@ -238,7 +253,17 @@ fn supersedes(intent: &Intent, group: &Reply, log: &Log, senders: Senders) -> bo
         && !intent.founders.is_empty()
         && !is_founder_of(intent, group, id)
         && !group.joined.contains(&id);
-    has_missed_restore || is_replaced || has_lost_disk || has_other_founders || is_removed
+    has_missed_restore
+        || has_restored_in_vain
+        || is_replaced
+        || has_lost_disk
+        || has_other_founders
+        || is_removed
+}
+
+/// A foreign group may have the same ids as that of the log, but none of the same disks.
+fn shares_disk(group: &Reply, log: &Log) -> bool {
+    log.marks.iter().any(|(id, mark)| group.marks.get(id) == Some(mark))
 }
 
 #[cfg(test)]

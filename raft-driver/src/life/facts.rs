@@ -35,6 +35,10 @@ pub struct Intent {
     pub never_founds: bool,
     /// True if a new group begins with a backup.
     pub has_backup: bool,
+    /// True if an operator has put that backup into the directory, for this start only.
+    pub is_backup_staged: bool,
+    /// True if an earlier run has stopped, because a member of an existing group has called it.
+    pub was_called: bool,
     /// The recovery from one survivor, if the settings ask for one.
     pub recovery: Option<Recovery>,
     /// True if the node asks to be replaced after the loss of its disk.
@@ -91,6 +95,8 @@ pub struct Log {
     pub knows: Knows,
     /// Set if no leader has written to the log.
     pub provisional: Option<Provisional>,
+    /// True if the owner has founded the group alone and empty, and it has never had another member.
+    pub is_alone: bool,
 }
 
 /// The members that a log names. A new member first receives the entries from before its own.
@@ -130,6 +136,8 @@ pub struct Reply {
     pub marks: BTreeMap<NodeId, u32>,
     /// True if that node was started [for an existing group](Intent::expects_history).
     pub expects_history: bool,
+    /// True if that node is connected to a majority of the voters, counting itself.
+    pub has_majority: bool,
 }
 
 /// The newest replies of each group at the addresses in the settings.
@@ -163,6 +171,8 @@ impl Intent {
             joins: false,
             never_founds: false,
             has_backup: false,
+            is_backup_staged: false,
+            was_called: false,
             recovery: None,
             rejoins: false,
             auto_joins: false,
@@ -180,13 +190,19 @@ impl Intent {
                 && is_successor(cluster, self.cluster_id.unwrap_or_default())
     }
 
+    /// Returns whether the backup in the settings yields to a cluster that lists this node. A forgotten
+    /// minority must not block a restore.
+    pub fn yields_to(&self, cluster: u64, has_majority: bool) -> bool {
+        self.has_backup && !self.is_backup_staged && has_majority && self.accepts_cluster(cluster)
+    }
+
     /// Returns whether a node with these settings and this log says that its group has had a leader.
     pub fn expects_history(&self, log: &Log) -> bool {
         self.only_joins() && !self.is_deliberate(log)
     }
 
     pub(super) fn only_joins(&self) -> bool {
-        self.joins || self.never_founds
+        self.joins || self.never_founds || self.was_called
     }
 
     /// Returns whether the settings allow this cluster id. Without one, they allow any.

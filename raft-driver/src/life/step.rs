@@ -110,6 +110,13 @@ pub enum Cause {
         /// The node that replies.
         peer: NodeId,
     },
+    /// A member of an existing group has called an earlier run, and no group replies that supersedes the log.
+    FoundedBefore,
+    /// The log is that of a group which has never had another member, and a node of another group replies.
+    OwnGroup {
+        /// The node that replies.
+        peer: NodeId,
+    },
     /// The settings rule out this cluster id.
     WrongCluster(u64),
     /// The group does not expect this node, whose settings do not let it ask to join.

@@ -109,6 +109,10 @@ impl Handshaker {
         if peer.known().compare(hello.from.incarnation, standing) == DiskMatch::Replaces {
             peer.expect_incarnation(hello.from.incarnation, || self.connect(&peer));
         }
+        if self.awaits_first_leader() {
+            // The first election needs every founder, also one that has lost its disk meanwhile.
+            peer.forget_other_disk(hello.from.incarnation);
+        }
         peer.check_incarnation(hello.from.incarnation, node, &self.events)?;
         // Leave the other half for the rest of the handshake.
         let max_wait = self.config().handshake_timeout / 2;

@@ -127,6 +127,8 @@ pub struct Found {
     pub marks: BTreeSet<(NodeId, u32)>,
     /// True if the member was started for an existing group.
     pub expects_history: bool,
+    /// True if the member is connected to a majority of the voters, counting itself.
+    pub has_majority: bool,
     /// The address at which the member was asked, if it was.
     address: Uri,
 }
@@ -200,6 +202,7 @@ pub(crate) fn read(answer: proto::Introduction) -> Result<Found, Failure> {
         revision: answer.revision.map(Revision),
         marks,
         expects_history: answer.expects_history,
+        has_majority: answer.has_majority,
         address: Uri::default(),
     })
 }
@@ -222,6 +225,7 @@ impl Handshaker {
             membership_index: index.0,
             revision: Some(Revision::CURRENT.0),
             expects_history: self.foreign.expects_history(),
+            has_majority: self.has_majority(),
         })
     }
 }

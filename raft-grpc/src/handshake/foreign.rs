@@ -10,7 +10,7 @@
 //! it must not bootstrap a second group.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use http::Uri;
 use kontiki_core::handshake::{Claim, DiskMatch, Facts, Known, Verdict, decide};
@@ -84,6 +84,22 @@ impl Handshaker {
         hello.claim.your_disk.map(|disk| disk == self.identity.incarnation)
     }
 
+    /// Returns whether this node is connected to a majority of the voters, counting itself.
+    pub(crate) fn has_majority(&self) -> bool {
+        let is_connected = |id| self.peers.get(id).is_some_and(|peer| peer.is_connected());
+        self.peers.membership().is_some_and(|(_, group)| {
+            group.has_quorum(|id| id == self.identity.node || is_connected(id))
+        })
+    }
+
+    /// Returns whether this node is a founder that knows of no recorded disk.
+    pub(crate) fn awaits_first_leader(&self) -> bool {
+        let is_recorded = |peer: &Arc<Peer>| matches!(peer.known(), Known::Recorded(_));
+        self.peers.membership().is_some_and(|(_, group)| {
+            group.members().iter().all(|member| member.incarnation.is_none())
+        }) && !self.peers.members().iter().any(is_recorded)
+    }
+
     /// Refuses a caller that belongs to another group, or is about to found (bootstrap) one.
     pub(crate) fn check_same_cluster(&self, hello: &Hello) -> Result<(), HandshakeError> {
         let from = hello.from.node;
@@ -104,9 +120,13 @@ impl Handshaker {
         let claim = Claim::of_disk(named, self.identity.incarnation);
         let standings = (self.foreign.standing(), hello.claim.standing);
         // The founders may not have found the existing group, because it has other members by now.
-        if standings == (Standing::Founding, Standing::Recorded) && claim == Claim::OtherDisk {
+        // It may also know this node as a later generation, which differs in the high bits.
+        let is_meant = hello.to.get() as u32 == node.get() as u32;
+        let knows_other_disk = is_meant && self.is_named_disk(hello) == Some(false);
+        if standings == (Standing::Founding, Standing::Recorded) && knows_other_disk {
             let cluster = hello.from.cluster;
-            report(&self.events, PeerEvent::FoundedBefore { peer: from, cluster });
+            let has_majority = hello.claim.has_majority;
+            report(&self.events, PeerEvent::FoundedBefore { peer: from, cluster, has_majority });
         }
         let facts = Facts {
             is_same_cluster: hello.from.cluster == self.identity.cluster,

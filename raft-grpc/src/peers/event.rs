@@ -71,6 +71,8 @@ pub enum PeerEvent {
         peer: NodeId,
         /// The caller's cluster.
         cluster: ClusterId,
+        /// True if the caller is connected to a majority of its group.
+        has_majority: bool,
     },
 }
 

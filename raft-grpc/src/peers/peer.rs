@@ -292,6 +292,15 @@ impl Peer {
         Ok(())
     }
 
+    /// Forgets a disk other than `theirs`, if it was only seen and its process is no longer connected.
+    pub(crate) fn forget_other_disk(&self, theirs: Incarnation) {
+        let mut state = self.lock();
+        if matches!(state.known(), Known::Seen(seen) if seen != theirs) && !state.is_connected() {
+            state.incarnation = None;
+            state.identified = false;
+        }
+    }
+
     pub(crate) fn has_other_disk(&self) -> bool {
         let state = self.lock();
         !state.is_connected() && state.refused_incarnation.is_some()

@@ -146,6 +146,9 @@ pub struct Hello {
     /// The incarnation with which the sender knows the receiver, or zero.
     #[prost(fixed64, tag = "13")]
     pub to_incarnation: u64,
+    /// True if the sender is connected to a majority of its group's voters, counting itself.
+    #[prost(bool, tag = "20")]
+    pub has_majority: bool,
 }
 /// The reason for a rejected handshake.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -340,6 +343,9 @@ pub struct Introduction {
     /// True if the node was started for an existing group, and must not help to found one.
     #[prost(bool, tag = "9")]
     pub expects_history: bool,
+    /// As in Hello.
+    #[prost(bool, tag = "20")]
+    pub has_majority: bool,
 }
 /// Asks whether node `from` sent a Hello with this session to node `to`.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -2273,6 +2279,9 @@ pub struct NodeState {
     /// The backup in the settings, if the group does not descend from it.
     #[prost(string, optional, tag = "26")]
     pub ignored_backup: ::core::option::Option<::prost::alloc::string::String>,
+    /// The founders for which a new group waits.
+    #[prost(fixed64, repeated, tag = "27")]
+    pub awaited_founders: ::prost::alloc::vec::Vec<u64>,
 }
 /// The numbers of the replicas of a host.
 #[derive(Clone, PartialEq, ::prost::Message)]

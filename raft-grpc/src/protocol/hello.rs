@@ -38,6 +38,8 @@ pub(crate) struct Claim {
     pub(crate) standing: Standing,
     /// The disk with which the sender knows the receiver.
     pub(crate) your_disk: Option<Incarnation>,
+    /// True if the sender is connected to a majority of its group.
+    pub(crate) has_majority: bool,
 }
 
 /// The reason for a connection.
@@ -92,6 +94,7 @@ impl Hello {
             is_host: self.is_host,
             standing: self.claim.standing.into(),
             to_incarnation: self.claim.your_disk.map_or(0, Incarnation::get),
+            has_majority: self.claim.has_majority,
         };
         wire.encode_to_vec()
     }
@@ -132,8 +135,11 @@ impl Hello {
         };
         let session = wire.session;
         let revision = Revision(wire.revision);
-        let claim =
-            Claim { standing: wire.standing(), your_disk: Incarnation::new(wire.to_incarnation) };
+        let claim = Claim {
+            standing: wire.standing(),
+            your_disk: Incarnation::new(wire.to_incarnation),
+            has_majority: wire.has_majority,
+        };
         Ok(Self { from, to, stream, session, reason, revision, is_host: wire.is_host, claim })
     }
 
@@ -185,7 +191,11 @@ mod tests {
             reason: ConnectReason::CallBack,
             revision: Revision::CURRENT,
             is_host: true,
-            claim: Claim { standing: Standing::Recorded, your_disk: Incarnation::new(5) },
+            claim: Claim {
+                standing: Standing::Recorded,
+                your_disk: Incarnation::new(5),
+                has_majority: true,
+            },
         }
     }
 

@@ -7,10 +7,11 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use kontiki_core::{Envelope, Membership, NodeId, Raft, Transport};
+use kontiki_core::{Envelope, Index, Membership, NodeId, Raft, Transport};
 
 use super::GrpcTransport;
 use crate::config::{ClusterId, Config, ConfigError, Identity};
+use crate::protocol::proto::Standing;
 use crate::services::messages::Inbound;
 
 /// A [`GrpcTransport`] that takes its peers from a core.
@@ -64,6 +65,10 @@ impl CoreTransport {
         let incarnation = raft.counted_incarnation().ok_or(CoreTransportError::DisksNotCounted)?;
         let identity = Identity { cluster, node: raft.id(), incarnation };
         let grpc = GrpcTransport::start(identity, config, peers, inbound)?;
+        if raft.last().index == Index::ZERO && raft.membership().voters().eq([raft.id()]) {
+            // The only founder calls no peer, so only a call can show that its group exists.
+            grpc.set_standing(Standing::Founding);
+        }
         let membership = Arc::clone(raft.membership());
         let transport = Self { grpc, membership, is_committed: false };
         if let Some(committed) = raft.snapshot_at(raft.commit_index())

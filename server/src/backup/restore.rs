@@ -193,6 +193,10 @@ fn create_log(
     let identity = Identity { cluster_id, node_id: wanted.member_id, incarnation };
     let options = kontiki_storage::Options::default();
     let (mut log, _) = Wal::create(dir, identity, &founders, &options)?;
+    // No leader has written this entry, so the first election needs every member.
+    let mut knowledge = log.knowledge();
+    knowledge.backup_term = BASE.term;
+    log.remember(&knowledge)?;
 
     let membership_index = Index::ZERO;
     let snapshot = Snapshot { last: BASE, membership: founders.into(), membership_index };

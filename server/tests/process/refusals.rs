@@ -212,10 +212,10 @@ async fn a_wiped_node_does_not_count_towards_a_majority() {
     assert_eq!(stored.as_deref(), Some("1"));
 }
 
-/// Wiped nodes that reach no other member found a second cluster. It must not delete the log of the
-/// third, and all must report the conflict.
+/// If all members start with empty directories, they found a second cluster. It must not delete the log of a
+/// member whose volume returns, and all must report the conflict.
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
-async fn two_wiped_nodes_do_not_roll_back_the_third() {
+async fn a_second_cluster_does_not_roll_back_a_member_of_the_first() {
     let mut cluster = Cluster::start().await;
     let mut client = cluster.client(0);
     client.put_with_retry("kept", "value").await;
@@ -228,17 +228,13 @@ async fn two_wiped_nodes_do_not_roll_back_the_third() {
     cluster.nodes[0].kill();
     wipe(&cluster.nodes[1]);
     wipe(&cluster.nodes[2]);
-    cluster.nodes[1].start();
-    cluster.nodes[2].start();
+    let volume = cluster.nodes[0].serve.data_dir.clone();
+    cluster.nodes[0].serve.data_dir.as_mut_os_string().push("-empty");
+    cluster.start_all();
+    cluster.settled().await;
+    cluster.nodes[0].kill();
+    cluster.nodes[0].serve.data_dir = volume;
     cluster.client(1).put_with_retry("other", "value").await;
-    for at in [1, 2] {
-        cluster
-            .until(at, "its disk is recorded", |it| {
-                it.members.iter().filter(|it| it.incarnation != 0).count() == 2
-                    && it.committed == it.last
-            })
-            .await;
-    }
     cluster.nodes[0].start();
     tokio::time::sleep(Duration::from_millis(4 * ELECTION_MS)).await;
     let left = cluster.inspect(0).await;

@@ -72,6 +72,10 @@ impl<R: Send + 'static> Replica<R> {
         let mut status = lock(&views.status);
         let Status { leadership, applied, is_storage_stalled: was_stalled, .. } = *status;
         let members = (status.members.index, Arc::as_ptr(&status.members.membership));
+        let founders = self.driver.raft().awaited_founders();
+        if !founders.is_empty() && founders != status.awaited_founders {
+            warn_of_founders(founders);
+        }
         status.refresh(self.driver.raft(), &self.transfers);
         status.missing = self.driver.confirmed_read_index().filter(|index| *index > status.last);
         if status.is_storage_stalled && !was_stalled {
@@ -104,6 +108,12 @@ fn warn_of_resignation() {
         "the leader resigns because no majority stores its entries; check the disks of the voters, \
          and whether large packets reach them (MTU)"
     );
+}
+
+fn warn_of_founders(founders: &[NodeId]) {
+    let founders: Vec<_> = founders.iter().map(|founder| founder.display().to_string()).collect();
+    tracing::warn!(founders = %founders.join(","),
+        "a new group waits for all of its founders; start them, and check their addresses");
 }
 
 fn warn_of_late_founder(voter: NodeId) {

@@ -14,6 +14,7 @@ pub(crate) mod advice {
     pub(crate) const UNREACHABLE: &str = "pass the addresses of running members";
     pub(crate) const WRONG_CLUSTER: &str = "correct the addresses or the cluster id";
     pub(crate) const OWN_LOG: &str = "give this node a log of its own";
+    pub(crate) const OWN_GROUP: &str = "to join the other group, use an empty directory";
     pub(crate) const NOT_MEMBER: &str = "add it first";
     pub(crate) const NOT_ADDED: &str = "then let this node ask again";
     pub(crate) const NOT_REPLACED: &str = "then start this node again with its empty directory";
@@ -34,6 +35,7 @@ const ENDINGS: &[(&str, StartErrorKind)] = {
         (advice::UNREACHABLE, Kind::Unreachable),
         (advice::WRONG_CLUSTER, Kind::WrongCluster),
         (advice::OWN_LOG, Kind::WrongOwner),
+        (advice::OWN_GROUP, Kind::WrongOwner),
         (advice::NOT_MEMBER, Kind::NotMember),
         (advice::NOT_ADDED, Kind::NotMember),
         (advice::NOT_REPLACED, Kind::DiskLost),

@@ -33,6 +33,9 @@ impl Builder {
     /// at which the other members reach it. Use the same list on all of them; it includes this
     /// node. Without a list, the node creates a group of its own.
     ///
+    /// The group begins when all of these nodes run. Until then, commands fail with
+    /// [`AwaitsFounders`](crate::NotExecuted::AwaitsFounders).
+    ///
     /// A node with an empty directory first asks the others. If they belong to a group already, it joins
     /// that group if it is expected there, and fails otherwise. So a longer list adds no member; use
     /// [`auto_join`](Self::auto_join) or [`Handle::change_membership`](crate::machine::Handle::change_membership).
@@ -64,6 +67,9 @@ impl Builder {
     ///
     /// Keep the addresses for later starts. The node needs them if it stopped before it received
     /// the list of members, or if all members that it knows were replaced.
+    ///
+    /// Two groups cannot be merged. A node that has always run alone fails to start if another group
+    /// answers at these addresses, so give it an empty directory.
     #[doc(alias("seeds", "retry_join"))]
     #[must_use]
     pub fn join<A: Into<String>>(mut self, addresses: impl IntoIterator<Item = A>) -> Self {
@@ -117,9 +123,8 @@ impl Builder {
     /// Forbids this node to found a group. With an empty directory, it joins the group at the other
     /// addresses in [`members`](Self::members) or [`join`](Self::join), or fails to start.
     ///
-    /// A founder asks the others anyway. This setting also covers a majority that starts with empty
-    /// directories while no other member answers, or only a founder that has this setting too and
-    /// has never heard from a leader.
+    /// One founder that has its data prevents a second group anyway. This setting covers the remaining
+    /// case: all nodes in `members` have lost their disks, and no other member reaches them in time.
     #[doc(alias("no_bootstrap", "initial_cluster_state"))]
     #[must_use]
     pub fn never_found(mut self) -> Self {
@@ -135,8 +140,8 @@ impl Builder {
     /// joins as the next [generation](crate::status::GivenId) of its id. A host then gets its replicas back.
     /// The replacement needs a majority of the other voters.
     ///
-    /// If no member answers, the node founds the group as usual,
-    /// unless it must [never found](Self::never_found) one. When the others return, it stops with
+    /// If no member answers, the node waits for the other founders,
+    /// unless it must [never found](Self::never_found) a group. When they return, it stops with
     /// [`WrongDisk`](crate::StopReason::WrongDisk), and its next start joins them.
     ///
     /// With [TLS](Self::tls), the certificate must name the node by its host, not by its id.
@@ -201,9 +206,9 @@ impl Builder {
     /// from the backup, the node warns, and sets [`Status::ignored_backup`](crate::status::Status::ignored_backup).
     ///
     /// The new group gets a cluster id of its own, which depends on the backup, the ids of the
-    /// founders and the [given id](Self::cluster_id). It refuses the nodes of the old group. A
-    /// founder with another backup or none stops once the group has a leader, and its next start joins
-    /// the group. The fencing tokens are above those of the old group.
+    /// founders and the [given id](Self::cluster_id). It refuses the nodes of the old group. It
+    /// begins when all founders run with this backup. A founder with another backup or none must start
+    /// again with an empty directory. The fencing tokens are above those of the old group.
     ///
     /// Hosts also take a [backup of all groups](crate::Host::backup). Each voter of a group returns to its
     /// host if that is a founder, and otherwise goes to the founder with the fewest replicas.

@@ -59,7 +59,7 @@ pub(in crate::start) struct Grpc {
     access: Access,
     policy: Policy,
     /// Set if the log is provisional.
-    provisional_node: Option<ProvisionalNode>,
+    provisional_node: Option<Arc<ProvisionalNode>>,
     callers: Option<Arc<CallerService>>,
     /// Set for an `App`.
     app: Option<AppSlot>,
@@ -126,7 +126,7 @@ impl Grpc {
                     .unwrap_or_else(|| settings.engine.start_timeout()),
                 ..Policy::default()
             },
-            provisional_node: ProvisionalNode::new(intent, facts, transport),
+            provisional_node: ProvisionalNode::new(plan, intent, facts, transport).map(Arc::new),
             callers: settings.caller_limits.map(CallerService::new),
             app: None,
         })
@@ -272,7 +272,14 @@ impl Opened {
         let network = &mut self.grpc.network;
         network.port.iter().for_each(|port| transport.mount(port));
         let servers = Servers::start(&transport, std::mem::take(&mut network.listeners));
-        let close = Box::pin(servers.clone().close());
+        let closing = servers.clone().close();
+        let provisional_node = self.grpc.provisional_node.clone();
+        let close = Box::pin(async move {
+            closing.await;
+            if let Some(node) = provisional_node {
+                node.close().await;
+            }
+        });
 
         let moved_to = network.moved_to.take();
         let address = moved_to.as_deref().or_else(|| stored_address(&self.recovered));

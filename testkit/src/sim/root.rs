@@ -169,8 +169,8 @@ impl Simulator {
         self.stop(id, reason);
     }
 
-    /// Returns whether the expendable founders form a majority with those that have no entry. The
-    /// guarantees exclude that: such a majority cannot tell the loss of disks from a first start.
+    /// Returns whether each founder is expendable or has no entry. The fault model excludes that: such
+    /// founders cannot tell the loss of disks from a first start.
     pub(super) fn may_found_again(&self) -> bool {
         let monitor = self.monitor(ROOT);
         let may_be_empty = |id| {
@@ -180,7 +180,9 @@ impl Simulator {
                     .get(&id)
                     .is_none_or(|shadow| shadow.durable().last_index().0 == 0)
         };
-        self.nodes.values().any(|node| node.founders.has_quorum(may_be_empty))
+        self.nodes.values().any(|node| {
+            node.founders.voters().len() > 0 && node.founders.voters().all(may_be_empty)
+        })
     }
 }
 

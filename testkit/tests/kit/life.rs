@@ -52,10 +52,10 @@ fn a_late_founder_loses_writes_unless_its_disk_must_be_recorded() {
 }
 
 #[test]
-fn an_unreached_founder_loses_writes_unless_it_tells_of_never_found() {
-    let bounds = Bounds { never_founds: true, periods: 2, lone_starts: 1, ..FOUNDING };
-    assert_eq!(failure(Bounds { rules: Rules::AnyFounderInvites, ..bounds }), Failure::Overwritten);
-    pass(bounds);
+fn an_unreached_founder_founds_no_second_group() {
+    for never_founds in [false, true] {
+        pass(Bounds { never_founds, periods: 2, interruptions: 1, lone_starts: 1, ..FOUNDING });
+    }
 }
 
 #[test]

@@ -167,12 +167,15 @@ fn a_founder_without_the_file_gets_its_replicas_from_others_and_never_serves_an_
             machine.disk().put_file(Path::new(FILE), &file);
         }
         let members = [1, 2, 3].map(|id| (id, world.machine(id).address()));
-        let founder = |id| world.machine(id).builder(id).members(members.clone());
+        let founder = |id| world.machine(id).builder(id).members(members.clone()).rejoin();
         let restored = [
             start(founder(1).found_from_backup(FILE)).await,
             start(founder(2).found_from_backup(FILE)).await,
+            start(founder(3).found_from_backup(FILE)).await,
         ];
         restored[0].root().execute(()).await.expect("executed");
+        restored[2].shutdown().await;
+        world.machine(3).lose_disk();
 
         let three = start(founder(3)).await;
         three.create(GroupId(1), [1, 2, 3], "texts").await.expect("it exists");

@@ -206,8 +206,8 @@ fn a_caller_ignores_a_founder_that_is_alone_in_its_cluster() {
     World::run(0, async |world| {
         let members = [1, 2, 3].map(|id| (id, world.machine(id).address()));
         let start = async |id, cluster| {
-            let builder =
-                world.machine(id).builder(id).members(members.clone()).cluster_id(cluster);
+            let founders = members[usize::from(id > 1)..].to_vec();
+            let builder = world.machine(id).builder(id).members(founders).cluster_id(cluster);
             builder
                 .serve_callers(CallerLimits::default())
                 .start(Texts::default())

@@ -81,11 +81,20 @@ fn replies(group: &str) -> Vec<Reply> {
         joined,
         marks,
         expects_history: group != "leaderless",
+        has_majority: false,
     }]
 }
 
 fn used_log() -> Log {
-    Log { cluster: 0, id: id(3), mark: 3, marks: marks(3), knows: Knows::Itself, provisional: None }
+    Log {
+        cluster: 0,
+        id: id(3),
+        mark: 3,
+        marks: marks(3),
+        knows: Knows::Itself,
+        provisional: None,
+        is_alone: false,
+    }
 }
 
 fn new_log(provisional: Provisional) -> Log {
@@ -124,6 +133,8 @@ fn name(obstacle: Cause) -> &'static str {
         Cause::NoAddress(_) => "address",
         Cause::Unreachable => "silence",
         Cause::NoHistory { .. } => "history",
+        Cause::FoundedBefore => "called",
+        Cause::OwnGroup { .. } => "own",
         Cause::WrongCluster(_) => "cluster",
         Cause::NotExpected { need: Need::Membership, .. } => "unknown",
         Cause::NotExpected { need: Need::Replacement, .. } => "lost",
@@ -167,6 +178,58 @@ fn a_backup_succeeds_only_a_group_that_was_not_restored() {
     let last = LogPosition { term: Term(1), index: Index(5) };
     let from_shell = new_log(Provisional::Restored(last));
     assert_eq!(superseding(&intent("members"), &from_shell, &replies("restored")), None);
+}
+
+#[test]
+fn a_backup_in_the_settings_yields_to_a_majority_that_lists_the_node() {
+    let majority = |group| [Reply { has_majority: true, ..replies(group).remove(0) }];
+    let step =
+        |intent: &Intent, replies: &[Reply]| decide(intent, &Disk::Empty, Heard::First(replies));
+    let backup = intent("backup");
+    let rejoins = Intent { rejoins: true, ..backup.clone() };
+    let (reply, id, need) = (0, id(3), Need::Replacement);
+    assert_eq!(step(&rejoins, &majority("recorded")), Step::Request { reply, id, need });
+    let lost = Step::Refuse(Cause::NotExpected { reply, id, need });
+    assert_eq!(step(&backup, &majority("recorded")), lost);
+
+    let restore = Step::Restore(Standing::Founding);
+    assert_eq!(step(&rejoins, &replies("recorded")), restore, "a minority");
+    let staged = Intent { is_backup_staged: true, ..rejoins.clone() };
+    assert_eq!(step(&staged, &majority("recorded")), restore, "an operator's act");
+    let renumbered = Intent { cluster_id: Some(7), ..rejoins.clone() };
+    assert_eq!(step(&renumbered, &majority("recorded")), restore, "a new cluster id");
+
+    let last = LogPosition { term: Term(1), index: Index(5) };
+    let log = Log { cluster: successor_id(0, 0), ..new_log(Provisional::Restored(last)) };
+    assert!(superseding(&rejoins, &log, &majority("recorded")).is_some());
+    assert_eq!(superseding(&rejoins, &log, &replies("recorded")), None);
+    assert_eq!(superseding(&rejoins, &log, &majority("unknown")), None);
+}
+
+#[test]
+fn only_a_node_that_has_always_been_alone_is_refused_beside_another_group() {
+    let alone = Log { marks: [(id(3), 3)].into(), is_alone: true, ..used_log() };
+    let step = |log: &Log, heard| decide(&intent("join"), &Disk::Open(log.clone()), heard);
+    let resume = Step::Resume(Standing::Expected);
+    let [other, own, waiting] = ["unknown", "recorded", "leaderless"].map(replies);
+    assert_eq!(step(&alone, Heard::NotAsked), Step::Ask);
+    assert_eq!(step(&alone, Heard::First(&other)), Step::Refuse(Cause::OwnGroup { peer: id(1) }));
+    for replies in [&own[..], &waiting, &[]] {
+        assert_eq!(step(&alone, Heard::First(replies)), resume, "{replies:?}");
+    }
+    assert_eq!(step(&Log { is_alone: false, ..alone }, Heard::First(&other)), resume);
+}
+
+#[test]
+fn a_node_that_its_group_has_called_only_joins() {
+    let called = Intent { was_called: true, ..intent("rejoin") };
+    let unused = Disk::Open(new_log(Provisional::Unused));
+    assert_eq!(decide(&called, &unused, Heard::First(&[])), Step::Wait(Cause::FoundedBefore));
+    assert_eq!(decide(&called, &Disk::Empty, Heard::First(&[])), Step::Wait(Cause::Unreachable));
+    let step = decide(&called, &unused, Heard::First(&replies("recorded")));
+    assert!(matches!(step, Step::Request { need: Need::Replacement, .. }), "{step:?}");
+    let member = Disk::Open(used_log());
+    assert_eq!(decide(&called, &member, Heard::NotAsked), Step::Resume(Standing::Expected));
 }
 
 #[test]

@@ -35,6 +35,11 @@ fn problems(node: &NodeState) -> Vec<String> {
     if node.is_storage_stalled {
         problems.push("a write to the log is stalled; check the disk".to_owned());
     }
+    if !node.awaited_founders.is_empty() {
+        let founders: Vec<String> =
+            node.awaited_founders.iter().map(|id| in_group(node, *id)).collect();
+        problems.push(format!("a new group, waiting for the founders {}", founders.join(", ")));
+    }
     if !node.awaited_voters.is_empty() {
         let voters: Vec<String> =
             node.awaited_voters.iter().map(|id| in_group(node, *id)).collect();

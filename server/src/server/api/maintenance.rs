@@ -204,6 +204,14 @@ fn errors(status: &kontiki::status::Status) -> Vec<String> {
             .push(format!("the log is corrupt or an old copy, repairing entries up to {missing}"));
     }
     errors.extend(status.conflicts.iter().cloned());
+    let members = status.members.membership.members().iter();
+    let founders = members.filter(|member| status.awaited_founders.contains(&member.id));
+    errors.extend(founders.map(|founder| {
+        format!(
+            "a new cluster needs all of its initial members, and waits for member {} at {}; start it",
+            founder.id, founder.address
+        )
+    }));
     if status.leadership.leader.is_none() {
         errors.extend(status.unrecorded_voters.iter().map(|voter| {
             format!(

@@ -41,6 +41,8 @@ mod tables;
 
 /// The number of episodes in a run, unless the search asks for one kind.
 const EPISODES: usize = 3;
+/// The share of the seeds with the default settings.
+const DEFAULTS_PER_MILLE: u64 = 600;
 /// The time in which the others notice that a machine is gone, and elect new leaders.
 const FAILOVER: Duration = Duration::from_secs(6);
 /// The time for which an episode causes its faults.
@@ -115,10 +117,10 @@ pub(super) const KINDS: &[Kind] = kinds! {
     life::lose_instances [Usual, AutoJoin, Unplaced],
     life::correct_address [Peers, AutoJoin],
     life::introduce_secret [Usual, Last],
-    founders::lose_late_disk [Peers, Unplaced, Movable],
-    founders::miss_first_leader [Peers, Unplaced, Movable, NeverFounding],
+    founders::await_founder [Peers, Unplaced, Movable],
+    founders::miss_first_leader [Peers, Unplaced, Movable],
     founders::restore_late [Peers, Unplaced, Movable],
-    founders::restore_beside [Peers, Unplaced, Movable],
+    founders::join_other_group [Usual, Nodes],
     advice::unwanted_node [Usual, Nodes, AutoJoin],
     advice::lost_majority [Usual, Nodes, AutoJoin],
     advice::one_address [Usual, Hosts],
@@ -129,6 +131,8 @@ pub(super) const KINDS: &[Kind] = kinds! {
     beginnings::miss_restore [Peers, Founding, Restored],
     beginnings::lose_majority [Peers, Founding, Last],
     beginnings::lose_founders [Usual, FiveFounders, Founding, Last],
+    beginnings::lose_only_founder [Usual, Founding, Unplaced, Movable],
+    beginnings::keep_backup [Peers, Founding, Unplaced, Movable],
     beginnings::lose_log [Peers],
     restores::restore_hosts [Usual, Last],
     restores::restore_groups [Usual, Last],
@@ -230,10 +234,13 @@ pub(super) fn draw(seed: u64, focus: Option<&str>) -> (Plan, Vec<&'static Kind>)
     let mut kinds: Vec<_> = KINDS.iter().filter(is_chosen).collect();
     let last = kinds[(seed % kinds.len() as u64) as usize];
     let dice = &mut Dice::new(seed);
-    let mut plan = Plan::draw(dice);
-    while !last.fits(&plan) {
-        plan = Plan::draw(dice);
-    }
+    // Some episodes need other settings than the defaults.
+    let attempts = if dice.chance(DEFAULTS_PER_MILLE) { 1000 } else { 0 };
+    let mut plans = (0..).map(|attempt| {
+        let plan = Plan::draw(dice);
+        if attempt < attempts { plan.with_defaults() } else { plan }
+    });
+    let plan = plans.find(|plan| last.fits(plan)).expect("there is no last plan");
     kinds.retain(|kind| kind.fits(&plan) && !kind.needs.contains(&Need::Last));
     let earlier = if kinds.len() > 1 { EPISODES - 1 } else { 0 };
     (plan, (0..earlier).map(|_| dice.pick(&kinds)).chain([last]).collect())

@@ -3,8 +3,8 @@
 
 use std::time::Duration;
 
-use kontiki::Builder;
 use kontiki::host::HostLimits;
+use kontiki::{Builder, NodeId};
 use kontiki_testkit::Dice;
 
 use super::own_log::OwnLog;
@@ -126,7 +126,6 @@ pub(super) enum Need {
     Movable,
     /// A machine with an empty disk may found a group.
     Founding,
-    NeverFounding,
     AutoJoin,
     /// The timeouts and disks for which the manual states its bounds of progress.
     Usual,
@@ -152,6 +151,7 @@ pub(super) enum Need {
 impl Plan {
     pub(super) fn draw(dice: &mut Dice) -> Self {
         use Beginning::*;
+        use Startup::*;
         let zones = dice.pick(&[1, 2, 3, 3, 4]);
         let placed = Arrangement::Placed { zones, moves_max: dice.pick(&[1, 32]) };
         let arrangement = dice.pick(&[Arrangement::Nodes, Arrangement::Hosts, placed]);
@@ -173,7 +173,7 @@ impl Plan {
                 Arrangement::Placed { .. } => dice.pick(&[3, 3, 3, 5]),
             },
             beginning: dice.pick(if has_hosts { &beginnings[..4] } else { &beginnings }),
-            startup: dice.pick(&[Startup::Join, Startup::Members, Startup::AutoJoin]),
+            startup: dice.pick(&[Join, Members, Members, AutoJoin, AutoJoin]),
             version: dice.pick(&[1, 2]),
             new_releases: dice.pick(if has_hosts { &releases[..2] } else { &releases }),
             tables: dice.pick(if has_hosts { &tables } else { &tables[1..3] }),
@@ -203,6 +203,34 @@ impl Plan {
             prefers_own_log: dice.chance(500),
             variety: dice.pick(&[Variety::Nothing, Variety::Sizes, Variety::Everything]),
             has_remote_callers: dice.chance(200),
+        }
+    }
+
+    /// Returns the plan with the default of each setting that a program may leave out. The segments stay
+    /// small, because the disks are in memory.
+    pub(super) fn with_defaults(self) -> Self {
+        let raft = kontiki_core::Config::new(NodeId::new(1).expect("not zero"));
+        Self {
+            has_secret: false,
+            never_founds: false,
+            election_timeout: raft.election_timeout,
+            call_timeout: None,
+            sync_time: self.sync_time * 1000 / self.election_timeout.as_millis() as u32,
+            limits: HostLimits::default(),
+            prefers_own_log: false,
+            variety: Variety::Nothing,
+            has_remote_callers: false,
+            heartbeats_per_election: 10,
+            has_leases: false,
+            snapshot_entries: 100_000,
+            snapshot_bytes: 64 << 20,
+            snapshot_rate: None,
+            log_retention: raft.log_retention,
+            log_retention_bytes: raft.log_retention_bytes,
+            recent_bytes: raft.recent_bytes_max,
+            entry_bytes: raft.entry_bytes_max,
+            stall_timeout: raft.disk_stall_timeout,
+            ..self
         }
     }
 
@@ -260,7 +288,6 @@ impl Plan {
             Need::Tables => self.tables != Tables::Nowhere,
             Need::Movable => !self.has_group_everywhere,
             Need::Founding => self.startup != Startup::Join && !self.never_founds,
-            Need::NeverFounding => !self.has(Need::Founding),
             Need::AutoJoin => self.startup == Startup::AutoJoin,
             Need::Usual => {
                 self.has(Need::Peers)

@@ -132,7 +132,7 @@ impl Group {
             others.iter().filter_map(|other| self.machines[*other].reply()).collect();
         let newest = replies.iter().map(|(index, _)| *index).max();
         let replies = replies.into_iter().filter(|(index, _)| Some(*index) == newest);
-        let expects_history = self.never_founds() && self.left.rules != Rules::AnyFounderInvites;
+        let expects_history = self.never_founds();
         let replies: Vec<_> =
             replies.map(|(_, reply)| Reply { expects_history, ..reply }).collect();
         let listed = (0..3).filter(|_| at < 3).map(given_id).collect();

@@ -51,6 +51,7 @@ impl Machine {
         let (index, members) = volume.memberships().rfind(|(index, _)| *index <= commit)?;
         let marks = marks(members);
         let reply = Reply {
+            has_majority: false,
             node: volume.id,
             cluster: 0,
             membership: Membership::clone(members).without_incarnations(),
@@ -78,6 +79,7 @@ impl Machine {
             marks: marks(newest),
             knows,
             provisional: volume.entries.is_empty().then_some(provisional),
+            is_alone: false,
         })
     }
 }
@@ -113,11 +115,14 @@ impl Volume {
 
 impl Process {
     /// Returns whether the transport accepts a peer: with the recorded disk, or else with the first one seen,
-    /// unless the peer knows that its own is recorded.
+    /// unless the peer knows that its own is recorded, or this founder still waits for the first leader.
     pub(super) fn accepts(&self, peer: &Volume, process: &Self) -> bool {
         let own = process.raft.committed_membership().and_then(|members| members.member(peer.id));
         let is_recorded = own.is_some_and(|own| own.incarnation == Some(peer.disk));
-        let seen = self.seen.get(&peer.id).copied().filter(|_| !is_recorded);
+        let members = self.raft.membership().members();
+        let waits =
+            !members.is_empty() && members.iter().all(|member| member.incarnation.is_none());
+        let seen = self.seen.get(&peer.id).copied().filter(|_| !is_recorded && !waits);
         let recorded = self.raft.membership().member(peer.id).and_then(|member| member.incarnation);
         recorded.or(seen).is_none_or(|disk| disk == peer.disk)
             && !self.raft.committed_membership().is_some_and(|members| members.was_removed(peer.id))

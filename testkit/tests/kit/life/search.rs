@@ -34,8 +34,6 @@ pub(super) enum Rules {
     Current,
     /// A disk counts before it is recorded.
     AllDisksCount,
-    /// An empty disk joins a first election, whatever the settings of the founder that answers.
-    AnyFounderInvites,
     /// While a voter retires, everything waits for all learners that have come, and none is withdrawn.
     OneReplacement,
 }
@@ -160,9 +158,7 @@ fn disk_changes(group: &Group) -> Vec<(String, Group)> {
             all.push((format!("the volume of {at} returns"), next));
         }
     }
-    all.retain(|(_, next)| {
-        is_minority_lost(next) && (next.never_founds() || !may_found_again(next))
-    });
+    all.retain(|(_, next)| is_minority_lost(next));
     all
 }
 
@@ -176,14 +172,6 @@ fn is_minority_lost(group: &Group) -> bool {
         members
             .has_quorum(|id| has_recorded_disk(group, members, id).unwrap_or_else(|| is_first(id)))
     })
-}
-
-/// Returns whether a majority of the founders has no entry of an existing group. Without `never_found`, the
-/// guarantees exclude this, because these founders cannot tell it from their first start.
-fn may_found_again(group: &Group) -> bool {
-    let first = |at: usize| group.machines[at].volume.as_ref()?.entries.first();
-    let mut foundings = (0..3).filter_map(first).chain(group.committed.first());
-    foundings.any(|founding| founders().has_quorum(|id| first(machine_of(id)) != Some(founding)))
 }
 
 /// Returns whether a majority has its recorded disks. The record of a late founder counts once the node

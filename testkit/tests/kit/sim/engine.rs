@@ -18,7 +18,7 @@ const FAMILIES: &[(&str, &[&str])] = &[
     ("duties", &["repair"]),
     ("faults", &["upgrade", "outlive_lease"]),
     ("feeds", &["deliver"]),
-    ("founders", &["lose_late_disk"]),
+    ("founders", &["await_founder"]),
     ("groups", &["copy"]),
     ("lasting", &["heal_majority", "hinder_leader", "hinder_favourite"]),
     ("life", &["return_volume"]),

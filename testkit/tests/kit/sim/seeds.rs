@@ -76,26 +76,6 @@ fn rejects_a_node_with_a_replaced_disk() {
     );
 }
 
-/// N3 first meets N1 while N2 is away. It then loses its disk, and is left alone with N2.
-#[test]
-fn a_late_founder_may_lose_its_disk() {
-    let actions = [
-        (0, "cut N3"),
-        (4000, "heal"),
-        (4000, "cut N2"),
-        (8000, "wipe N3"),
-        (8000, "heal"),
-        (8000, "cut N1"),
-    ];
-    let actions = actions.map(|(at, action)| (at, action.parse().expect("valid"))).into();
-    let settings = Settings { fault_phase_ms: 13_000, ..Settings::default() };
-    let plan = Plan { seed: 2, nodes: 3, settings, actions };
-    let (report, timeline) = sim::run_with_timeline(&plan);
-    let report = report.unwrap_or_else(|violation| panic!("{violation}\n{plan}"));
-    assert!(timeline.iter().any(|line| line.contains("N3 gets an empty disk")));
-    assert!(!report.has_lost_quorum);
-}
-
 #[test]
 fn a_durable_state_machine_builds_snapshots_only_for_peers() {
     let settings = Settings {

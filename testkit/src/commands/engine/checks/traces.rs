@@ -35,6 +35,11 @@ impl Traces {
         }
     }
 
+    /// Notes that a founder gets another disk before the first election. All checks apply to that disk.
+    pub(crate) fn expect_first_disk(&self, founder: u64) {
+        self.groups().entry(GroupId::ROOT).or_default().members.remove(&founder);
+    }
+
     /// Ends the checks of a group whose operator gives committed entries up.
     pub(crate) fn accept_loss(&self, group: GroupId) {
         self.groups().entry(group).or_default().has_lost_entries = true;

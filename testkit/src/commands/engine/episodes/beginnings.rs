@@ -65,10 +65,15 @@ async fn delay_questions(episode: &Episode, from: &Machine) -> Infallible {
 /// become part of the cluster again when the others are back. Replacements may be replaced too.
 pub(super) async fn lose_minority(episode: &Episode) {
     let mut victims = episode.world.machines();
-    victims.truncate(episode.facts().deployment.listed);
-    let voters = episode.committed_hosts().await.voters().len().min(victims.len());
+    let voters = episode.committed_hosts().await.voters().len();
+    let listed = episode.facts().deployment.listed;
+    // The group may have outgrown its list, so that the minority is a majority of the founders.
+    let founders = if episode.chance(700) { listed.min(3) } else { listed };
+    episode.facts().deployment.listed = founders;
+    victims.truncate(founders);
+    let victims_max = ((voters - 1) / 2).min(victims.len() - 1);
     victims = episode.shuffled(victims);
-    victims.truncate(episode.pick([1, 2, 2]).min((voters - 1) / 2));
+    victims.truncate(episode.pick([1, 2, 2]).min(victims_max));
     for _ in 0..episode.pick([1, 2]) {
         // Two victims may be the majority of a group.
         let is_drained = victims.len() > 1 && episode.plan.has(Need::Placed);
@@ -97,6 +102,7 @@ pub(super) async fn lose_minority(episode: &Episode) {
         }
         episode.recover().await;
     }
+    episode.facts().deployment.listed = listed;
 }
 
 /// The same after a recovery, whose survivor may be among the victims.
@@ -140,41 +146,96 @@ async fn return_alone(episode: &Episode, victims: &[Machine]) {
     assert_eq!(episode.facts().ledger.answers, answers, "a minority with empty disks answers");
 }
 
-/// Lets a majority return alone, with empty disks. It may begin a second cluster, which the caller must
-/// not take for the first.
+/// Lets a majority return alone, with empty disks. It must not begin a second cluster, unless it has all
+/// listed founders. The caller must not take such a cluster for the first.
 pub(super) async fn lose_majority(episode: &Episode) {
     let machines = episode.world.machines();
+    let victims = &machines[..=machines.len() / 2];
     machines.iter().for_each(Machine::cut_power);
-    episode.facts().traces = Default::default();
-    for victim in &machines[..=machines.len() / 2] {
+    // The fault model: all listed founders are empty, and no other member reaches one of them.
+    let may_found = episode.facts().deployment.listed <= victims.len();
+    if may_found {
+        episode.facts().traces = Default::default();
+    }
+    for victim in victims {
         episode.lose_disk(victim);
         drop(victim.start());
     }
     for _ in 0..4 {
         sleep(2 * episode.plan.election_timeout).await;
+        victims.iter().filter(|_| !may_found).for_each(assert_no_leader);
         let read = episode.read(Via::Outside, GroupId::ROOT, 0).await;
         assert!(read.is_err(), "a second cluster answers the caller");
     }
 }
 
-/// Lets two members return with empty disks, and with settings that name only each other and a member
-/// that is down. The others call them, so they must not elect a leader.
+/// Lets two members return with empty disks, and with settings that name only each other. The others call
+/// them, so they must not elect a leader.
 pub(super) async fn lose_founders(episode: &Episode) {
-    let [victims @ .., down, _, _] = &episode.world.machines()[..] else { return };
+    let [victims @ .., _, _, _] = &episode.world.machines()[..] else { return };
     if victims.len() != 2 || victims.iter().any(|victim| host_of(victim) != victim.id()) {
         return;
     }
-    episode.facts().deployment.listed = 3;
-    down.kill();
+    episode.facts().deployment.listed = 2;
     victims.iter().for_each(|victim| episode.lose_disk(victim));
-    for _ in 0..40 {
-        for victim in victims {
-            drop(victim.start());
-            let leader = root(victim).and_then(|node| node.status().leadership.leader);
-            assert_eq!(leader, None, "{victim:?} has begun a second cluster");
-        }
-        sleep(SECOND / 10).await;
+    restart_without_leader(victims).await;
+}
+
+/// Lets the only founder of a group that has grown return with an empty disk. It must not elect itself,
+/// even if the others go down afterwards, and it joins once its settings list them.
+pub(super) async fn lose_only_founder(episode: &Episode) {
+    let machines = episode.world.machines();
+    let (founder, others @ [_, _, ..]) = machines.split_at(1) else { return };
+    let host = host_of(&founder[0]);
+    episode.evacuate(|other| other == host).await;
+    let backup = episode.facts().deployment.backup.clone();
+    if episode.chance(300) {
+        give_backup(episode).await;
     }
+    let listed = std::mem::replace(&mut episode.facts().deployment.listed, 1);
+    episode.lose_disk(&founder[0]);
+    episode.pause(20_000).await;
+    restart_without_leader(founder).await;
+    others.iter().for_each(Machine::cut_power);
+    restart_without_leader(founder).await;
+    episode.facts().deployment.listed = listed;
+    episode.complete_root().await;
+    episode.facts().deployment.backup = backup;
+}
+
+/// Lets members lose their disks in turn while the settings name a backup of their group. Each must
+/// rejoin, or they would end as a restored group without the later writes.
+pub(super) async fn keep_backup(episode: &Episode) {
+    let backup = episode.facts().deployment.backup.clone();
+    give_backup(episode).await;
+    let machines = episode.shuffled(episode.world.machines());
+    for machine in machines.iter().take(if machines.len() > 2 { 2 } else { 0 }) {
+        let host = host_of(machine);
+        episode.evacuate(|other| other == host).await;
+        episode.lose_disk(machine);
+        episode.recover().await;
+    }
+    episode.facts().deployment.backup = backup;
+}
+
+async fn give_backup(episode: &Episode) {
+    let backup = retry(async || episode.back_up(&episode.machine).await).await;
+    episode.facts().deployment.backup = Some(backup);
+    episode.facts().deployment.omits_backup = false;
+}
+
+/// Restarts the machines as a supervisor does, for some seconds.
+async fn restart_without_leader(machines: &[Machine]) {
+    for _ in 0..40 {
+        machines.iter().for_each(|machine| drop(machine.start()));
+        sleep(SECOND / 10).await;
+        machines.iter().for_each(assert_no_leader);
+    }
+}
+
+fn assert_no_leader(machine: &Machine) {
+    let leader = root(machine).and_then(|node| node.status().leadership.leader);
+    assert_eq!(leader, None, "{machine:?} has begun a second cluster");
 }
 
 /// Starts a member without its log, but with the files of its state machine. It cannot run, so it must
