@@ -186,9 +186,9 @@ fn failure(error: ServeError) -> Failure {
             Failure::new(format!("{error}. {TO_REPLACE}, or kontiki member add for a new node"))
                 .with_code(REPLACE)
         }
-        ServeError::Start(StartError::Contradiction(_)) | ServeError::Corrupt => {
-            Failure::new(error).with_code(REPLACE)
-        }
+        ServeError::Start(StartError::Contradiction(_))
+        | ServeError::SecondCluster(_)
+        | ServeError::Corrupt => Failure::new(error).with_code(REPLACE),
         ServeError::Start(cause) => match cause.kind() {
             StartErrorKind::Removed => Failure::new(error).with_code(REMOVED),
             StartErrorKind::NotMember => Failure::new(format!(

@@ -67,6 +67,9 @@ pub enum ServeError {
     /// The cluster to join does not answer or does not know this node, or the directory holds a second cluster.
     #[error("{0}")]
     Join(String),
+    /// The directory holds a second cluster, and a majority of the first one has answered. An operator must decide.
+    #[error("{0}")]
+    SecondCluster(String),
     /// The data directory belongs to another node.
     #[error(
         "{dir} belongs to node {found}, but this node is named {name}: choose another \

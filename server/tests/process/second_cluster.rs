@@ -8,6 +8,9 @@ use crate::kit::{Cluster, Node, eventually, kontiki};
 
 const SOURCE: &str = "former-cluster.json";
 const MEMBERS: &str = "former-members";
+const STOPPED: &str = "second-cluster";
+/// The exit code after which a supervisor does not restart a node.
+const FINAL: i32 = 4;
 const MINORITY: &str = "a minority of the former cluster";
 const ANOTHER: &str = "another cluster answers";
 
@@ -24,12 +27,12 @@ async fn with_one_restored() -> Cluster {
     cluster
 }
 
-async fn assert_refused(cluster: &mut Cluster) {
+async fn assert_refused(cluster: &mut Cluster, code: i32) {
     cluster.nodes[0].start();
-    assert_exits(cluster).await;
+    assert_exits(cluster, code).await;
 }
 
-async fn assert_exits(cluster: &mut Cluster) {
+async fn assert_exits(cluster: &mut Cluster, code: i32) {
     let mut client = cluster.client(0);
     let node = &mut cluster.nodes[0];
     eventually("the node exits", async || {
@@ -37,16 +40,30 @@ async fn assert_exits(cluster: &mut Cluster) {
         node.has_exited()
     })
     .await;
-    assert_eq!(node.wait_for_exit(), Some(1));
+    assert_eq!(node.wait_for_exit(), Some(code));
     let error = node.last_lines(1);
     assert!(error.contains("second cluster") && error.contains("kontiki member"), "{error}");
 }
 
-/// Removes the notes that the restores of earlier releases did not leave.
+/// Removes files of the first node, such as the notes that the restores of earlier releases did not leave.
 fn remove_notes(cluster: &Cluster, names: &[&str]) {
     for name in names {
         std::fs::remove_file(cluster.nodes[0].serve.data_dir.join(name)).expect("removed");
     }
+}
+
+/// Founds an empty cluster on all machines, and stops its first node. That node keeps its directory.
+async fn found_without_first(cluster: &mut Cluster) {
+    let kept = cluster.nodes[0].serve.data_dir.clone();
+    cluster.nodes[0].serve.data_dir.as_mut_os_string().push("-empty");
+    for node in &cluster.nodes[1..] {
+        std::fs::remove_dir_all(&node.serve.data_dir).expect("removed");
+    }
+    cluster.start_all();
+    cluster.settled().await;
+    cluster.nodes[0].kill();
+    cluster.nodes[0].serve.data_dir = kept;
+    cluster.client(1).put_with_retry("key", "").await;
 }
 
 /// Restarts the first node, and asserts that it notices the other cluster and keeps serving.
@@ -69,11 +86,12 @@ async fn a_restored_member_serves_only_while_its_former_cluster_is_down() {
         let mut cluster = with_one_restored().await;
         // These are the settings of a node to which the others were added.
         let members = std::mem::take(&mut cluster.nodes[0].serve.members);
-        assert_refused(&mut cluster).await;
+        assert_refused(&mut cluster, FINAL).await;
+        remove_notes(&cluster, &[STOPPED]);
         remove_notes(&cluster, missing);
         cluster.nodes[0].serve.members = members;
         cluster.nodes[1].kill();
-        assert_refused(&mut cluster).await;
+        assert_refused(&mut cluster, 1).await;
 
         cluster.nodes[2].kill();
         cluster.nodes[0].start();
@@ -82,11 +100,15 @@ async fn a_restored_member_serves_only_while_its_former_cluster_is_down() {
         cluster.nodes[0].wait_for_log(MINORITY).await;
         assert_serves_with(&mut cluster, MINORITY).await;
         cluster.nodes[2].start();
-        assert_eq!(cluster.nodes[0].wait_for_exit(), Some(1));
+        assert_eq!(cluster.nodes[0].wait_for_exit(), Some(FINAL));
         let error = cluster.nodes[0].last_lines(1);
         assert!(error.contains("second cluster") && error.contains("keep both"), "{error}");
+        // A supervisor restarts the node while the former cluster is down.
+        cluster.kill_all();
+        assert_refused(&mut cluster, FINAL).await;
+        remove_notes(&cluster, &[STOPPED]);
         cluster.nodes[0].start();
-        assert_eq!(cluster.nodes[0].wait_for_exit(), Some(1));
+        cluster.client(0).put_with_retry("key", "").await;
     }
 }
 
@@ -100,11 +122,7 @@ async fn a_restored_member_that_has_served_outlasts_other_clusters_at_the_former
         cluster.client(0).put_with_retry("key", "").await;
         // The empty cluster has the ids, the URLs and the cluster id of the former one.
         cluster.nodes[0].kill();
-        for node in &mut cluster.nodes[1..] {
-            std::fs::remove_dir_all(&node.serve.data_dir).expect("removed");
-            node.start();
-        }
-        cluster.client(1).put_with_retry("key", "").await;
+        found_without_first(&mut cluster).await;
         assert_serves_with(&mut cluster, ANOTHER).await;
 
         cluster.kill_all();
@@ -153,8 +171,8 @@ async fn members_that_were_restored_alone_and_start_at_once_do_not_both_serve() 
     cluster.nodes[1].start();
     cluster.client(1).put_with_retry("key", "").await;
     cluster.nodes[0].resume();
-    assert_exits(&mut cluster).await;
-    assert_refused(&mut cluster).await;
+    assert_exits(&mut cluster, 1).await;
+    assert_refused(&mut cluster, 1).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
@@ -169,7 +187,7 @@ async fn members_that_were_each_restored_alone_do_not_serve_side_by_side() {
         kontiki(&[&["snapshot", "restore", &file, "--data-dir", &dir], flags].concat()).succeeded();
         cluster.nodes[1].start();
         cluster.client(1).put_with_retry("key", "").await;
-        assert_refused(&mut cluster).await;
+        assert_refused(&mut cluster, 1).await;
         cluster.nodes[1].kill();
     }
 }
@@ -201,12 +219,26 @@ async fn a_cluster_that_has_shrunk_starts_beside_a_new_one() {
     }
     cluster.client(0).put_with_retry("key", "kept").await;
     cluster.kill_all();
-    for node in &mut cluster.nodes[1..] {
-        std::fs::remove_dir_all(&node.serve.data_dir).expect("removed");
-        node.serve.token = "other".to_owned();
-        node.start();
-    }
-    cluster.leader_among(&[1, 2]).await;
+    let token = cluster.nodes[0].serve.token.clone();
+    cluster.nodes.iter_mut().for_each(|node| node.serve.token = "other".to_owned());
+    found_without_first(&mut cluster).await;
+    cluster.nodes[0].serve.token = token;
     cluster.nodes[0].start();
     assert_eq!(cluster.client(0).get_with_retry("key").await.as_deref(), Some("kept"));
+}
+
+/// These are the settings of kubeadm's first member, which lists only itself.
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn the_only_founder_founds_no_second_cluster_after_the_loss_of_its_disk() {
+    let mut cluster = Cluster::plan("grown");
+    cluster.nodes.truncate(1);
+    cluster.set_initial_cluster();
+    cluster.start_all();
+    cluster.join(0, cluster.plan_joiner("n2"), 2, &[]).await;
+    cluster.voters(1, &[cluster.id(0).await, 2]).await;
+    cluster.nodes[0].kill();
+    std::fs::remove_dir_all(&cluster.nodes[0].serve.data_dir).expect("removed");
+    cluster.nodes[0].serve.run_to_failure().failed(FINAL, "its group exists already");
+    cluster.kill_all();
+    cluster.nodes[0].serve.run_to_failure().failed(1, "founds no second group");
 }

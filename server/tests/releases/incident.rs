@@ -55,7 +55,7 @@ async fn watchers_and_fencing_tokens_stay_right_through_an_incident() {
 
     cluster.nodes[2].kill();
     restore(&cluster.nodes[2].serve, &repaired, &[]);
-    cluster.nodes[2].serve.run_to_failure().failed(1, "second cluster");
+    cluster.nodes[2].serve.run_to_failure().failed(4, "second cluster");
     users.check(&cluster, "a=3 b=2").await;
     assert_eq!(users.gaps, 0);
 

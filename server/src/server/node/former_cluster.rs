@@ -6,7 +6,9 @@
 //! in doubt. A node in doubt keeps asking the listed members for their cluster.
 //!
 //! Invariant: a node that has served stops only for a majority of its predecessor. A refusal of the first
-//! start takes nothing away, so a suspicion is enough for it.
+//! start takes nothing away, so a suspicion is enough for it. A node that has met such a majority remembers
+//! it in a file, and refuses to start until an operator deletes that file: the predecessor may have new
+//! writes, even if it has lost its majority again.
 //!
 //! | the answers come from | a node that has never served | a node that has served |
 //! |---|---|---|
@@ -38,6 +40,8 @@ use crate::store::StoreReader;
 const ANSWER_ELECTIONS: u32 = 5;
 /// The file that exists while a node in doubt may have log entries, but has never served.
 const FIRST_START: &str = "first-start";
+/// The file that exists once a majority of the predecessor has answered.
+const SECOND_CLUSTER: &str = "second-cluster";
 
 /// The answer of another cluster, and the URL at which it was asked.
 type Answer = (HttpUrl, Found);
@@ -92,9 +96,12 @@ impl FormerCluster {
 
     /// Fails if the node must not start. Call it before the engine starts.
     pub(super) async fn check(&self) -> Result<(), ServeError> {
+        if self.config.data_dir.join(SECOND_CLUSTER).exists() {
+            return Err(self.reminder());
+        }
         self.judge(&self.ask().await)?;
         if !self.has_served && !self.urls.is_empty() {
-            self.change_first_start(|file| File::create(file)?.sync_all())?;
+            self.change_file(FIRST_START, create)?;
         }
         Ok(())
     }
@@ -105,7 +112,7 @@ impl FormerCluster {
         if !self.has_served {
             self.judge(&self.ask().await)?;
             if self.config.data_dir.join(FIRST_START).exists() {
-                self.change_first_start(fs::remove_file)?;
+                self.change_file(FIRST_START, fs::remove_file)?;
             }
             self.has_served = true;
         }
@@ -139,13 +146,20 @@ impl FormerCluster {
 
     /// Fails if the node must not serve beside the clusters that have answered.
     fn judge(&self, answers: &[Answer]) -> Result<(), ServeError> {
-        if !self.has_served {
-            return answers.first().map_or(Ok(()), |answer| Err(self.refusal(answer)));
-        }
         let proven = || answers.iter().filter(|(_, found)| self.is_predecessor(found));
         let has_answered = |id| proven().any(|(_, found)| found.group.node == id);
         let majority = proven().find(|(_, found)| found.group.membership.has_quorum(has_answered));
-        majority.map_or(Ok(()), |answer| Err(self.reason_to_stop(answer)))
+        if majority.is_some() {
+            self.change_file(SECOND_CLUSTER, create)?;
+        }
+        match majority {
+            Some(answer) if self.has_served => Err(self.reason_to_stop(answer)),
+            Some(answer) => Err(ServeError::SecondCluster(self.refusal(answer))),
+            None if self.has_served => Ok(()),
+            None => {
+                answers.first().map_or(Ok(()), |answer| Err(ServeError::Join(self.refusal(answer))))
+            }
+        }
     }
 
     /// Returns the answers of the other clusters that may be related to this one.
@@ -203,42 +217,65 @@ impl FormerCluster {
         members.find(|member| member.name == self.config.name).map(|member| member.id)
     }
 
-    /// Creates or removes the file [`FIRST_START`], durably.
-    fn change_first_start(
+    /// Creates or removes a file in the data directory, durably.
+    fn change_file(
         &self,
+        name: &str,
         change: impl FnOnce(PathBuf) -> io::Result<()>,
     ) -> Result<(), ServeError> {
         let dir = &self.config.data_dir;
-        let changed = change(dir.join(FIRST_START)).and_then(|()| File::open(dir)?.sync_all());
+        let changed = change(dir.join(name)).and_then(|()| File::open(dir)?.sync_all());
         changed.map_err(|error| ServeError::DataDir { path: dir.display().to_string(), error })
     }
 
-    fn refusal(&self, (url, found): &Answer) -> ServeError {
+    fn refusal(&self, (url, found): &Answer) -> String {
         let dir = self.config.data_dir.display();
-        ServeError::Join(format!(
+        format!(
             "{dir} holds a second cluster, {:x}, while a former peer of this node serves cluster {:x} at \
              {url}; to repair one member, move {dir} away and run kontiki member replace, or member remove \
              and add to keep its URL; to go back to a backup, stop all members and restore each of them \
              with its --name and --initial-advertise-peer-urls, and with one --initial-cluster; to \
-             run two clusters, take the others out of --initial-cluster and delete any file {dir}/{}",
+             run two clusters, take the others out of --initial-cluster and delete any files {dir}/{} and \
+             {dir}/{SECOND_CLUSTER}",
             self.identity.cluster_id,
             found.group.cluster.0,
             former_members::FILE,
-        ))
+        )
     }
 
     fn reason_to_stop(&self, (url, found): &Answer) -> ServeError {
         let dir = self.config.data_dir.display();
-        ServeError::Join(format!(
-            "{dir} holds a second cluster, {:x}, and its former cluster {:x} has a majority again at {url}; \
-             each may have writes that the other lacks, so keep both; to continue with this cluster, stop \
-             the members of the former one and start this node again; to run two clusters, take the others \
-             out of --initial-cluster and delete any file {dir}/{}",
+        ServeError::SecondCluster(format!(
+            "{dir} holds a second cluster, {:x}, and its former cluster {:x} has a majority again at {url}; {}",
             self.identity.cluster_id,
             found.group.cluster.0,
-            former_members::FILE,
+            self.choices(),
         ))
     }
+
+    fn reminder(&self) -> ServeError {
+        ServeError::SecondCluster(format!(
+            "{} holds a second cluster, {:x}, and an earlier start has met a majority of its former cluster; {}",
+            self.config.data_dir.display(),
+            self.identity.cluster_id,
+            self.choices(),
+        ))
+    }
+
+    fn choices(&self) -> String {
+        let dir = self.config.data_dir.display();
+        format!(
+            "each may have writes that the other lacks, so keep both; to continue with the former cluster, \
+             move {dir} away and run kontiki member replace; to continue with this one, stop the members of \
+             the former one and delete {dir}/{SECOND_CLUSTER}; to run two clusters, delete that file and any \
+             file {dir}/{}, and take the others out of --initial-cluster",
+            former_members::FILE,
+        )
+    }
+}
+
+fn create(file: PathBuf) -> io::Result<()> {
+    File::create(file)?.sync_all()
 }
 
 fn unreadable(file: PathBuf, error: &io::Error) -> ServeError {
