@@ -1,7 +1,7 @@
 //! cargo run --example counter
 //!
-//! A replicated counter: three nodes in one process. The first run founds (bootstraps) the group.
-//! Add `-- --existing` to each later run, which goes on counting.
+//! A replicated counter: three nodes in one process. The first run founds (bootstraps) the group,
+//! and each later run goes on counting.
 
 use kontiki::{App, Context, Node};
 use serde::{Deserialize, Serialize};
@@ -27,10 +27,7 @@ async fn main() -> Result<(), kontiki::Error> {
     let data = std::env::temp_dir().join("kontiki-counter");
     let mut nodes = Vec::new();
     for (id, _) in members {
-        let mut builder = Node::builder(id).members(members).data_dir(data.join(id.to_string()));
-        if std::env::args().any(|argument| argument == "--existing") {
-            builder = builder.never_found(); // Empty disks must not found a second group.
-        }
+        let builder = Node::builder(id).members(members).data_dir(data.join(id.to_string()));
         nodes.push(builder.start(Counter::default()).await?);
     }
     println!("{}", nodes[0].execute(42).await?); // exactly once, from any node

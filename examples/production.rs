@@ -1,9 +1,9 @@
-//! cargo run --example production -- ID DIR [--found]
+//! cargo run --example production -- ID DIR
 //!
 //! One of three nodes with what production needs: a secret, metrics, backups, a readiness probe, and an
 //! orderly stop. Its state offers a cheap copy, so that commands never wait for a snapshot.
 //!
-//! The members' secret is in the file `DIR/secret`. Pass `--found` only at the first start of a new group.
+//! The members' secret is in the file `DIR/secret`.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -12,7 +12,7 @@ use axum::Router;
 use axum::extract::Path;
 use axum::http::StatusCode;
 use axum::routing::{get, put};
-use kontiki::{App, Builder, Context, Node, Retry, Secret, StartError, StartErrorKind, StopReason};
+use kontiki::{App, Builder, Context, Node, Retry, Secret, StartError, StopReason};
 use rpds::RedBlackTreeMapSync;
 use serde::{Deserialize, Serialize};
 use tokio::net::TcpListener;
@@ -45,9 +45,6 @@ impl App for Catalog {
 async fn start(builder: Builder) -> Result<Node<Catalog>, StartError> {
     loop {
         match builder.clone().start(Catalog::default()).await {
-            Err(error) if error.kind() == StartErrorKind::Unreachable => {
-                eprintln!("retrying the start: {error}; for a new group, pass --found")
-            }
             Err(error) if error.retry() == Retry::Later => eprintln!("retrying the start: {error}"),
             result => return result,
         }
@@ -96,22 +93,17 @@ async fn stop_requested() -> std::io::Result<()> {
 async fn main() -> Result<(), Box<dyn std::error::Error>> {
     tracing_subscriber::fmt().init();
     let arguments: Vec<String> = std::env::args().skip(1).collect();
-    let (id, dir, may_found) = match &arguments[..] {
-        [id, dir] => (id.parse()?, PathBuf::from(dir), false),
-        [id, dir, flag] if flag == "--found" => (id.parse()?, PathBuf::from(dir), true),
-        _ => return Err("usage: production ID DIR [--found]".into()),
-    };
+    let [id, dir] = &arguments[..] else { return Err("usage: production ID DIR".into()) };
+    let id: u64 = id.parse()?;
+    let dir = PathBuf::from(dir);
     let secret = std::fs::read_to_string(dir.join("secret"))
         .map_err(|error| format!("cannot read DIR/secret: {error}; use openssl rand -hex 32"))?;
-    let mut builder = Node::builder(id)
+    let builder = Node::builder(id)
         .members(MEMBERS)
         .data_dir(dir.join(id.to_string()))
         .secret(&Secret::new(secret)?)
         .log_retention(2 * BACKUP_INTERVAL)
         .rejoin();
-    if !may_found {
-        builder = builder.never_found();
-    }
     let node = start(builder).await?;
 
     let listener = TcpListener::bind(format!("127.0.0.1:{}", 7400 + id)).await?;

@@ -1,12 +1,12 @@
 //! A replicated key-value store: three processes, each with a gRPC API. Copy this package to begin
 //! a service of your own, and correct the path of `kontiki` in its `Cargo.toml`.
 //!
-//! Start each node in a terminal of its own. Pass `--found` only at the first start of a new group:
+//! Start each node in a terminal of its own. The group begins when all three run:
 //!
 //! ```sh
-//! cargo run -p kv -- serve 1 --found
-//! cargo run -p kv -- serve 2 --found
-//! cargo run -p kv -- serve 3 --found
+//! cargo run -p kv -- serve 1
+//! cargo run -p kv -- serve 2
+//! cargo run -p kv -- serve 3
 //! ```
 //!
 //! Then use it from a fourth one. One node may be down:
@@ -24,7 +24,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::{Parser, Subcommand};
-use kontiki::{App, Builder, Context, Node, ReadError, Retry, StartErrorKind};
+use kontiki::{App, Builder, Context, Node, ReadError, Retry};
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
 use tonic::transport::server::TcpIncoming;
@@ -119,9 +119,6 @@ enum Action {
         /// The directory in which each node has a directory of its own
         #[arg(long, default_value = "kv-data")]
         data: PathBuf,
-        /// Found a new group; pass this only at the first start of its nodes
-        #[arg(long)]
-        found: bool,
     },
     /// Store a value
     Put { key: String, value: String },
@@ -145,15 +142,11 @@ async fn main() -> ExitCode {
 async fn run(arguments: Arguments) -> Result<(), Box<dyn Error>> {
     let nodes = &arguments.nodes;
     match arguments.action {
-        Action::Serve { id, data, found } => {
-            let mut builder = Node::builder(id as u64)
+        Action::Serve { id, data } => {
+            let builder = Node::builder(id as u64)
                 .members((1..).zip(&arguments.peers))
                 .data_dir(data.join(id.to_string()))
                 .rejoin();
-            if !found {
-                // Otherwise two empty disks could found a new group, and lose all values.
-                builder = builder.never_found();
-            }
             serve(id, builder, nodes).await?
         }
         Action::Put { key, value } => set(nodes, key, Some(value)).await?,
@@ -171,10 +164,7 @@ async fn serve(id: usize, builder: Builder, nodes: &[SocketAddr]) -> Result<(), 
     let address = id.checked_sub(1).and_then(|position| nodes.get(position));
     let address = *address.ok_or_else(|| format!("there is no node {id} in --nodes"))?;
     let incoming = TcpIncoming::bind(address).map_err(|error| format!("{address}: {error}"))?;
-    let node = builder.start(Store::default()).await.map_err(|error| match error.kind() {
-        StartErrorKind::Unreachable => format!("{error}; for a new group, pass --found"),
-        _ => error.to_string(),
-    })?;
+    let node = builder.start(Store::default()).await?;
     println!("node {id} is serving on {address}");
 
     let api = KvServer::new(Api { node: node.clone() });

@@ -3,7 +3,7 @@
 #![allow(clippy::disallowed_methods)] // The test waits for real processes.
 
 use std::net::TcpListener;
-use std::process::{Child, Command, Stdio};
+use std::process::{Child, Command};
 use std::time::{Duration, Instant};
 
 use tempfile::TempDir;
@@ -33,19 +33,14 @@ impl Cluster {
         Self { peers: three(), nodes: three(), data }
     }
 
-    /// Starts the nodes, and waits until each of them counts.
+    /// Starts the nodes, and waits until each of them serves.
     fn start() -> (Self, Vec<Process>) {
         let cluster = Self::new();
-        let processes = Vec::from([1, 2, 3].map(|id| cluster.found(id)));
-        // A founder counts once the group has recorded its disk, which the second round makes known to all.
-        for node in cluster.nodes.iter().chain(&cluster.nodes) {
+        let processes = Vec::from([1, 2, 3].map(|id| cluster.serve(id)));
+        for node in &cluster.nodes {
             run(node, &["put", "ready", "yes"]);
         }
         (cluster, processes)
-    }
-
-    fn found(&self, id: usize) -> Process {
-        Process(self.command(id).arg("--found").spawn().expect("starts"))
     }
 
     fn serve(&self, id: usize) -> Process {
@@ -80,14 +75,6 @@ fn run(nodes: &str, arguments: &[&str]) -> String {
 }
 
 #[test]
-fn two_nodes_serve_before_the_third_has_ever_started() {
-    let cluster = Cluster::new();
-    let _processes = [2, 3].map(|id| cluster.found(id));
-    run(&cluster.nodes.join(","), &["put", "colour", "red"]);
-    assert_eq!(run(&cluster.nodes[1], &["get", "colour"]), "red");
-}
-
-#[test]
 fn no_value_is_lost_when_nodes_are_killed() {
     let (cluster, mut processes) = Cluster::start();
     let nodes = &cluster.nodes;
@@ -109,18 +96,6 @@ fn no_value_is_lost_when_nodes_are_killed() {
             assert_eq!(run(node, &["get", &key.to_string()]), value, "on node {id}");
         }
     }
-}
-
-#[test]
-fn an_empty_directory_founds_nothing_without_the_flag() {
-    let cluster = Cluster::new();
-    let mut process = Process(cluster.command(1).stderr(Stdio::piped()).spawn().expect("starts"));
-    while process.0.try_wait().expect("a status").is_none() {
-        assert!(!cluster.data.path().join("1").exists(), "it has founded a group");
-        std::thread::sleep(Duration::from_millis(50));
-    }
-    let error = std::io::read_to_string(process.0.stderr.take().expect("piped")).expect("a text");
-    assert!(error.contains("pass --found"), "{error}");
 }
 
 #[cfg(unix)]

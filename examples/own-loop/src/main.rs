@@ -29,7 +29,7 @@ use crate::node::{Node, Parts};
 type Error = Box<dyn std::error::Error + Send + Sync>;
 type Result<T = ()> = std::result::Result<T, Error>;
 
-const USAGE: &str = "usage: own-loop serve DIRECTORY ID CLIENT_ADDRESS [--found] ID=PEER_ADDRESS...
+const USAGE: &str = "usage: own-loop serve DIRECTORY ID CLIENT_ADDRESS [--join] ID=PEER_ADDRESS...
        own-loop ask CLIENT_ADDRESS REQUEST";
 /// Give each of your groups another id, so that their nodes refuse each other.
 const CLUSTER_ID: u64 = 7;
@@ -41,8 +41,8 @@ struct Settings {
     dir: PathBuf,
     id: NodeId,
     client_address: String,
-    /// True if the peers are the founders of a new group. Otherwise an empty node waits to be added.
-    founds: bool,
+    /// True if an empty node waits to be added. Otherwise the peers are the founders of the group.
+    joins: bool,
     /// The addresses of this node and of the other members.
     peers: BTreeMap<NodeId, String>,
 }
@@ -102,14 +102,6 @@ fn open_log(settings: &Settings) -> Result<(Wal, Recovered)> {
     let new = Identity { cluster_id: CLUSTER_ID, node_id: settings.id, incarnation: random() };
     if Wal::exists(&settings.dir, &options)? {
         let (wal, recovered) = Wal::open(&settings.dir, new.owner(), &options)?;
-        if settings.founds && recovered.founders.members().is_empty() {
-            return Err(format!(
-                "{} was created without --found; leave that flag out, or found the group in an \
-                 empty directory",
-                settings.dir.display()
-            )
-            .into());
-        }
         for repair in &recovered.repairs {
             eprintln!("repaired the log: {repair}");
         }
@@ -123,11 +115,11 @@ fn open_log(settings: &Settings) -> Result<(Wal, Recovered)> {
         }
         return Ok((wal, recovered));
     }
-    let founders = if settings.founds {
+    let founders = if settings.joins {
+        Membership::unknown()
+    } else {
         let peers = settings.peers.iter().map(|(id, address)| (*id, address.as_str()));
         Membership::founded(peers).ok_or("a group needs a founder")?
-    } else {
-        Membership::unknown()
     };
     Ok(Wal::create(&settings.dir, new, &founders, &options)?)
 }
@@ -135,9 +127,9 @@ fn open_log(settings: &Settings) -> Result<(Wal, Recovered)> {
 fn parse_settings(words: &[&str]) -> Result<Settings> {
     let [dir, id, client_address, rest @ ..] = words else { return Err(USAGE.into()) };
     let id = parse_id(id)?;
-    let founds = rest.contains(&"--found");
+    let joins = rest.contains(&"--join");
     let mut peers = BTreeMap::new();
-    for word in rest.iter().filter(|word| **word != "--found") {
+    for word in rest.iter().filter(|word| **word != "--join") {
         let (peer, address) = parse_peer(word)?;
         if peers.insert(peer, address).is_some() {
             return Err(format!("node {peer:#} is listed twice; give each node its own id").into());
@@ -147,7 +139,7 @@ fn parse_settings(words: &[&str]) -> Result<Settings> {
         return Err(format!("node {id:#} has no peer address; add {id:#}=HOST:PORT").into());
     }
     let client_address = (*client_address).to_owned();
-    Ok(Settings { dir: dir.into(), id, client_address, founds, peers })
+    Ok(Settings { dir: dir.into(), id, client_address, joins, peers })
 }
 
 fn parse_id(word: &str) -> Result<NodeId> {

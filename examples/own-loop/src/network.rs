@@ -72,6 +72,9 @@ fn on_peer_event(event: PeerEvent, inbox: &Inbox) -> Result {
         PeerEvent::RefusedUs { reason: Refused::Incarnation { .. }, .. } => {
             return Err(LOST_DISK.into());
         }
+        PeerEvent::FoundedBefore { cluster: ClusterId(CLUSTER_ID), .. } => {
+            return Err(LOST_DISK.into());
+        }
         PeerEvent::RefusedUs { reason: Refused::Removed | Refused::NotMember, message, .. } => {
             return Err(message.into());
         }

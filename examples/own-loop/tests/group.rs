@@ -50,12 +50,12 @@ impl Group {
         self.dir.path().join(name.to_string())
     }
 
-    /// Starts a node. A founder always gets `--found`, which is the worst case after a lost disk.
+    /// Starts a node. The first three are the founders.
     fn start(&mut self, node: usize) {
         let mut serve = command(PROGRAM);
         serve.arg("serve").arg(self.path(node)).args([&node.to_string(), &self.clients[node]]);
-        if node <= 3 {
-            serve.arg("--found");
+        if node > 3 {
+            serve.arg("--join");
         }
         serve.args((1..=node.max(3)).map(|peer| format!("{peer}={}", self.peers[peer])));
         let log = self.path(format!("{node}.log"));
@@ -292,18 +292,17 @@ fn wrong_input_is_refused_with_advice() {
     fails(&format!("serve data 0 {client} {peer}"), "`0` is no node id");
     fails(&format!("serve data 2 {client} {peer}"), "node 2 has no peer address");
     fails(&format!("serve data 1 {client} {peer} {peer}"), "node 1 is listed twice");
-    fails(&format!("serve data 1 {client} --found 1=nowhere"), "write ID=HOST:PORT");
+    fails(&format!("serve data 1 {client} 1=nowhere"), "write ID=HOST:PORT");
     assert!(!dir.path().join("data").exists());
 
     let log = dir.path().join("waiting.log");
     let waiting =
-        Process::spawn_logging(&mut program(&format!("serve new 1 {client} {peer}")), &log);
+        Process::spawn_logging(&mut program(&format!("serve new 1 {client} --join {peer}")), &log);
     poll(|| fs::read_to_string(&log).ok().filter(|log| log.contains("in no group")))
         .expect("a hint");
     drop(waiting);
-    fails(&format!("serve new 1 {client} --found {peer}"), "new was created without --found");
 
-    let mut serve = program(&format!("serve data 1 {client} {peer} --found"));
+    let mut serve = program(&format!("serve data 1 {client} {peer}"));
     let _node = Process::spawn_logging(&mut serve, &dir.path().join("log"));
     poll(|| send(&client, "get").ok().filter(|reply| reply == "ok 0")).expect("the node serves");
     fails(&format!("ask {client} decrement"), "send increment, get");
