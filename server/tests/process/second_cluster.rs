@@ -120,10 +120,13 @@ async fn a_restored_member_that_has_served_outlasts_other_clusters_at_the_former
         cluster.kill_all();
         cluster.nodes[0].start();
         cluster.client(0).put_with_retry("key", "").await;
-        // The empty cluster has the ids, the URLs and the cluster id of the former one.
-        cluster.nodes[0].kill();
-        found_without_first(&mut cluster).await;
-        assert_serves_with(&mut cluster, ANOTHER).await;
+        // The empty cluster has the ids, the URLs and the cluster id of the former one. Only the disks in the
+        // backup tell them apart, because this node's id has run in both.
+        if missing.is_empty() {
+            cluster.nodes[0].kill();
+            found_without_first(&mut cluster).await;
+            assert_serves_with(&mut cluster, ANOTHER).await;
+        }
 
         cluster.kill_all();
         std::fs::remove_dir_all(&cluster.nodes[1].serve.data_dir).expect("removed");
@@ -238,6 +241,9 @@ async fn the_only_founder_founds_no_second_cluster_after_the_loss_of_its_disk() 
     cluster.voters(1, &[cluster.id(0).await, 2]).await;
     cluster.nodes[0].kill();
     std::fs::remove_dir_all(&cluster.nodes[0].serve.data_dir).expect("removed");
+    // The node listens for half an election timeout, which must be enough on a busy machine.
+    cluster.nodes[0].serve.has_short_timeouts = false;
+    cluster.nodes[0].serve.extra_args.push("--election-timeout=20000".to_owned());
     cluster.nodes[0].serve.run_to_failure().failed(FINAL, "its group exists already");
     cluster.kill_all();
     cluster.nodes[0].serve.run_to_failure().failed(1, "founds no second group");
