@@ -4,8 +4,7 @@
 //! Implement [`StateMachine`], and start it with
 //! [`Builder::start_machine`](crate::Builder::start_machine). Its [`Handle`] proposes commands as
 //! bytes. To have them executed exactly once, embed the table of [`sessions`](crate::sessions).
-//! [`start`] runs a node without any built-in part, and without the checks of a
-//! [`Builder`](crate::Builder).
+//! [`start`] runs a node without any built-in part.
 
 pub use crate::engine::config::Config;
 #[cfg(feature = "wal")]

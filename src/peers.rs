@@ -10,7 +10,6 @@ mod endpoint;
 mod greeting;
 #[cfg(feature = "grpc-plaintext")]
 mod grpc;
-#[cfg(feature = "wal")]
 mod own;
 mod reports;
 mod rpc;
@@ -30,9 +29,7 @@ use kontiki_core::{
 use tokio::sync::mpsc;
 
 pub use endpoint::{AdmittedPeer, Endpoint, PeerRefused};
-#[cfg(feature = "wal")]
 pub(crate) use greeting::Records;
-#[cfg(feature = "wal")]
 pub(crate) use own::OwnTransport;
 pub(crate) use reports::{IncomingReport, ReportReceiver, ask_for_report};
 pub(crate) use rpc::{AnswerFn, Rpcs};

@@ -48,8 +48,6 @@ pub struct Config {
     pub(crate) callers: Callers,
     /// Overrides the constant of an `App`.
     pub(crate) key_memory_bytes: Option<u64>,
-    /// True if the transport reports the disk of every peer, and refuses all but the recorded one.
-    pub(crate) identifies_disks: bool,
 }
 
 impl Config {
@@ -66,7 +64,6 @@ impl Config {
             trace: None,
             key_memory_bytes: None,
             callers: Callers::default(),
-            identifies_disks: false,
         }
     }
 

@@ -17,7 +17,7 @@ pub(crate) struct Sources {
     pub(crate) commits: Arc<Commits>,
     /// Set for a group of a host, except the root.
     pub(crate) group: OnceLock<GroupId>,
-    /// Set if the builder has started the node on a transport of the user's.
+    /// Set if the node runs on a transport of the user's.
     pub(crate) endpoint: OnceLock<Endpoint>,
     /// Set if the builder has started the node.
     #[cfg(feature = "wal")]

@@ -2,9 +2,7 @@
 //! event loop. The types of the parts are erased first, so the engine is not compiled for each of
 //! them.
 //!
-//! The node counts as stopped only after its event loop has ended and its parts are closed. Unlike
-//! a `Builder`, the function `start` does not detect a node that has lost its disk. Such a node
-//! could vote twice in a term, so the caller must keep it from returning under its old id.
+//! The node counts as stopped only after its event loop has ended and its parts are closed.
 
 use std::io;
 use std::sync::Arc;
@@ -24,18 +22,22 @@ use crate::engine::replica::{AnswerOf, Facilities, Replica, ReplicaParts};
 use crate::engine::{Engine, Groups};
 use crate::error::{StartError, StopReason};
 use crate::handle::Handle;
-use crate::peers::{Inbox, Peers};
+use crate::peers::{Endpoint, Inbox, OwnTransport, Peers, Records};
 
 /// The components of a node.
 pub struct Parts<L, T, S> {
+    /// The id of the group. Nodes with different ids refuse each other.
+    pub cluster_id: u64,
+    /// The identity of this copy of the log. Draw it at random when you create the log, and store it so that
+    /// neither survives without the other. By it, the group notices a node that has lost its log.
+    pub disk: Incarnation,
     /// The log.
     pub store: L,
     /// The snapshots.
     pub snapshots: Arc<dyn SnapshotStore>,
-    /// The connections to the other nodes.
-    pub transport: Arc<T>,
-    /// The messages from the other nodes.
-    pub inbox: Inbox,
+    /// The function that starts the connections to the other nodes, as for
+    /// [`Builder::transport`](crate::Builder::transport).
+    pub transport: T,
     /// The state machine.
     pub machine: S,
 }
@@ -44,39 +46,51 @@ pub struct Parts<L, T, S> {
 /// has recovered. [`Builder`](crate::Builder) does all this with the store and the transport of
 /// this crate.
 ///
-/// **This function does not refuse a node that has lost its disk**, as a `Builder` does. With an
-/// empty log under its old id, such a node can vote twice in a term, and the group can lose
-/// acknowledged writes. Add the node as a member with a new id, or let your transport refuse it.
+/// The transport delivers to an [`Endpoint`], which refuses a member that has lost its
+/// [disk](Parts::disk), and stops that member. A new group begins when all of its founders run.
 ///
 /// # Errors
-/// Returns an error if the settings or the recovered state are invalid; see [`StartError`].
+/// Returns an error if the settings or the recovered state are invalid, or if the transport does not
+/// start; see [`StartError`].
 ///
 /// # Panics
 /// Panics outside of a tokio runtime.
 #[doc(alias("StartNode", "NewRaft"))]
 pub fn start<L, T, S>(
-    config: Config,
+    mut config: Config,
     saved: Saved,
-    parts: Parts<L, T, S>,
+    parts: Parts<L, impl FnOnce(Endpoint) -> io::Result<T>, S>,
 ) -> Result<Handle<S::Response>, StartError>
 where
     L: LogStore,
     T: Peers,
     S: StateMachine,
 {
-    let Parts { store, snapshots, transport, inbox, machine } = parts;
+    let Parts { cluster_id, disk, store, snapshots, transport, machine } = parts;
+    config.raft.incarnation = Some(disk);
+    let records = Records::new(cluster_id, config.raft.id, disk);
+    let commit = saved.hard_state.commit.max(saved.snapshot.index);
+    let started =
+        OwnTransport::start(records, &saved.memberships, commit, &snapshots, |endpoint| {
+            Ok(Box::new(transport(endpoint)?))
+        });
+    let (transport, inbox) = started
+        .map_err(|error| StartError::Transport(format!("cannot start the transport: {error}")))?;
+    let endpoint = transport.endpoint();
     let launch = Launch {
         config,
         saved,
         log: OpenLog::new(store, |store, writes, _| store.persist(writes)),
         snapshots,
-        transport,
+        transport: Arc::new(transport),
         inbox,
         machine: AnyMachine::new(machine),
         groups: None,
         close: Box::pin(async {}),
     };
-    launch.start()
+    let node = launch.start()?;
+    node.link().metrics.endpoint.get_or_init(|| endpoint);
+    Ok(node)
 }
 
 /// The parts of a node after type erasure. Only the type of the responses is left.

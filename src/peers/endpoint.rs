@@ -113,6 +113,13 @@ impl Endpoint {
         let _ = self.0.notices.try_send(Notice::PeerGone(peer));
     }
 
+    /// Stops the node at once with [`WrongDisk`](crate::StopReason::WrongDisk), if the transport has learned
+    /// in another way than by a greeting that this node must not act for its member.
+    pub fn report_wrong_disk(&self, reason: impl Into<String>) {
+        // Ignore the error: the node has stopped, or the caller repeats its report.
+        let _ = self.0.notices.try_send(Notice::WrongDisk(reason.into()));
+    }
+
     /// Returns whether the node has stopped.
     pub fn is_closed(&self) -> bool {
         self.0.control.is_closed()
@@ -161,8 +168,8 @@ impl Endpoint {
     }
 }
 
-#[cfg(feature = "wal")]
 impl Endpoint {
+    #[cfg(feature = "wal")]
     pub(crate) fn notices(&self) -> mpsc::Sender<Notice> {
         self.0.notices.clone()
     }

@@ -5,13 +5,14 @@
 //! time the transport connects. Snapshots always travel as files, never as streams. A transport
 //! that carries no RPCs causes one warning.
 
+use std::io;
 use std::sync::{Arc, Once};
 
 use bytes::Bytes;
-use kontiki_core::{Envelope, Index, Membership, NodeId, Revision, Transport};
+use kontiki_core::{Envelope, Index, Membership, NodeId, Revision, SnapshotStore, Transport};
 use kontiki_platform::Boxed;
 
-use super::{Answerer, AskError, Asking, Endpoint, OutgoingSnapshot, Peers};
+use super::{Answerer, AskError, Asking, Endpoint, Inbox, OutgoingSnapshot, Peers, Records};
 
 pub(crate) struct OwnTransport {
     endpoint: Endpoint,
@@ -21,8 +22,30 @@ pub(crate) struct OwnTransport {
 }
 
 impl OwnTransport {
-    pub(crate) fn new(endpoint: Endpoint, peers: Box<dyn Peers>) -> Self {
-        Self { endpoint, peers, warning: Arc::new(Once::new()) }
+    /// Starts a transport that knows its group before its first connection. `memberships` are those of the
+    /// log, which is committed up to `commit`.
+    pub(crate) fn start(
+        mut records: Records,
+        memberships: &[(Index, Arc<Membership>)],
+        commit: Index,
+        snapshots: &Arc<dyn SnapshotStore>,
+        start: impl FnOnce(Endpoint) -> io::Result<Box<dyn Peers>>,
+    ) -> io::Result<(Self, Inbox)> {
+        // A node that has not joined yet has an empty membership.
+        let known = || memberships.iter().filter(|(_, group)| !group.members().is_empty());
+        let committed = known().rfind(|(index, _)| *index <= commit);
+        let newest = known().next_back();
+        committed.iter().for_each(|(_, group)| records.on_committed(group));
+        newest.iter().for_each(|(_, group)| records.on_changed(group));
+        let (endpoint, inbox) = Endpoint::new(records, snapshots);
+        let peers = start(endpoint.clone())?;
+        committed.iter().for_each(|(index, group)| peers.on_membership_committed(*index, group));
+        newest.iter().for_each(|(_, group)| peers.on_membership_changed(group));
+        Ok((Self { endpoint, peers, warning: Arc::new(Once::new()) }, inbox))
+    }
+
+    pub(crate) fn endpoint(&self) -> Endpoint {
+        self.endpoint.clone()
     }
 }
 

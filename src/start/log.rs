@@ -80,6 +80,7 @@ impl Log {
 }
 
 /// Returns the newest membership with members that the log knows to be committed.
+#[cfg(feature = "grpc-plaintext")]
 pub(super) fn committed_membership(recovered: &Recovered) -> Option<(Index, &Arc<Membership>)> {
     let commit = recovered.hard_state.commit.max(recovered.snapshot.index);
     known_memberships(recovered).rfind(|(index, _)| *index <= commit)

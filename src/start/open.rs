@@ -287,7 +287,6 @@ fn finish(plan: &Plan, intent: Intent, entered: Entered) -> Result<Opened, Start
     }
     let incarnation = Incarnation::new(recovered.identity.incarnation);
     let mut config = plan.config.clone();
-    config.identifies_disks = true;
     config.raft.id = recovered.identity.node_id;
     config.raft.incarnation = incarnation;
     let incarnation = incarnation.ok_or_else(|| {

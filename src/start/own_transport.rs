@@ -11,9 +11,9 @@ use std::{fmt, io};
 use futures_util::FutureExt;
 use kontiki_core::NodeId;
 
-use crate::error::{StartError, StartErrorKind as Kind};
+use crate::error::StartError;
 use crate::peers::wire::Rpc;
-use crate::peers::{AskError, Endpoint, OwnTransport, Peers};
+use crate::peers::{AskError, Endpoint, Peers};
 
 /// The function that starts the user's transport.
 #[derive(Clone)]
@@ -28,12 +28,8 @@ impl StartOwnTransport {
         Self(Arc::new(move |endpoint| Ok(Box::new(start(endpoint)?))))
     }
 
-    pub(super) fn start(&self, endpoint: Endpoint) -> Result<OwnTransport, StartError> {
-        let peers = (self.0)(endpoint.clone()).map_err(|error| {
-            Kind::Transport
-                .error(format!("cannot start the transport of Builder::transport: {error}"))
-        })?;
-        Ok(OwnTransport::new(endpoint, peers))
+    pub(super) fn start(&self, endpoint: Endpoint) -> io::Result<Box<dyn Peers>> {
+        (self.0)(endpoint)
     }
 }
 

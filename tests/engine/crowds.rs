@@ -7,15 +7,14 @@ use std::task::Waker;
 use std::thread::{self, ThreadId};
 use std::time::Duration;
 
-use kontiki::kontiki_core::{self, Envelope, Membership};
-use kontiki::machine::{self, Config, Entry, Inbox, Parts};
+use kontiki::kontiki_core::{self, Envelope, Incarnation, Membership};
+use kontiki::machine::{self, Config, Entry, Parts};
 use kontiki::storage::{LogReader, LogStore, Saved, Write};
 use kontiki::transport::{Peers, Transport};
 use kontiki::{App, Context, Index, Node, StopReason};
 use kontiki_driver::{Runner, StateMachine, protocol};
 use kontiki_testkit::nodes::Nodes;
 use serde::{Deserialize, Serialize};
-use tokio::sync::mpsc::channel;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
@@ -286,12 +285,12 @@ async fn a_quick_log_is_written_by_the_engine_and_closed_unless_it_has_failed() 
     for fails in [false, true] {
         let (log, dir) = (QuickLog::default(), tempfile::tempdir().expect("a directory"));
         let opened = Node::builder(1).data_dir(dir.path()).open().await.expect("opens");
-        let inbox = Inbox { control: channel(1).1, bulk: channel(1).1, notices: channel(1).1 };
         let parts = Parts {
+            cluster_id: 0,
+            disk: Incarnation::new(1).expect("not zero"),
             store: log.clone(),
             snapshots: opened.snapshots(),
-            transport: Arc::new(Alone),
-            inbox,
+            transport: |_| Ok(Alone),
             machine: List::default(),
         };
         let saved = Saved::first_start(Membership::new([id(1)]).expect("not empty"));

@@ -1,13 +1,22 @@
 //! A new group needs every founder, and no start with unchanged settings makes a second group.
 
-use kontiki::membership::{Change, NewMember};
+use std::collections::BTreeMap;
+use std::path::Path;
+use std::sync::{Arc, Mutex};
+
+use kontiki::machine::{self, Config, Parts};
+use kontiki::membership::{Change, Membership, NewMember};
+use kontiki::transport::{Endpoint, Peers, Transport};
 use kontiki::{App, Builder, Consistency, Context, ExecuteError, NotExecuted, StopReason};
 use kontiki::{JoinAs, StartErrorKind as Kind};
+use kontiki_core::{Envelope, Incarnation, Index, NodeId};
+use kontiki_storage::{Identity, Options, Wal};
+use kontiki_testkit::disk::SimDisk;
 use serde::{Deserialize, Serialize};
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
 use crate::kit::site::{Running, Site, stop};
-use crate::kit::{ELECTION, List, id, simulate};
+use crate::kit::{ELECTION, LIMIT, List, command, id, simulate};
 
 #[derive(Default, Serialize, Deserialize)]
 struct Sum(u64);
@@ -203,4 +212,66 @@ fn only_a_node_that_has_always_been_alone_refuses_to_start_beside_another_group(
         stop(vec![two]).await;
         assert_eq!(Running::start(joining()).await.read().await, ["two"]);
     });
+}
+
+/// Connects nodes that run without a builder.
+#[derive(Clone, Default)]
+struct Wires(Arc<Mutex<BTreeMap<NodeId, Endpoint>>>);
+
+impl Transport for Wires {
+    fn send(&self, envelopes: &mut Vec<Envelope>) {
+        let endpoints = self.0.lock().expect("not poisoned");
+        for envelope in envelopes.drain(..) {
+            let (Some(own), Some(peer)) =
+                (endpoints.get(&envelope.from), endpoints.get(&envelope.to))
+            else {
+                continue;
+            };
+            let there = peer.admit(&own.greeting(peer.id()));
+            if let Ok(admitted) = own.admit(&peer.greeting(own.id())).and(there) {
+                drop(admitted.deliver(vec![envelope]));
+            }
+        }
+    }
+}
+
+impl Peers for Wires {}
+
+#[tokio::test(start_paused = true)]
+async fn a_node_without_a_builder_stops_only_if_it_has_lost_its_disk() {
+    let wires = Wires::default();
+    let start = |number, disk: &SimDisk, incarnation| {
+        let options =
+            Options { disk: Arc::new(disk.clone()), segment_bytes: 1 << 16, ..Options::default() };
+        let identity = Identity { cluster_id: 0, node_id: id(number), incarnation };
+        let founders = Membership::new([1, 2, 3].map(id)).expect("voters");
+        let dir = Path::new("/raft");
+        let (store, recovered) = if Wal::exists(dir, &options).expect("readable") {
+            Wal::open(dir, identity.owner(), &options).expect("opens")
+        } else {
+            Wal::create(dir, identity, &founders, &options).expect("created")
+        };
+        let parts = Parts {
+            cluster_id: 0,
+            disk: Incarnation::new(incarnation).expect("not zero"),
+            snapshots: Arc::new(store.snapshots()),
+            store,
+            transport: |endpoint| {
+                wires.0.lock().expect("not poisoned").insert(id(number), endpoint);
+                Ok(wires.clone())
+            },
+            machine: List::default(),
+        };
+        let config = Config::new(kontiki_core::Config::new(id(number)));
+        machine::start(config, recovered.into_saved(Index::ZERO), parts).expect("starts")
+    };
+    let disks = [(); 3].map(|()| SimDisk::new());
+    let nodes = [1, 2, 3].map(|number| start(number, &disks[number as usize - 1], number));
+    nodes[2].propose(command("a")).await.expect("committed");
+    nodes[2].shutdown().await;
+    let restarted = start(3, &disks[2], 3);
+    assert_eq!(restarted.propose(command("b")).await.expect("committed").response, 2);
+    restarted.shutdown().await;
+    let reason = timeout(LIMIT, start(3, &SimDisk::new(), 4).stopped()).await.expect("it stops");
+    assert!(matches!(reason, StopReason::WrongDisk(_)), "{reason:?}");
 }

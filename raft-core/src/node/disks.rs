@@ -72,7 +72,7 @@ impl Node {
         }
     }
 
-    fn has_recorded_quorum(&self, records: &Membership) -> bool {
+    pub(super) fn has_recorded_quorum(&self, records: &Membership) -> bool {
         self.membership.has_quorum(|id| is_recorded(records, id))
     }
 }

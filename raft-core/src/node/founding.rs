@@ -14,9 +14,11 @@ use crate::Instant;
 
 impl Node {
     /// Returns whether an election of this node would found the group: the log is empty, or has only a
-    /// backup.
+    /// backup. A first configuration that already names the disks lets no empty one vote.
     pub(crate) fn would_found(&self) -> bool {
-        self.needs_records && self.log.last().term <= self.knowledge.backup_term
+        self.needs_records
+            && self.log.last().term <= self.knowledge.backup_term
+            && !self.has_recorded_quorum(&self.membership)
     }
 
     /// Returns the time before which this node does not campaign, by rule 2.

@@ -181,8 +181,7 @@ impl<R: Send + 'static> Replica<R> {
         let time = ReplicatedClock::new(config.raft.election_timeout);
         let driver = driver.with_streams().with_clock(time.clone());
         // The other groups of a host start only after the root has recorded the disk.
-        let records_disks = config.identifies_disks && hosted.is_none();
-        let driver = if records_disks { driver.counting_recorded_disks() } else { driver };
+        let driver = if hosted.is_none() { driver.counting_recorded_disks() } else { driver };
         let raft = driver.raft();
         transport.on_membership_changed(raft.membership());
 

@@ -10,16 +10,16 @@ use std::sync::Arc;
 
 use kontiki_core::{ReplicaId, SnapshotStore};
 use kontiki_platform::Boxed;
-use kontiki_storage::Wal;
+use kontiki_storage::{Recovered, Wal};
 use tokio::sync::mpsc::WeakSender;
 
 use super::{HostService, Opened};
 use crate::engine::meters::Meters;
-use crate::error::StartError;
+use crate::error::{StartError, StartErrorKind as Kind};
 use crate::handle::Handle;
 use crate::handle::launch::StartGroups;
-use crate::peers::{Endpoint, Inbox, Notice, Peers, Records};
-use crate::start::log::{committed_membership, newest_membership};
+use crate::peers::{Inbox, Notice, OwnTransport, Peers, Records};
+use crate::start::log::newest_membership;
 use crate::start::own_transport::{StartOwnTransport, check_rpc_support};
 
 /// A running transport, with its channels and its services, for a node that is about to launch.
@@ -49,22 +49,21 @@ impl Opened {
         own: &StartOwnTransport,
         snapshots: &Arc<dyn SnapshotStore>,
     ) -> Result<Connected<R>, StartError> {
-        let committed = committed_membership(&self.recovered);
-        let newest = newest_membership(&self.recovered);
-        let mut records = Records::new(self.cluster_id(), self.config.raft.id, self.incarnation);
-        committed.iter().for_each(|(_, membership)| records.on_committed(membership));
-        newest.iter().for_each(|newest| records.on_changed(newest));
-        let (endpoint, inbox) = Endpoint::new(records, snapshots);
-        let transport = own.start(endpoint.clone())?;
-        if let Some((index, membership)) = committed {
-            transport.on_membership_committed(index, membership);
-        }
-        if let Some(newest) = newest {
-            transport.on_membership_changed(newest);
-            let other = newest.voters().find(|voter| *voter != endpoint.id());
-            if let Some(peer) = other.filter(|_| self.log.knowledge().is_restored) {
-                check_rpc_support(&transport, peer)?;
-            }
+        let Recovered { memberships, hard_state, snapshot, .. } = &self.recovered;
+        let records = Records::new(self.cluster_id(), self.config.raft.id, self.incarnation);
+        let commit = hard_state.commit.max(snapshot.index);
+        let started = OwnTransport::start(records, memberships, commit, snapshots, |endpoint| {
+            own.start(endpoint)
+        });
+        let (transport, inbox) = started.map_err(|error| {
+            Kind::Transport
+                .error(format!("cannot start the transport of Builder::transport: {error}"))
+        })?;
+        let endpoint = transport.endpoint();
+        let other = newest_membership(&self.recovered)
+            .and_then(|newest| newest.voters().find(|voter| *voter != endpoint.id()));
+        if let Some(peer) = other.filter(|_| self.log.knowledge().is_restored) {
+            check_rpc_support(&transport, peer)?;
         }
         let notices = endpoint.notices().downgrade();
         let attach = move |node: &Handle<R>| -> Boxed<'static, ()> {

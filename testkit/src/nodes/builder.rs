@@ -7,8 +7,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use kontiki::machine::{self, Config, Handle, Parts, StateMachine};
-use kontiki::membership::Membership;
+use kontiki::membership::{Change, Membership};
 use kontiki::{App, Node, NodeId, StartError};
+use kontiki_core::Incarnation;
 use kontiki_platform::Platform;
 use kontiki_storage::{Identity, Options, Recovered, StateKept, Wal};
 
@@ -22,10 +23,10 @@ use crate::seeded::{Seeded, log_options};
 pub struct NodesBuilder {
     count: u64,
     seed: Option<u64>,
-    changes: Vec<Box<Change>>,
+    changes: Vec<Box<Setting>>,
 }
 
-type Change = dyn Fn(&mut Config) + Send + Sync;
+type Setting = dyn Fn(&mut Config) + Send + Sync;
 
 impl NodesBuilder {
     #[track_caller]
@@ -96,6 +97,10 @@ impl NodesBuilder {
         let numbers = 1..=self.count;
         let founders = Membership::new(numbers.clone().filter_map(NodeId::new));
         let founders = founders.expect("the count is not zero");
+        // With these records, the first election needs only a majority.
+        let records: Vec<_> =
+            founders.voters().map(|id| Change::SetIncarnation(id, disk_id())).collect();
+        let founders = founders.changed(&records, |_| false).expect("they are members");
         let seeded = |seed| Platform::of(Arc::new(Seeded::new(seed)));
         let platform = self.seed.map_or_else(Platform::current, seeded);
         let mut nodes = Nodes {
@@ -158,7 +163,8 @@ impl Startup {
             state_kept: StateKept::Elsewhere,
             ..log_options(disk)
         };
-        let identity = Identity { cluster_id: 0, node_id: config.raft.id, incarnation: 1 };
+        let identity =
+            Identity { cluster_id: 0, node_id: config.raft.id, incarnation: disk_id().get() };
         let (log, recovered) = match Wal::identity_in(dir, &options).map_err(storage_error)? {
             Some(_) => Wal::open(dir, identity.owner(), &options).map_err(storage_error)?,
             None => Wal::create(dir, identity, founders, &options).map_err(storage_error)?,
@@ -169,10 +175,17 @@ impl Startup {
     fn start<S: StateMachine>(self, machine: S) -> Result<Handle<S::Response>, StartError> {
         let Self { config, log, recovered, network } = self;
         let snapshots = Arc::new(log.snapshots());
-        let (transport, inbox) = network.connect(config.raft.id, snapshots.clone());
+        let transport = |endpoint| Ok(network.connect(endpoint));
         let saved = recovered.into_saved(machine.applied());
-        machine::start(config, saved, Parts { store: log, snapshots, transport, inbox, machine })
+        let parts =
+            Parts { cluster_id: 0, disk: disk_id(), store: log, snapshots, transport, machine };
+        machine::start(config, saved, parts)
     }
+}
+
+/// Returns the identity of every disk, because no node gets a second one.
+fn disk_id() -> Incarnation {
+    Incarnation::new(1).expect("not zero")
 }
 
 fn storage_error(error: impl fmt::Display) -> StartError {

@@ -2,57 +2,59 @@
 
 use std::collections::VecDeque;
 use std::convert::Infallible;
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
 use engines_load::Error;
-use kontiki::kontiki_core::{self, Envelope, Lane, Membership, SnapshotStoreError};
-use kontiki::machine::{self, Config, Entry, Inbox, Parts};
+use kontiki::kontiki_core::{self, Envelope, Incarnation, Membership, SnapshotStoreError};
+use kontiki::machine::{self, Config, Entry, Parts};
 use kontiki::storage::{
     LogPosition, LogReader, LogStore, Saved, Snapshot, SnapshotOffer, SnapshotSink, SnapshotSource,
     SnapshotStore, Write,
 };
-use kontiki::transport::{Peers, Transport};
+use kontiki::transport::{AdmittedPeer, Endpoint, Peers, Transport};
 use kontiki::{Index, NodeId};
-use tokio::sync::mpsc::{Sender, channel};
 
 use crate::Proposing;
 
 pub fn start() -> Result<Vec<Proposing>, Error> {
     let ids = [1, 2, 3].map(|id| NodeId::new(id).expect("not zero"));
-    let (mut lanes, mut inboxes) = (Vec::new(), Vec::new());
-    for _ in ids {
-        let ((to_control, control), (to_bulk, bulk)) = (channel(4096), channel(4096));
-        lanes.push((to_control, to_bulk));
-        inboxes.push(Inbox { control, bulk, notices: channel(1).1 });
-    }
-    let transport = Arc::new(Channels(lanes));
-    let start = |(id, inbox)| {
+    let endpoints = Arc::new([const { OnceLock::new() }; 3]);
+    let start = |id: NodeId| {
         let mut config = Config::new(kontiki_core::Config::new(id));
         config.raft.commit_notice_delay = Duration::from_millis(1); // As `Builder` sets it.
         // Keep about as many entries behind a snapshot as openraft does here.
         config.raft.log_retention_bytes = 100_000 * (Entry::OVERHEAD_BYTES as u64 + 16);
         let saved = Saved::first_start(Membership::new(ids).expect("not empty"));
         let (store, snapshots) = (Log::default(), Arc::new(Discarded));
-        let transport = Arc::clone(&transport);
+        let endpoints = Arc::clone(&endpoints);
+        let transport = move |own: Endpoint| {
+            endpoints[id.get() as usize - 1].get_or_init(|| own.clone());
+            Ok(Channels { own, endpoints, admitted: Default::default() })
+        };
+        let disk = Incarnation::new(1).expect("not zero");
         Proposing::start(|machine| {
-            let parts = Parts { store, snapshots, transport, inbox, machine };
+            let parts = Parts { cluster_id: 0, disk, store, snapshots, transport, machine };
             Ok(machine::start(config, saved, parts)?)
         })
     };
-    ids.into_iter().zip(inboxes).map(start).collect()
+    ids.into_iter().map(start).collect()
 }
 
-type Inlet = Sender<Vec<Envelope>>;
-
-struct Channels(Vec<(Inlet, Inlet)>);
+struct Channels {
+    own: Endpoint,
+    endpoints: Arc<[OnceLock<Endpoint>; 3]>,
+    admitted: [OnceLock<AdmittedPeer>; 3],
+}
 
 impl Transport for Channels {
     fn send(&self, envelopes: &mut Vec<Envelope>) {
         for envelope in envelopes.drain(..) {
-            let (control, bulk) = &self.0[envelope.to.get() as usize - 1];
-            let lane = if envelope.message.lane() == Lane::Control { control } else { bulk };
-            let _ = lane.try_send(vec![envelope]); // A transport may drop messages.
+            let at = envelope.to.get() as usize - 1;
+            let Some(peer) = self.endpoints[at].get() else { continue };
+            let admit = || peer.admit(&self.own.greeting(peer.id())).expect("no disk is lost");
+            // A transport may drop messages.
+            let _ = self.admitted[at].get_or_init(admit).deliver(vec![envelope]);
         }
     }
 }
