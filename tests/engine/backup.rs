@@ -219,6 +219,8 @@ fn a_backup_from_which_the_group_does_not_descend_is_reported() {
         let (count, nodes) = reports(&early).await;
         assert_eq!(count, 0);
         back_up(&nodes, &newest).await;
+        // The term of the group no longer shows that it has produced this backup.
+        nodes[0].node.transfer_leadership(None).await.expect("transferred");
         let member = NewMember { id: id(3), address: site.new_address(3) };
         nodes[0].node.change_membership(Change::AddLearner(member).into()).await.expect("added");
         let disk = |number| site.machine(number).expect("simulated").disk();

@@ -56,7 +56,7 @@ pub(super) async fn restore_hosts(episode: &Episode) {
             let file = chain.extend(&shard, backup.map_or(0, |(_, count)| count)).await;
             save_as_operator(&machine, &file).await;
             host.shutdown().await;
-            sleep(dice.pick(&[0, 0, 60]) * SECOND).await;
+            sleep(dice.pick(&[0, 0, 2]) * SECOND).await;
         }
     });
     restoring.await.expect("it runs");
