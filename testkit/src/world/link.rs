@@ -8,6 +8,7 @@ use tokio::time::{Instant, sleep_until};
 
 use super::network::{Network, State};
 use super::socket::Packet;
+use crate::Dice;
 
 /// The time that a byte takes on a sound link.
 const LATENCY: Duration = Duration::from_millis(1);
@@ -18,6 +19,8 @@ pub(super) struct Link {
     pub(super) delay: Duration,
     pub(super) bytes_per_second: Option<u64>,
     pub(super) packet_bytes_max: Option<usize>,
+    /// The share of the packets in which a bit changes, per mille, and the source of these choices.
+    pub(super) noise: Option<(u64, Dice)>,
     pub(super) bytes_sent: u64,
     /// The waiting packets of each endpoint, in the order of their turns. No queue is empty.
     turns: VecDeque<(u64, VecDeque<Packet>)>,
@@ -38,6 +41,17 @@ impl Link {
         before.turns
     }
 
+    /// Changes one bit of a packet, if the link is noisy and the dice say so.
+    fn add_noise(&mut self, packet: &mut Packet) {
+        if let (Some((per_mille, dice)), Packet::Data(data)) = (&mut self.noise, packet)
+            && dice.chance(*per_mille)
+        {
+            let mut bytes = data.to_vec();
+            bytes[dice.below(data.len() as u64) as usize] ^= 1 << dice.below(8);
+            *data = bytes.into();
+        }
+    }
+
     /// Returns the time that the next packet needs.
     fn next_takes(&self) -> Option<Duration> {
         let bytes = self.turns.front()?.1.front()?.len();
@@ -56,12 +70,13 @@ impl Link {
 
 impl Network {
     /// Puts a packet of the endpoint `number` on its link. `state` is that of this network.
-    pub(super) fn transmit(&self, state: &mut State, number: u64, packet: Packet) {
+    pub(super) fn transmit(&self, state: &mut State, number: u64, mut packet: Packet) {
         let Some((from, to)) = state.endpoints.get(&number).map(|it| (it.machine, it.peer)) else {
             return;
         };
         let link = state.link(from, to);
         link.bytes_sent += packet.len() as u64;
+        link.add_noise(&mut packet);
         if let Some((_, packets)) = link.turns.iter_mut().find(|(it, _)| *it == number) {
             return packets.push_back(packet);
         }

@@ -249,10 +249,16 @@ impl Machine {
     /// Kills the process, and puts an earlier [image](SimDisk::image) of the disk back. The program
     /// starts as [restored](Builder::rolled_back) until a start succeeds.
     pub fn restore_disk(&self, image: Image) {
-        self.kill();
-        self.note("gets an earlier image of its disk");
-        self.state().disk = SimDisk::from_image(image);
+        self.copy_disk(image);
         self.state().is_restored = true;
+    }
+
+    /// Kills the process, and replaces the disk by an [image](SimDisk::image) of any machine. The program
+    /// is not told.
+    pub fn copy_disk(&self, image: Image) {
+        self.kill();
+        self.note("gets an image of a disk");
+        self.state().disk = SimDisk::from_image(image);
     }
 
     /// Kills the process, and replaces the disk by an empty one.

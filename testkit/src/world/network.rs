@@ -13,6 +13,7 @@ use super::link::Link;
 use super::names::{Names, machine_of};
 use super::socket::{Endpoint, Port, Stream};
 use super::timeline::Timeline;
+use crate::Dice;
 use crate::seeded::lock;
 
 /// The longest delay of a link, which the clock can still represent.
@@ -84,6 +85,14 @@ impl Network {
         self.timeline
             .note(format_args!("lose the packets above {bytes_max} B from {from} to {to}"));
         self.state_of([from, to]).link(from, to).packet_bytes_max = Some(bytes_max);
+    }
+
+    /// Changes one bit in `per_mille` of each 1,000 packets in one direction, until the network is healed.
+    /// A faulty switch or network card does that, and TCP does not notice.
+    pub fn flip_bits(&self, from: u64, to: u64, per_mille: u64) {
+        self.timeline.note(format_args!("damage {per_mille} of 1000 packets from {from} to {to}"));
+        let dice = Dice::new(kontiki_platform::random());
+        self.state_of([from, to]).link(from, to).noise = Some((per_mille, dice));
     }
 
     /// Breaks the connections between two machines. Both notice, and may connect again.

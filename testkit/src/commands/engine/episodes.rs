@@ -20,6 +20,7 @@ mod advice;
 mod beginnings;
 mod calls;
 mod clocks;
+mod copies;
 mod disks;
 mod duties;
 mod faults;
@@ -85,6 +86,7 @@ pub(super) const KINDS: &[Kind] = kinds! {
     lasting::hinder_favourite [FiveFounders, Unplaced],
     clocks::preempt [Usual],
     disks::roll_back [Peers],
+    copies::run_copy [Usual],
     disks::damage [Peers],
     disks::lose_disks [Peers],
     disks::remove_directory [Peers],
@@ -99,6 +101,7 @@ pub(super) const KINDS: &[Kind] = kinds! {
     networks::relocate [Peers],
     networks::catch_up [Usual, Unpaced],
     networks::slow_caller [Usual, Hosts],
+    networks::flip_bits [Peers],
     growth::grow [Peers],
     growth::leave [Peers],
     growth::leave_under_load [Usual, Nodes],

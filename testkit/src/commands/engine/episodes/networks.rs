@@ -1,4 +1,4 @@
-//! Real networks: strangers, new addresses, late names and slow links.
+//! Real networks: strangers, new addresses, late names, slow links and damaged bytes.
 
 use std::time::Duration;
 
@@ -8,7 +8,8 @@ use kontiki_testkit::world::Machine;
 use tokio::time::sleep;
 
 use super::{Episode, disks};
-use crate::commands::engine::cluster::{host_of, retry, root, within};
+use crate::commands::engine::cluster::{OUTSIDE, host_of, retry, root, within};
+use crate::commands::engine::load::{Load, Mix};
 use crate::commands::engine::operator::node_id;
 use crate::commands::engine::plan::SECOND;
 use crate::commands::engine::service::{Command, Lists};
@@ -162,4 +163,24 @@ pub(super) async fn slow_caller(episode: &Episode) {
         let result = episode.execute(machine, group, Command::ballast(bytes)).await;
         assert!(result.is_ok(), "group {group} answers {result:?} over a slow link");
     }
+}
+
+/// Changes bits on all links, also on those of the caller outside, while a machine catches up.
+pub(super) async fn flip_bits(episode: &Episode) {
+    let network = episode.world.network();
+    let ids = Vec::from_iter(episode.world.machines().iter().map(Machine::id).chain([OUTSIDE]));
+    let links = || ids.iter().flat_map(|from| ids.iter().map(move |to| (*from, *to)));
+    let per_mille = episode.pick([5, 20, 60]);
+    for (from, to) in links().filter(|(from, to)| from != to) {
+        network.flip_bits(from, to, per_mille);
+    }
+    let appends = episode.start(Load { mix: Mix::Appends, pause_ms: 60, group: None });
+    episode.machine.kill();
+    episode.pause(2000).await;
+    drop(episode.machine.start());
+    episode.work().await;
+    drop(appends);
+    network.heal();
+    // A connection whose framing is damaged may stall for two minutes, and only after further traffic.
+    links().filter(|(from, to)| from < to).for_each(|(from, to)| network.reset(from, to));
 }
