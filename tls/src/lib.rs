@@ -28,6 +28,7 @@
 //! ```
 
 mod algorithms;
+mod blocks;
 mod certificate;
 mod client;
 #[cfg(feature = "all-curves")]
@@ -47,6 +48,7 @@ mod server;
 mod trusted;
 mod verifier;
 
+pub use blocks::normalize_pem;
 pub use certificate::PeerCertificate;
 pub use client::{ClientTls, Connector};
 pub use error::TlsError;

@@ -5,11 +5,12 @@ use std::fmt;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use rustls::pki_types::pem::{self, PemObject};
+use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, CertificateRevocationListDer};
 use rustls::sign::CertifiedKey;
 
 use crate::algorithms::{check_extensions, check_key, check_own_key, check_signature, provider};
+use crate::blocks::{has_binary_data, normalize_pem};
 use crate::certificate::parse;
 use crate::revoked::Revocations;
 use crate::trusted::Trusted;
@@ -73,11 +74,15 @@ impl Pem {
         text: &[u8],
         expected: &'static str,
     ) -> Result<Vec<T>, TlsError> {
-        let items: Result<Vec<T>, _> = T::pem_slice_iter(text).collect();
-        let items = items.map_err(|error| match error {
-            pem::Error::MissingSectionEnd { .. } => self.invalid("its last part is cut off"),
-            other => self.invalid(other),
-        })?;
+        let blocks = normalize_pem(text).map_err(|reason| self.invalid(reason))?;
+        // The parser would skip these forms of a certificate.
+        if ["TRUSTED", "X509"].iter().any(|form| blocks.contains(&format!("{form} CERTIFICATE-"))) {
+            return Err(self.invalid(
+                "it has a TRUSTED CERTIFICATE or an X509 CERTIFICATE; convert each with: openssl x509",
+            ));
+        }
+        let items: Result<Vec<T>, _> = T::pem_slice_iter(blocks.as_bytes()).collect();
+        let items = items.map_err(|error| self.invalid(error))?;
         if items.is_empty() {
             return Err(TlsError::Missing { source_name: self.name(), expected });
         }
@@ -91,13 +96,12 @@ impl Pem {
         if text.first() == Some(&SEQUENCE) {
             return Ok(text.to_vec());
         }
-        // The parser would skip a binary list as if it were a comment.
-        if text.iter().any(|byte| byte.is_ascii_control() && !byte.is_ascii_whitespace()) {
+        if has_binary_data(&text) {
             return Err(self.invalid(format!("it has both text and binary data; {CONVERT}")));
         }
         let lists: Vec<CertificateRevocationListDer<'_>> =
             self.items_in(&text, "revocation list")?;
-        // The parser skips a list whose first line it does not recognize.
+        // The parser skips a list with another label.
         if String::from_utf8_lossy(&text).matches("CRL-----").count() > 2 * lists.len() {
             return Err(self.invalid(
                 "a revocation list cannot be read; each must begin with a line that has only \

@@ -18,6 +18,7 @@ use std::sync::Arc;
 use rustls::pki_types::{CertificateDer, TrustAnchor, UnixTime};
 use rustls::{CertificateError, DistinguishedName, OtherError};
 use webpki::{EndEntityCert, KeyUsage, VerifiedPath, anchor_from_trusted_cert};
+use x509_parser::asn1_rs::{Any, FromDer};
 use x509_parser::prelude::{X509Certificate, X509Version};
 
 use crate::algorithms::{Signed, check_key, supported};
@@ -36,7 +37,7 @@ pub(crate) struct Trusted {
 
 impl Trusted {
     /// Ignores certificates of unusual formats, which the file of a system may contain. Fails with
-    /// the reason if none can be used.
+    /// the reason if none can be used, or if one is damaged.
     pub(crate) fn new(all: &[CertificateDer<'static>]) -> Result<Self, String> {
         let with_anchor = |der: &CertificateDer<'static>| {
             Some((der.clone(), anchor_from_trusted_cert(der).ok()?.to_owned()))
@@ -48,7 +49,13 @@ impl Trusted {
             let none = || "none of its certificates can be used".to_owned();
             return Err(unusable.into_iter().next().unwrap_or_else(none));
         }
-        Ok(trusted)
+        let is_whole = |der| Any::from_der(der).is_ok_and(|(rest, _)| rest.is_empty());
+        match all.iter().position(|der| !is_whole(der)) {
+            Some(at) => {
+                Err(format!("certificate {} has lost or gained lines; copy it again", at + 1))
+            }
+            None => Ok(trusted),
+        }
     }
 
     pub(crate) fn certificates(&self) -> &[CertificateDer<'static>] {

@@ -356,7 +356,8 @@ fn file(dir: &Path, name: &str, extension: &str) -> PathBuf {
 }
 
 fn read(path: &Path) -> Result<String, Failure> {
-    fs::read_to_string(path)
+    let text = fs::read(path).map_err(|error| error.to_string());
+    text.and_then(|text| kontiki_client::tls::normalize_pem(&text))
         .map_err(|error| Failure::new(format!("cannot read {}: {error}", path.display())))
 }
 

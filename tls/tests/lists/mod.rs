@@ -104,7 +104,10 @@ async fn no_list_of_a_file_is_skipped() {
     let mixed = files.refused(&[&lists[0][..], &ders[1]].concat()).await;
     assert!(mixed.expect_err("the parser does not see the second list").contains("openssl crl"));
     let marked = ["\u{feff}".as_bytes(), &lists[0], &lists[1]].concat();
-    let error = files.refused(&marked).await.expect_err("the parser does not see the first list");
+    assert_eq!(files.refused(&marked).await, Ok(vec!["node", "below"]));
+    let renamed = String::from_utf8_lossy(&lists[0]).replace("X509 CRL", "CRL");
+    let renamed = [renamed.as_bytes(), &lists[1]].concat();
+    let error = files.refused(&renamed).await.expect_err("the parser does not see the first list");
     assert!(error.contains("a revocation list cannot be read"), "{error}");
 }
 
@@ -113,4 +116,40 @@ async fn a_revoked_certificate_may_have_the_serial_number_of_its_root() {
     let files = Files::new();
     files.openssl().run("x509 -in root.crt -signkey root.key -set_serial 2 -out root.crt");
     assert_eq!(files.refused(&files.list("root", "/CN=root", 2, "sha256")).await, Ok(vec!["node"]));
+}
+
+#[tokio::test]
+async fn no_authority_of_a_bundle_is_skipped() {
+    let files = Files::new();
+    files.openssl().authority("other", "P-256", "");
+    let text = |name| String::from_utf8(files.read(name)).expect("text");
+    let [root, other] = ["root.crt", "other.crt"].map(text);
+    let trusts_root = |bundle: String| {
+        let clients = Some(Authority { certificates: Pem::text(bundle), revocations: None });
+        let identity = files.identity("node");
+        let acceptor =
+            Acceptor::new(ServerTls { identity, clients, protocol: Protocol::default() });
+        let node = pem::parse(files.read("node.crt")).expect("a certificate").into_contents();
+        acceptor
+            .map(|acceptor| acceptor.verify(&[node.into()]).is_ok())
+            .map_err(|error| error.to_string())
+    };
+    for bundle in [
+        format!("{}{root}", other.trim_end()),
+        format!("{}{other}", root.trim_end()),
+        format!("\u{feff}{root}{other}"),
+        format!("{other}  {}", root.replace('\n', "\n  ")),
+    ] {
+        assert_eq!(trusts_root(bundle.clone()), Ok(true), "{bundle}");
+    }
+    assert_eq!(trusts_root(format!("{other}#{}", root.replace('\n', "\n#"))), Ok(false));
+    let line = format!("{}\n", root.lines().nth(2).expect("a line"));
+    for (damaged, cause) in [
+        (root.replace(&line, ""), "certificate 2 has lost or gained lines"),
+        (root.replace(" CERTIFICATE", " TRUSTED CERTIFICATE"), "openssl x509"),
+        (root[1..].to_owned(), "a block that cannot be read"),
+    ] {
+        let error = trusts_root(format!("{other}{damaged}")).expect_err(cause);
+        assert!(error.contains(cause), "{error}");
+    }
 }

@@ -123,7 +123,8 @@ impl Keys {
         let (method, versions) = (options.method, versions(options));
         let mut keys = Self { verifying: Vec::new(), signing: None, versions };
         if let Some(path) = &options.private_key {
-            let key = signing_key(method, &read(path)?);
+            let bytes = if is_symmetric(method) { read(path)? } else { read_pem(path)? };
+            let key = signing_key(method, &bytes);
             let public = key.as_ref().and_then(|key| ring::public_key(method, key));
             keys.verifying.push(public.ok_or_else(|| {
                 let advice = "decrypt it with openssl pkey, or change sign-method";
@@ -133,7 +134,8 @@ impl Keys {
         }
         for path in options.public_keys.iter().filter(|_| !is_symmetric(method)) {
             let before = keys.verifying.len();
-            let blocks = pem::parse_many(read(path)?).unwrap_or_default();
+            let blocks =
+                pem::parse_many(read_pem(path)?).map_err(|error| unreadable(path, error))?;
             let found = blocks.iter().filter_map(|block| public_key(method, &pem::encode(block)));
             keys.verifying.extend(found);
             if keys.verifying.len() == before {
@@ -146,7 +148,16 @@ impl Keys {
 }
 
 fn read(path: &Path) -> Result<Vec<u8>, String> {
-    std::fs::read(path).map_err(|error| format!("cannot read {}: {error}", path.display()))
+    std::fs::read(path).map_err(|error| unreadable(path, error))
+}
+
+fn read_pem(path: &Path) -> Result<Vec<u8>, String> {
+    let blocks = kontiki_client::tls::normalize_pem(&read(path)?);
+    blocks.map(String::into_bytes).map_err(|error| unreadable(path, error))
+}
+
+fn unreadable(path: &Path, cause: impl std::fmt::Display) -> String {
+    format!("cannot read {}: {cause}", path.display())
 }
 
 fn versions(options: &JwtOptions) -> Vec<Option<Version>> {
