@@ -41,6 +41,36 @@ spec:
     - { name: peer, port: 2380 }
     - { name: metrics, port: 2381 }
 ---
+# The ports have neither TLS nor users. Only the members reach the peer port, and only the pods of
+# this namespace with the label kontiki-client: "true" reach the keys. Metrics hold no keys.
+apiVersion: networking.k8s.io/v1
+kind: NetworkPolicy
+metadata:
+  name: kontiki
+spec:
+  podSelector:
+    matchLabels:
+      app.kubernetes.io/name: kontiki
+  policyTypes: [Ingress]
+  ingress:
+    - from:
+        - podSelector:
+            matchLabels:
+              app.kubernetes.io/name: kontiki
+      ports:
+        - { port: 2379 }
+        - { port: 2380 }
+    - from:
+        - podSelector:
+            matchLabels:
+              kontiki-client: "true"
+      ports:
+        - { port: 2379 }
+    - from:
+        - namespaceSelector: {}
+      ports:
+        - { port: 2381 }
+---
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:
