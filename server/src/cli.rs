@@ -17,6 +17,7 @@ mod kv;
 mod logging;
 mod member;
 mod placement;
+mod printable;
 mod recover;
 mod roles;
 mod secret;
@@ -186,6 +187,16 @@ pub fn seconds(text: &str) -> Result<std::time::Duration, String> {
 /// Writes `output` to standard output unchanged, because keys and values may be binary. A closed
 /// pipe (`| head`) is not an error.
 pub fn show(output: &[u8]) -> Result<ExitCode, Failure> {
+    write_output(printable::lines(&String::from_utf8_lossy(output)).as_bytes())
+}
+
+/// Prints keys and values. A pipe or a file gets their exact bytes.
+fn show_data(output: &[u8]) -> Result<ExitCode, Failure> {
+    let is_terminal = std::io::IsTerminal::is_terminal(&std::io::stdout());
+    if is_terminal { show(output) } else { write_output(output) }
+}
+
+fn write_output(output: &[u8]) -> Result<ExitCode, Failure> {
     let mut stdout = std::io::stdout().lock();
     match stdout.write_all(output).and_then(|()| stdout.flush()) {
         Err(error) if error.kind() != ErrorKind::BrokenPipe => {

@@ -55,12 +55,12 @@ impl Display for Failure {
 
 /// Prints an error message to standard error.
 pub(crate) fn print_error(message: impl Display) {
-    output::print(format!("error: {message}"));
+    output::print(super::printable::lines(&format!("error: {message}")));
 }
 
 /// Prints a warning to standard error.
 pub(crate) fn print_warning(message: impl Display) {
-    output::print(format!("warning: {message}"));
+    output::print(super::printable::lines(&format!("warning: {message}")));
 }
 
 impl From<ClientError> for Failure {

@@ -8,7 +8,7 @@ use crate::proto::mvccpb::KeyValue;
 use clap::{Args, ValueEnum};
 use kontiki_client::prefix_end;
 
-use super::{Connect, Failure, block_on, show};
+use super::{Connect, Failure, block_on, show_data};
 
 #[derive(Args)]
 pub(super) struct PutArgs {
@@ -120,7 +120,7 @@ pub(super) fn put(args: PutArgs) -> Result<ExitCode, Failure> {
     let response = block_on(args.connect.client()?.put(request))??;
     let mut output = b"OK\n".to_vec();
     push_lines(&mut output, response.prev_kv.iter().flat_map(key_and_value));
-    show(&output)
+    show_data(&output)
 }
 
 pub(super) fn get(args: GetArgs) -> Result<ExitCode, Failure> {
@@ -138,7 +138,7 @@ pub(super) fn get(args: GetArgs) -> Result<ExitCode, Failure> {
     let mut output = Vec::new();
     let lines = |kv| key_and_value(kv).skip(usize::from(args.print_value_only));
     push_lines(&mut output, response.kvs.iter().flat_map(lines));
-    show(&output)
+    show_data(&output)
 }
 
 pub(super) fn del(args: DelArgs) -> Result<ExitCode, Failure> {
@@ -148,7 +148,7 @@ pub(super) fn del(args: DelArgs) -> Result<ExitCode, Failure> {
     let response = block_on(args.connect.client()?.delete(request))??;
     let mut output = format!("{}\n", response.deleted).into_bytes();
     push_lines(&mut output, response.prev_kvs.iter().flat_map(key_and_value));
-    show(&output)
+    show_data(&output)
 }
 
 fn key_and_value(kv: &KeyValue) -> impl Iterator<Item = &[u8]> {

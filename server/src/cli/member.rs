@@ -336,6 +336,7 @@ fn member_line(member: &Member) -> String {
         member.client_ur_ls.join(","),
         member.is_learner.to_string(),
     ]
+    .map(|field| super::printable::name(&field))
     .join(", ")
 }
 

@@ -8,7 +8,7 @@ use kontiki_client::{Client, prefix_end};
 
 use super::kv::Range;
 use super::users::{ConnectArgs, show_lines};
-use super::{Connect, Failure, block_on, show};
+use super::{Connect, Failure, block_on, printable, show};
 use crate::proto::authpb::Permission;
 use crate::proto::authpb::permission::Type;
 use crate::proto::etcdserverpb::{
@@ -75,11 +75,11 @@ pub(super) fn run(command: RoleCommand) -> Result<ExitCode, Failure> {
     match command {
         RoleCommand::Add(RoleArgs { role, connect }) => {
             block_on(connect.client()?.role_add(AuthRoleAddRequest { name: role.clone() }))??;
-            show(format!("Role {role} created\n").as_bytes())
+            show_lines(&[format!("Role {role} created")])
         }
         RoleCommand::Delete(RoleArgs { role, connect }) => {
             block_on(connect.client()?.role_delete(AuthRoleDeleteRequest { role: role.clone() }))??;
-            show(format!("Role {role} deleted\n").as_bytes())
+            show_lines(&[format!("Role {role} deleted")])
         }
         RoleCommand::Get(RoleArgs { role, connect }) => {
             show(block_on(describe(&connect.client()?, &role))??.as_bytes())
@@ -101,7 +101,7 @@ pub(super) fn run(command: RoleCommand) -> Result<ExitCode, Failure> {
             };
             let request = AuthRoleGrantPermissionRequest { name: role.clone(), perm: Some(perm) };
             block_on(connect.client()?.role_grant_permission(request))??;
-            show(format!("Role {role} updated\n").as_bytes())
+            show_lines(&[format!("Role {role} updated")])
         }
         RoleCommand::RevokePermission(RevokeArgs { role, keys, connect }) => {
             let (key, range_end) = keys.bounds();
@@ -109,7 +109,7 @@ pub(super) fn run(command: RoleCommand) -> Result<ExitCode, Failure> {
             let (key, range_end) = (key.into(), range_end.into());
             let request = AuthRoleRevokePermissionRequest { role: role.clone(), key, range_end };
             block_on(connect.client()?.role_revoke_permission(request))??;
-            show(format!("Permission of {range} is revoked from role {role}\n").as_bytes())
+            show_lines(&[format!("Permission of {range} is revoked from role {role}")])
         }
     }
 }
@@ -118,7 +118,7 @@ pub(super) fn run(command: RoleCommand) -> Result<ExitCode, Failure> {
 pub(super) async fn describe(client: &Client, role: &str) -> Result<String, Failure> {
     let request = AuthRoleGetRequest { role: role.to_owned() };
     let permissions = client.role_get(request).await?.perm;
-    let mut text = format!("Role {role}\n");
+    let mut text = format!("Role {}\n", printable::name(role));
     for (title, kind) in [("KV Read:", Type::Read), ("KV Write:", Type::Write)] {
         text.push_str(title);
         text.push('\n');
@@ -133,7 +133,7 @@ pub(super) async fn describe(client: &Client, role: &str) -> Result<String, Fail
 }
 
 fn describe_keys(key: &[u8], range_end: &[u8]) -> String {
-    let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
+    let text = |bytes: &[u8]| printable::name(&String::from_utf8_lossy(bytes));
     let start = if key == [0] { String::new() } else { text(key) };
     match range_end {
         [] => start,

@@ -32,7 +32,8 @@ impl Table {
 
     /// Appends a row.
     pub fn row(&mut self, cells: impl IntoIterator<Item = String>) {
-        let cells: Vec<String> = cells.into_iter().collect();
+        let cells: Vec<String> =
+            cells.into_iter().map(|cell| super::printable::name(&cell)).collect();
         assert_eq!(cells.len(), self.header.len(), "one cell per column");
         self.rows.push(cells);
     }

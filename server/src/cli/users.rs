@@ -10,7 +10,7 @@ use rustix::io::ioctl_fionread;
 
 use super::connect::piped_password;
 use super::failure::print_warning;
-use super::{Connect, Failure, block_on, roles, show};
+use super::{Connect, Failure, block_on, printable, roles, show};
 use crate::admin::Admin;
 use crate::proto::authpb::UserAddOptions;
 use crate::proto::etcdserverpb::{
@@ -169,7 +169,7 @@ pub(super) fn user(command: UserCommand) -> Result<ExitCode, Failure> {
             let user =
                 AuthUserAddRequest { name: name.clone(), password, options, ..Default::default() };
             block_on(client.user_add(user))??;
-            show(format!("User {name} created\n").as_bytes())
+            show_lines(&[format!("User {name} created")])
         }
         UserCommand::Passwd(UserArgs { name, connect }) => {
             let client = connect.client()?;
@@ -181,7 +181,7 @@ pub(super) fn user(command: UserCommand) -> Result<ExitCode, Failure> {
         UserCommand::Delete(UserArgs { name, connect }) => {
             let request = AuthUserDeleteRequest { name: name.clone() };
             block_on(connect.client()?.user_delete(request))??;
-            show(format!("User {name} deleted\n").as_bytes())
+            show_lines(&[format!("User {name} deleted")])
         }
         UserCommand::Limit(args) => {
             let LimitUserArgs { name, default: _, requests, watches, connect } = args;
@@ -198,12 +198,12 @@ pub(super) fn user(command: UserCommand) -> Result<ExitCode, Failure> {
         UserCommand::GrantRole(UserRoleArgs { name, role, connect }) => {
             let request = AuthUserGrantRoleRequest { user: name.clone(), role: role.clone() };
             block_on(connect.client()?.user_grant_role(request))??;
-            show(format!("Role {role} is granted to user {name}\n").as_bytes())
+            show_lines(&[format!("Role {role} is granted to user {name}")])
         }
         UserCommand::RevokeRole(UserRoleArgs { name, role, connect }) => {
             let request = AuthUserRevokeRoleRequest { name: name.clone(), role: role.clone() };
             block_on(connect.client()?.user_revoke_role(request))??;
-            show(format!("Role {role} is revoked from user {name}\n").as_bytes())
+            show_lines(&[format!("Role {role} is revoked from user {name}")])
         }
     }
 }
@@ -212,7 +212,8 @@ async fn describe_user(args: GetUserArgs) -> Result<String, Failure> {
     let GetUserArgs { name, detail, connect } = args;
     let client = connect.client()?;
     let roles = client.user_get(AuthUserGetRequest { name: name.clone() }).await?.roles;
-    let mut text = format!("User: {name}\nRoles: {}\n", roles.join(" "));
+    let mut text =
+        format!("User: {}\nRoles: {}\n", printable::name(&name), printable::name(&roles.join(" ")));
     // etcd has no limits.
     if let Ok(GetLimitsResponse { limits: Some(limits) }) = client.get_limits(name).await {
         let limits = [("requests per second", limits.requests), ("watches", limits.watches)];
@@ -228,7 +229,7 @@ async fn describe_user(args: GetUserArgs) -> Result<String, Failure> {
 }
 
 pub(super) fn show_lines(lines: &[String]) -> Result<ExitCode, Failure> {
-    show(lines.iter().map(|line| format!("{line}\n")).collect::<String>().as_bytes())
+    show(lines.iter().map(|line| printable::name(line) + "\n").collect::<String>().as_bytes())
 }
 
 /// Asks for a new password twice, or reads it from standard input if that is no terminal.
@@ -245,7 +246,7 @@ fn new_password(name: &str) -> Result<String, Failure> {
         }
         None => {
             let prompt = |text: String| rpassword::prompt_password(text).map_err(failed);
-            let password = prompt(format!("New password of {name}: "))?;
+            let password = prompt(format!("New password of {}: ", printable::name(name)))?;
             if prompt("Again, for confirmation: ".to_owned())? != password {
                 return Err(Failure::usage("the passwords differ"));
             }

@@ -360,6 +360,28 @@ async fn a_user_with_limits_does_not_get_more_on_a_node() {
     assert_eq!(kontiki(&["get", "alice"]), "User: alice\nRoles: a\n");
 }
 
+#[tokio::test]
+async fn the_command_line_escapes_control_characters_except_in_piped_values() {
+    let cluster = Cluster::start_steady().await;
+    let endpoint = format!("--endpoints={}", cluster.endpoint(0));
+    let kontiki = |args: &[&str]| run_to_end(command().args(args).arg(&endpoint)).succeeded();
+    let name = "a\x1b[2J\nroot";
+    let shown = r"a\u001b[2J\u000aroot";
+    assert_eq!(kontiki(&["user", "add", name, "--no-password"]), format!("User {shown} created\n"));
+    kontiki(&["role", "add", name]);
+    kontiki(&["role", "grant-permission", name, "read", name]);
+    kontiki(&["user", "grant-role", name, name]);
+    for kind in ["user", "role"] {
+        assert_eq!(kontiki(&[kind, "list"]), format!("{shown}\n"));
+    }
+    assert_eq!(
+        kontiki(&["user", "get", name, "--detail"]),
+        format!("User: {shown}\nRoles: {shown}\n\nRole {shown}\nKV Read:\n\t{shown}\nKV Write:\n")
+    );
+    kontiki(&["put", "key", name]);
+    assert_eq!(kontiki(&["get", "key"]), format!("key\n{name}\n"));
+}
+
 /// As with etcdctl, passwords can come from a pipe, or follow the name of a new user.
 #[tokio::test]
 async fn the_command_line_takes_passwords_like_etcdctl() {
