@@ -113,4 +113,9 @@ impl<S: AsyncRead + AsyncWrite + Debug + Send + Unpin> Socket for S {}
 pub trait Listener: Debug + Send + Sync {
     /// Accepts a connection, and returns it with the address of the caller.
     fn poll_accept(&mut self, context: &mut Context<'_>) -> Poll<(Box<dyn Socket>, SocketAddr)>;
+
+    /// Returns whether only this machine can connect.
+    fn is_loopback(&self) -> bool {
+        false
+    }
 }

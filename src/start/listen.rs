@@ -133,6 +133,9 @@ pub(super) async fn bind(
             };
             kind.error(format!("cannot listen on {address} for peers: {error}; {hint}"))
         })?;
+        if !listener.is_loopback() {
+            encryption.check_reachable(address)?;
+        }
         let is_encrypted = encryption.is_required_at(address);
         if encryption.has_tls && !is_encrypted {
             tracing::warn!(

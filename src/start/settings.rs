@@ -76,6 +76,7 @@ pub(super) struct Settings {
     /// Set if the secret is not one for members.
     pub(super) wrong_secret: Option<String>,
     pub(super) has_open_admin: bool,
+    pub(super) trusts_network: bool,
     pub(super) engine: EngineSettings,
     pub(super) segment_bytes: Option<u64>,
     pub(super) table_cache_bytes: Option<usize>,
@@ -137,6 +138,7 @@ impl Settings {
             tls: None,
             wrong_secret: None,
             has_open_admin: false,
+            trusts_network: false,
             engine: EngineSettings::default(),
             segment_bytes: None,
             table_cache_bytes: None,
@@ -180,7 +182,10 @@ impl Settings {
 
     #[cfg(feature = "grpc-plaintext")]
     pub(super) fn encryption(&self) -> Encryption {
+        let joins = self.joins_as.map(|_| "auto_join");
+        let open_setting = joins.or(self.caller_limits.map(|_| "serve_callers"));
         Encryption::new(self.tls.is_some(), &self.listen, self.given_address(), &self.seeds())
+            .protecting(open_setting.filter(|_| !self.trusts_network))
     }
 
     pub(super) fn own_metadata(&self) -> Option<&str> {

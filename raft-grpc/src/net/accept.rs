@@ -99,6 +99,10 @@ impl Listener for Connections {
         let (connection, remote) = ready!(self.poll_connection(context));
         Poll::Ready((Box::new(connection), remote))
     }
+
+    fn is_loopback(&self) -> bool {
+        self.listener.local_addr().is_ok_and(|address| address.ip().to_canonical().is_loopback())
+    }
 }
 
 impl Connections {

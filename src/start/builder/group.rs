@@ -160,8 +160,8 @@ impl Builder {
     /// or those in [`join`](Self::join). A node that was removed returns as the next
     /// [generation](crate::status::GivenId) of its id if its directory is empty.
     ///
-    /// **Anyone who can connect may join, and read the whole state**, unless the nodes have a
-    /// [`secret`](Self::secret) or [certificates](Self::tls).
+    /// A node that joins gets the whole state. So a start beyond loopback fails, unless the node has a
+    /// [`secret`](Self::secret), [certificates](Self::tls) or a [trusted network](Self::trusted_network).
     #[doc(alias("autoscaling", "discovery"))]
     #[must_use]
     pub fn auto_join(mut self, role: JoinAs) -> Self {

@@ -113,12 +113,26 @@ impl Builder {
         self
     }
 
+    /// Declares that only your own processes can reach the peer addresses, as behind a firewall or in a
+    /// service mesh. A node with [`auto_join`](Self::auto_join) or [`serve_callers`](Self::serve_callers)
+    /// then starts without a [`secret`](Self::secret) or [TLS](Self::tls). Anyone who can connect may read
+    /// and change its state.
+    ///
+    /// A node that listens only on loopback does not need this call.
+    #[doc(alias = "insecure")]
+    #[must_use]
+    pub fn trusted_network(mut self) -> Self {
+        self.settings.trusts_network = true;
+        self
+    }
+
     /// Lets processes that are no members [call](crate::Caller) this node or host at its peer address.
     /// Off by default. Set it on all members.
     ///
     /// With [TLS](Self::tls), a caller needs a certificate of `kontiki cert caller`, which allows
     /// nothing else. With a [`secret`](Self::secret), it needs the one for callers.
-    /// Without either, or at an `http://` address, anyone who can connect may execute commands and queries.
+    /// Without either, a start beyond loopback fails, unless the [network is trusted](Self::trusted_network).
+    /// At an `http://` address, anyone who can connect may execute commands and queries.
     ///
     /// Under load, a batch of commands then waits up to 2 ms for the callers that were just answered.
     #[doc(alias = "clients")]

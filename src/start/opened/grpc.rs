@@ -94,6 +94,10 @@ impl Grpc {
         let is_new = |listener: &PeerListener| {
             moved_to.is_some_and(|new| new.split(',').any(|one| one.trim() == listener.address))
         };
+        if settings.port.is_some() {
+            let address = settings.given_address().or_else(|| stored_address(recovered));
+            settings.encryption().check_mounted(address.unwrap_or("the mounted port"))?;
+        }
         let facts = facts::of_log(log, recovered);
         let network = Network {
             settings: transport.clone(),

@@ -150,9 +150,10 @@ impl Machine {
     }
 
     /// Returns the settings of the node `id` in the process of this machine, with the data directory
-    /// `/raft`. The world does not restart or check a node that the test starts with them.
+    /// `/raft` and a [trusted network](Builder::trusted_network). The world does not restart or check a node that the test starts with them.
     pub fn builder(&self, id: u64) -> Builder {
         let builder = Platform::of(self.process()).enter(|| Node::builder(id)).data_dir("/raft");
+        let builder = builder.trusted_network();
         if self.state().is_restored { builder.rolled_back() } else { builder }
     }
 }
