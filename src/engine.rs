@@ -68,6 +68,8 @@ pub(crate) struct Engine<R> {
     /// The root's [`Knowledge`], which is not stored yet: for rollback protection, the disk stays
     /// marked as restored while other groups still need that mark.
     pub(crate) withheld: Option<Knowledge>,
+    /// Set once a peer has refused this node, because another process runs as the same member.
+    pub(crate) is_second_copy: bool,
     /// Set once all members were seen to run this release.
     pub(crate) is_upgraded: bool,
 }
@@ -163,6 +165,11 @@ impl<R: Send + 'static> Engine<R> {
         };
         self.root.halt(&reason);
         self.route();
+        if self.is_second_copy {
+            // After the last knowledge of the root, which would overwrite the mark.
+            self.writes.send(Job::MarkRestored);
+        }
+        self.root.transport.on_stopping();
         let send_grace = self.root.config().raft.heartbeat_interval;
         let Self { root, groups, writes, inbox, .. } = self;
         let transport = std::sync::Arc::clone(&root.transport);

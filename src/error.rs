@@ -555,11 +555,16 @@ pub enum StopReason {
          add it again"
     )]
     Removed,
-    /// The group knows this member with another disk, the member runs twice, or its committed
+    /// The group knows this member with another disk, or its committed
     /// entries contradict the leader's. Replace the member. Also a founder stops with this reason, if
     /// another member turns out to have a group without it.
     #[error("{0}")]
     WrongDisk(String),
+    /// Another process runs as this member, on a copy of its directory. Keep that process, and delete this
+    /// directory. It lacks the votes and writes of the other process, so a later start on it waits for
+    /// all other voters, as after [`rolled_back`](crate::Builder::rolled_back).
+    #[error("this process is the second copy of a member: {0}")]
+    RunsTwice(String),
 }
 
 fn nodes(ids: &[NodeId]) -> String {

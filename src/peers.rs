@@ -93,6 +93,10 @@ pub trait Peers: Transport {
     /// Cancels all snapshot transfers.
     fn cancel_snapshots(&self) {}
 
+    /// Called once, before a node that stops frees its directory. The next process may start before this
+    /// transport is dropped.
+    fn on_stopping(&self) {}
+
     /// Sends an RPC request to `peer` at most once, and returns the reply of its [`Answerer`]. Must
     /// not block. The node drops the future at its call timeout.
     ///
@@ -250,6 +254,9 @@ pub enum Notice {
     /// The group knows this member with another disk, so this node lacks the member's vote and log.
     /// The node stops with this message.
     WrongDisk(String),
+    /// A peer has refused this node, because another process runs on a copy of its directory. The node
+    /// marks its log as restored, and stops with this message.
+    RunsTwice(String),
     /// The newest snapshot is damaged. The node takes another one.
     SnapshotDamaged,
     /// The log is damaged; the text names the position and the cause. The node transfers its

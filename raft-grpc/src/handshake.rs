@@ -60,6 +60,9 @@ pub(crate) struct Handshaker {
     pub(crate) seeds: Vec<Uri>,
     /// True if no handshake is accepted before the node has peers. Otherwise the seeds confirm callers.
     pub(crate) waits_for_peers: AtomicBool,
+    /// True once the node is about to free its directory. A later process on that directory is no copy, so
+    /// this one then neither answers probes nor denies handshakes.
+    pub(crate) is_stopping: AtomicBool,
     /// Limits how many handshakes of unknown nodes are confirmed at the same time.
     confirming: Arc<Semaphore>,
     events: mpsc::Sender<PeerEvent>,
@@ -99,6 +102,7 @@ impl Handshaker {
             revision_min: OnceLock::new(),
             waits_for_peers: AtomicBool::new(seeds.is_empty()),
             seeds,
+            is_stopping: AtomicBool::new(false),
             confirming: Arc::new(Semaphore::new(CONFIRMING_MAX)),
             events,
             refusals: Mutex::default(),

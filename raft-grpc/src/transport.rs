@@ -357,6 +357,13 @@ impl GrpcTransport {
         self.handshaker.peers.close();
         self.routes.close_streams();
     }
+
+    /// Lets the peers admit the next process of this node, while this one still sends its last messages.
+    /// Unless the transport is shut down, call this before you close the log. The peers would otherwise
+    /// refuse a quick restart as a [copy](crate::Refused::Twin).
+    pub fn on_stopping(&self) {
+        self.handshaker.is_stopping.store(true, std::sync::atomic::Ordering::SeqCst);
+    }
 }
 
 impl GrpcTransport {

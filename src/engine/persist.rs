@@ -47,6 +47,8 @@ pub(crate) enum Job {
     CheckPresence,
     /// Begins to erase the entries that the log no longer has.
     Purge,
+    /// Marks the log as restored from a copy. At the next start, the mark covers all groups of a host.
+    MarkRestored,
     /// Lets the log begin its newest format.
     MembersUpgraded,
     /// Calls the function once these writes are durable, unless later ones are by then.
@@ -139,6 +141,9 @@ impl<S: LogStore, A: Send + 'static> Log for Writer<S, A> {
                 Job::Write(more) if writes.is_empty() => writes = more,
                 Job::Write(more) => writes.extend(more),
                 Job::Remember(newest) => knowledge = Some(newest),
+                Job::MarkRestored => {
+                    knowledge.get_or_insert_with(|| store.knowledge()).is_restored = true;
+                }
                 Job::CheckPresence => {
                     presence = presence.and_then(|()| self.look_after(&mut store))
                 }

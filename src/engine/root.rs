@@ -39,6 +39,7 @@ impl<R: Send + 'static> Engine<R> {
             if let Notice::PeerGone(peer) = notice {
                 drained.gone.push(peer);
             }
+            self.is_second_copy |= matches!(notice, Notice::RunsTwice(_));
             reason = root.on_notice(now, notice).or(reason);
         }
         reason = root.handle_mail(now).or(reason);

@@ -71,6 +71,10 @@ impl Peers for kontiki_grpc::GrpcTransport {
         Self::cancel_snapshots(self);
     }
 
+    fn on_stopping(&self) {
+        Self::on_stopping(self);
+    }
+
     fn ask(&self, peer: NodeId, request: Bytes) -> Asking {
         ask(self, peer, Lane::Control, request)
     }

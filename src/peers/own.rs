@@ -92,6 +92,10 @@ impl Peers for OwnTransport {
         self.peers.cancel_snapshots();
     }
 
+    fn on_stopping(&self) {
+        self.peers.on_stopping();
+    }
+
     fn ask(&self, peer: NodeId, request: Bytes) -> Asking {
         let asking = self.peers.ask(peer, request);
         let warning = Arc::clone(&self.warning);

@@ -1,8 +1,8 @@
 //! Starts the gRPC transport of a node, and forwards its events to the engine.
 //!
 //! The transport learns the membership from the log before its first handshake. A peer's refusal
-//! stops the node if it says that the node was removed, is no member, or has another disk than the
-//! recorded one. Other refusals are only logged.
+//! stops the node if it says that the node was removed, is no member, runs twice, or has another disk
+//! than the recorded one. Other refusals are only logged.
 
 use std::collections::BTreeMap;
 
@@ -100,6 +100,9 @@ pub(super) async fn forward_events(
                 message,
                 ..
             } => Notice::WrongDisk(message),
+            PeerEvent::RefusedUs { reason: Refused::Twin, message, .. } => {
+                Notice::RunsTwice(message)
+            }
             PeerEvent::RefusedUs { peer, message, .. } => {
                 tracing::warn!(peer = %peer.display(), message, "a peer refused this node");
                 continue;
@@ -109,7 +112,7 @@ pub(super) async fn forward_events(
                 continue;
             }
             PeerEvent::Twins { peer } => {
-                tracing::error!(peer = %peer.display(), "two processes run as this member; stop one of them");
+                tracing::error!(peer = %peer.display(), "two processes run as this member; the second one is refused");
                 continue;
             }
             other => {

@@ -6,6 +6,7 @@ mod apps;
 mod backup;
 mod builder;
 mod clock;
+mod copies;
 mod crowds;
 #[cfg(unix)]
 mod directory;
@@ -47,5 +48,6 @@ mod start;
 mod streams;
 mod successors;
 mod tables;
+mod trust;
 mod values;
 mod world;

@@ -12,6 +12,8 @@ use crate::node::{Inbox, Input, spawn};
 pub enum Job {
     Write(Write),
     Remember(Knowledge),
+    /// Marks the log as an outdated copy, and stops the node with this message.
+    StopAsCopy(String),
 }
 
 /// Starts the thread, and returns its queue.
@@ -27,6 +29,12 @@ pub fn start(mut wal: Wal, inbox: Inbox) -> Sender<Job> {
                     Job::Remember(knowledge) => {
                         persist(&mut wal, &std::mem::take(&mut writes), inbox)?;
                         wal.remember(&knowledge)?;
+                    }
+                    Job::StopAsCopy(message) => {
+                        let mut knowledge = wal.knowledge();
+                        knowledge.is_restored = true;
+                        wal.remember(&knowledge)?;
+                        return Err(message.into());
                     }
                 }
             }

@@ -78,6 +78,9 @@ fn on_peer_event(event: PeerEvent, inbox: &Inbox) -> Result {
         PeerEvent::RefusedUs { reason: Refused::Removed | Refused::NotMember, message, .. } => {
             return Err(message.into());
         }
+        PeerEvent::RefusedUs { reason: Refused::Twin, message, .. } => {
+            return Ok(inbox.send(Input::RunsTwice(message))?);
+        }
         PeerEvent::RefusedUs { message, .. } => {
             eprintln!("{message}");
             return Ok(());

@@ -34,6 +34,8 @@ pub enum Input {
         peer: NodeId,
         last: Option<LogPosition>,
     },
+    /// A peer has refused this node, because another process runs on a copy of its directory.
+    RunsTwice(String),
     /// The node must stop. After a failed write, the content of the log is unknown until a restart.
     Failed(Error),
 }
@@ -137,6 +139,10 @@ impl Node {
             Input::TransferEnded { number, peer, last } => {
                 let is_newest = self.transfers.get(&peer) == Some(&number);
                 is_newest.then_some(Event::SnapshotSent { peer, last })
+            }
+            Input::RunsTwice(message) => {
+                self.parts.disk.send(Job::StopAsCopy(message))?;
+                None
             }
             Input::Failed(error) => return Err(error),
         })

@@ -24,6 +24,7 @@
 
 use std::pin::pin;
 use std::sync::Arc;
+use std::sync::atomic::Ordering::SeqCst;
 
 use http::Uri;
 use kontiki_core::NodeId;
@@ -68,7 +69,8 @@ impl Handshaker {
             let is_sent = session == request.session;
             // A foreign node with the same id must not deny the handshake of a member that has moved.
             let is_meant = request.mark.is_none_or(|it| it == mark(self.identity.incarnation));
-            return (is_sent || is_meant).then_some(Answer::Sent(is_sent));
+            let denies = is_meant && !self.is_stopping.load(SeqCst);
+            return (is_sent || denies).then_some(Answer::Sent(is_sent));
         }
         let from = self.peers.get(NodeId::new(request.from)?)?;
         let is_member = from.kind() == Kind::Member;

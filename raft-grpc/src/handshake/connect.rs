@@ -19,6 +19,7 @@
 use std::error::Error;
 use std::pin::pin;
 use std::sync::Arc;
+use std::sync::atomic::Ordering::SeqCst;
 use std::time::Duration;
 
 use http::Uri;
@@ -118,7 +119,7 @@ async fn keep_open(
         handshaker.foreign.on_accepted_by(peer.id);
         peer.on_connected(lane, &address);
         let (probes, _connection) = stream;
-        let mut closed = pin!(run_until_closed(probes, peer, lane));
+        let mut closed = pin!(run_until_closed(handshaker, probes, peer, lane));
         let (moved_to, channel) = tokio::select! {
             biased;
             failure = &mut closed => return (address, failure),
@@ -235,7 +236,12 @@ pub(crate) fn client(config: &Config, channel: Channel) -> PeerClient<Channel> {
 
 /// Replies to the peer's probes until the stream is closed, and measures round trips to the peer in
 /// the meantime. Returns the reason.
-async fn run_until_closed(mut probes: Streaming<proto::Probe>, peer: &Peer, lane: Lane) -> Failure {
+async fn run_until_closed(
+    handshaker: &Handshaker,
+    mut probes: Streaming<proto::Probe>,
+    peer: &Peer,
+    lane: Lane,
+) -> Failure {
     let mut measurements = interval(ROUND_TRIP_INTERVAL);
     loop {
         let probe = tokio::select! {
@@ -247,6 +253,7 @@ async fn run_until_closed(mut probes: Streaming<proto::Probe>, peer: &Peer, lane
             }
         };
         match probe {
+            Ok(Some(_)) if handshaker.is_stopping.load(SeqCst) => {}
             Ok(Some(probe)) => peer.queues.of(lane).reply_to(probe.number),
             Ok(None) => return "the peer closed the stream".to_owned().into(),
             Err(status) => return status.into(),

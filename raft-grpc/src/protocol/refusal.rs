@@ -35,6 +35,8 @@ pub enum Refused {
         theirs: ClusterId,
     },
     /// Another process with this node's identity is running, because its data directory was copied.
+    /// This process may lack the votes and entries of the other one. Store
+    /// [`is_restored`](kontiki_core::Knowledge::is_restored), and stop it.
     Twin,
     /// Another reason, which may be temporary. See the error message.
     Other,
@@ -130,7 +132,7 @@ pub(crate) enum HandshakeError {
     Incarnation { from: NodeId, known: Incarnation, theirs: Incarnation, node: NodeId },
     #[error(
         "another process of node {from:#} with the same data directory is running, says node {node:#}; \
-         stop one of them, and delete its copy of the data"
+         keep the process that was first, and delete the copy of the second one"
     )]
     Duplicate { from: NodeId, node: NodeId },
     #[error(

@@ -84,6 +84,24 @@ async fn accepts_a_restarted_node() {
     assert!(!saw_twins(&mut host));
 }
 
+/// The earlier process has freed its directory, but still has its streams and its address.
+#[tokio::test]
+async fn accepts_a_restarted_node_while_the_earlier_process_stops() {
+    let (mut host, address, own) = host().await;
+    let (next, next_address) = listen().await;
+    let addresses = format!("{},{next_address}", own.local_addr().expect("bound"));
+    let before = Node::start(identity(1), config(), &[(2, address)]);
+    before.serve(own);
+    before.until(2, "connection", |peer| peer.connected).await;
+    before.transport.on_stopping();
+
+    host.transport.set_peer(id(1), &addresses).expect("valid");
+    let after = Node::start(identity(1), config(), &[(2, address)]);
+    after.serve(next);
+    after.until(2, "connection", |peer| peer.control.connects > 0).await;
+    assert!(!saw_twins(&mut host));
+}
+
 /// After a power failure, the old streams look open for minutes.
 #[tokio::test]
 async fn accepts_a_restarted_node_whose_old_streams_look_open() {

@@ -186,7 +186,8 @@ fn failure(error: ServeError) -> Failure {
             Failure::new(format!("{error}. {TO_REPLACE}, or kontiki member add for a new node"))
                 .with_code(REPLACE)
         }
-        ServeError::Start(StartError::Contradiction(_))
+        ServeError::Stopped(StopReason::RunsTwice(_))
+        | ServeError::Start(StartError::Contradiction(_))
         | ServeError::SecondCluster(_)
         | ServeError::Corrupt => Failure::new(error).with_code(REPLACE),
         ServeError::Start(cause) => match cause.kind() {

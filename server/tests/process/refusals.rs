@@ -273,6 +273,7 @@ async fn detects_a_copy_of_a_running_node() {
         logs.into_iter().any(|log| log.contains("two processes run as this member")).then_some(())
     })
     .await;
+    until("the copy stops", async || twin.log().contains("the second copy").then_some(())).await;
     client.put_with_retry("key", "2").await;
     twin.kill();
     assert_eq!(cluster.converged().await.len(), 1);

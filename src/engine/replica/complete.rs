@@ -171,6 +171,7 @@ impl<R: Send + 'static> Replica<R> {
             }
             Notice::Removed => return Some(StopReason::Removed),
             Notice::WrongDisk(reason) => return Some(StopReason::WrongDisk(reason)),
+            Notice::RunsTwice(reason) => return Some(StopReason::RunsTwice(reason)),
             Notice::SnapshotDamaged => Input::SnapshotDamaged,
             Notice::Damaged(reason) => {
                 self.begin_shutdown(now, StopReason::Damaged(reason));

@@ -2,7 +2,7 @@
 
 use kontiki::machine::Handle;
 use kontiki::sessions::Answer;
-use kontiki::{Builder, GroupId};
+use kontiki::{Builder, GroupId, StopReason};
 use kontiki_testkit::trace::Sink;
 use kontiki_testkit::world::Machine;
 use tokio::time::sleep;
@@ -23,9 +23,13 @@ pub(super) async fn run_copy(episode: &Episode) {
     copy.copy_disk(machine.disk().image());
     let load = episode.start_usual_load();
     episode.pause(2000).await;
-    let _refused = start_copy(episode, &copy).await;
+    let refused = start_copy(episode, &copy).await;
     sleep(2 * SECOND).await;
     drop(load);
+    if let Some((root, _)) = &refused {
+        let stopped = root.status().stopped;
+        assert!(matches!(stopped, Some(StopReason::RunsTwice(_))), "the copy shows {stopped:?}");
+    }
     assert!(machine.end().is_none(), "a copy has stopped its original: {machine:?}");
     if episode.chance(700) {
         lose_majority(episode, &copy).await;
