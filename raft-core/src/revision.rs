@@ -5,7 +5,8 @@
 //! time, the format of an `App` and the state for a repair) therefore show in their replies what
 //! the peer can do.
 
-/// The revision that a node states in its handshake. Nodes of all revisions work together.
+/// The revision that a node states in its handshake. Release 0.2.0 has revision 7, and connects to no
+/// earlier one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Revision(pub u32);
 
@@ -37,7 +38,7 @@ pub enum Feature {
 
 impl Revision {
     /// The revision of this release.
-    pub const CURRENT: Self = Self(6);
+    pub const CURRENT: Self = Self(7);
 
     /// Returns whether a node of this revision has the feature.
     pub const fn has(self, feature: Feature) -> bool {

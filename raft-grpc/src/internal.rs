@@ -21,6 +21,7 @@ pub use self::former::JoinRequest;
 pub use crate::config::oddity::{oddity, secret_oddity};
 pub use crate::handshake::discovery::{Found, find_groups, mark, survey};
 pub use crate::net::address::{is_address, is_wildcard};
+pub use crate::net::checked::Checked;
 use crate::net::plaintext::Plaintext;
 pub use crate::net::sockets::listen_on_platform;
 pub use crate::protocol::proto::join_response::Reason as AdmissionReason;
@@ -52,6 +53,19 @@ pub mod operator {
         place_request::Action as PlaceAction,
     };
     pub use crate::services::admin::{Access, Failure, Operated, change_request};
+
+    /// Returns a client of the admin service at the other end of `channel`.
+    pub fn client<S>(channel: S) -> OperatorClient<super::Checked<S>>
+    where
+        S: tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+                Response = http::Response<tonic::body::Body>,
+                Error: Into<tonic::codegen::StdError>,
+                Future: Send + 'static,
+            >,
+    {
+        OperatorClient::new(super::Checked::new(channel))
+    }
 }
 
 #[doc(hidden)]

@@ -7,6 +7,8 @@
 //! a broken connection. [RPCs](GrpcTransport::ask) between nodes outside of Raft, which the API
 //! calls *questions*, also have their own connections.
 //!
+//! Every request and response has checksums, also with TLS. A damaged one counts as lost.
+//!
 //! A [*host*](GrpcTransport::start_host) is a node that runs many groups. All hosts are members of
 //! the *root* group. The messages of all groups share the two streams to each peer. The root group
 //! has priority and its own limits, and [the other groups take turns](GrpcTransport::send_to_hosts).
@@ -38,7 +40,7 @@
 //! | `services` | messages, snapshots, calls, discovery and admin calls | each service has its own |
 //! | `handshake` | identifies the peer of a stream; connects and reconnects | this node's identity |
 //! | `peers` | the table of peers, and each peer's queues, open streams and calls in flight | one entry for each peer |
-//! | `net` | sockets, TLS, HTTP/2, the detection of dead connections | the certificates, and a copy of the settings |
+//! | `net` | sockets, TLS, HTTP/2, checksums, the detection of dead connections | the certificates, and a copy of the settings |
 //! | `protocol` | protobuf messages, their encoding and their sizes | none |
 //! | `config`, `stats`, `log_limit` | the settings, the statistics, and the limit on repeated warnings | |
 //!
@@ -48,7 +50,7 @@
 //!  sender    transport   send() puts the message into the queue of its peer and lane
 //!            peers       HTTP/2 polls that queue, which yields the waiting messages as one batch
 //!            protocol    the batch is encoded
-//!            net         the batch crosses the connection that `handshake` keeps open
+//!            net         the batch gets a checksum, and crosses the connection that `handshake` keeps open
 //!  receiver  transport   the server has routed the stream to its service
 //!            services    the reader, which `handshake` has admitted, decodes and checks the batch,
 //!                        and puts the messages into a channel of `Inbound`

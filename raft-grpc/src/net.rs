@@ -1,8 +1,9 @@
-//! Connections: addresses, sockets, TLS and HTTP/2, the limits of incoming connections, and the detection
-//! of dead ones. This layer knows no peer.
+//! Connections: addresses, sockets, TLS and HTTP/2, checksums, the limits of incoming connections, and the
+//! detection of dead ones. This layer knows no peer.
 
 pub(crate) mod accept;
 pub(crate) mod address;
+pub(crate) mod checked;
 pub(crate) mod dialer;
 pub(crate) mod failure;
 pub(crate) mod incoming;

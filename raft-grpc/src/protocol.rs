@@ -2,6 +2,7 @@
 //! and their sizes. Nothing here performs I/O.
 
 pub(crate) mod admin;
+pub(crate) mod checksum;
 pub(crate) mod codec;
 pub(crate) mod decode;
 pub(crate) mod encode;
@@ -20,4 +21,8 @@ pub(crate) mod proto {
     include!("protocol/generated.rs");
 }
 
-pub(crate) const VERSION: u32 = 2;
+/// The beginning of the names of all services.
+pub(crate) const PACKAGE: &str = "kontiki.raft.v1.";
+
+/// The version of the protocol. Nodes of different versions refuse each other.
+pub(crate) const VERSION: u32 = 3;

@@ -9,6 +9,7 @@ use bytes::Bytes;
 use kontiki_core::{Envelope, HostMessage, NodeId};
 use prost::Message as _;
 
+use crate::protocol::checksum::{Checksum, PIECE_BYTES_MAX};
 use crate::protocol::entries::Packing;
 use crate::protocol::fields::DecodeError;
 use crate::protocol::hello::Hello;
@@ -53,6 +54,17 @@ pub fn decode_for_host(
 /// Does the same as [`size_bytes`] for the message of a host.
 pub fn size_bytes_for_host(message: &HostMessage) -> usize {
     hosts::size_bytes(message)
+}
+
+/// Adds the checksum to the headers of a request. Returns a function that adds them to the next bytes of
+/// its body.
+pub fn seal(request: &mut http::Request<()>) -> impl FnMut(&[u8]) -> Bytes + use<> {
+    let mut checksum = Checksum::of_path(request.uri().path());
+    checksum.seal_headers(request.headers_mut());
+    move |bytes| {
+        let seal = |piece| [&checksum.seal_piece(piece)[..], piece].concat();
+        bytes.chunks(PIECE_BYTES_MAX).map(seal).collect::<Vec<_>>().concat().into()
+    }
 }
 
 fn batch(bytes: Bytes) -> Result<proto::Batch, DecodeError> {

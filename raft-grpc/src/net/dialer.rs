@@ -19,6 +19,7 @@ use tokio::time::timeout;
 use tonic::body::Body;
 use tonic::codegen::{BoxFuture, Service, StdError};
 
+use super::checked::Checked;
 use super::failure::Failure;
 use super::liveness::{self, TICK_BYTES_MAX, Ticks, Watchdog, drain};
 use super::plaintext::{Plaintext, encrypted, is_plain};
@@ -30,8 +31,11 @@ use crate::config::{CONNECT_TIMEOUT_FACTOR_MAX, Config, ConfigError};
 use crate::protocol::proto::peer_client::PeerClient;
 
 /// One connection for gRPC calls. It does not reconnect. Keep a clone until all calls have ended.
+pub(crate) type Channel = Checked<Connection>;
+
+/// The HTTP/2 connection below a [`Channel`].
 #[derive(Clone, Debug)]
-pub(crate) struct Channel {
+pub(crate) struct Connection {
     requests: SendRequest<Body>,
     address: Uri,
     _ticking: Option<Arc<Ticking>>,
@@ -115,9 +119,10 @@ impl Dialer {
         timeout_factor: u32,
     ) -> Result<Channel, Failure> {
         let connected = self.connect(expected, address, watchdog, timeout_factor).await;
-        let channel = connected.map_err(|error| Failure::caused_by(&*error))?;
+        let mut channel = connected.map_err(|error| Failure::caused_by(&*error))?;
         let ticking = self.start_ticking(channel.clone());
-        Ok(Channel { _ticking: Some(Arc::new(ticking)), ..channel })
+        channel.channel._ticking = Some(Arc::new(ticking));
+        Ok(channel)
     }
 
     /// Exchanges ticks with the server of `channel`.
@@ -143,6 +148,7 @@ impl Dialer {
     ) -> Result<Channel, StdError> {
         let address = &if self.upgrades(address) { encrypted(address) } else { address.clone() };
         let max_wait = self.config.connect_timeout * timeout_factor.min(CONNECT_TIMEOUT_FACTOR_MAX);
+        let senders = watchdog.senders();
         let socket = watchdog.watch(self.runtime.connect(address, expected, max_wait).await?);
         // An address with https was accepted only because this node has certificates.
         let stream = match self.tls.as_ref().filter(|_| !is_plain(address)) {
@@ -161,17 +167,20 @@ impl Dialer {
             .handshake(TokioIo::new(stream))
             .await?;
         self.runtime.spawn(connection); // The calls report its error.
-        Ok(Channel { requests, address: address.clone(), _ticking: None })
+        Ok(Checked::watched(
+            Connection { requests, address: address.clone(), _ticking: None },
+            senders,
+        ))
     }
 }
 
 impl Channel {
     pub(crate) fn is_closed(&self) -> bool {
-        self.requests.is_closed()
+        self.channel.requests.is_closed()
     }
 }
 
-impl Service<Request<Body>> for Channel {
+impl Service<Request<Body>> for Connection {
     type Response = Response<Incoming>;
     type Error = hyper::Error;
     type Future = BoxFuture<Self::Response, Self::Error>;

@@ -10,10 +10,14 @@
 //! them, and closing one loses its data in flight.
 //!
 //! HTTP/2 stops reading while it cannot write. So a write that waits reads ahead, and runs the watchdog.
+//!
+//! A damaged frame of HTTP/2 can close a flow-control window for good, while pings still pass. So a
+//! connection also ends when one of its streams has been unable to send for [`PING_TIMEOUT`].
 
 use std::collections::VecDeque;
 use std::pin::Pin;
-use std::sync::Weak;
+use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 use std::{fmt, io, mem};
@@ -54,6 +58,46 @@ pub(crate) trait ControlLane: fmt::Debug + Send + Sync {
     fn open_stream(&self) -> Option<u64>;
 }
 
+/// The streams that send on one connection.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Senders(Arc<Mutex<Vec<Weak<AtomicU32>>>>);
+
+/// The number of checks for which a stream has waited for HTTP/2 to take more, plus one. Zero while the
+/// stream has nothing to send.
+pub(crate) struct Sender(Arc<AtomicU32>);
+
+impl Senders {
+    pub(crate) fn add(&self) -> Sender {
+        let waited = Arc::new(AtomicU32::new(1));
+        self.open().push(Arc::downgrade(&waited));
+        Sender(waited)
+    }
+
+    /// Counts a check, and returns the most checks for which a stream has waited.
+    fn on_check(&self) -> u32 {
+        let count = |waited: Arc<AtomicU32>| {
+            waited.fetch_update(Relaxed, Relaxed, |checks| (checks > 0).then_some(checks + 1)).ok()
+        };
+        self.open().iter().filter_map(Weak::upgrade).filter_map(count).max().unwrap_or(0)
+    }
+
+    fn open(&self) -> MutexGuard<'_, Vec<Weak<AtomicU32>>> {
+        let mut senders = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        senders.retain(|sender| sender.strong_count() > 0);
+        senders
+    }
+}
+
+impl Sender {
+    pub(crate) fn on_sent(&self) {
+        self.0.store(1, Relaxed);
+    }
+
+    pub(crate) fn on_idle(&self) {
+        self.0.store(0, Relaxed);
+    }
+}
+
 /// Counts the checks in which a connection has received nothing. A pause of this process counts once.
 #[derive(Debug)]
 pub(crate) struct Watchdog {
@@ -65,6 +109,7 @@ pub(crate) struct Watchdog {
     /// The lane whose stream excuses a silence, and the number of that stream.
     lane: Option<Weak<dyn ControlLane>>,
     control: Option<u64>,
+    senders: Senders,
 }
 
 impl Watchdog {
@@ -78,6 +123,7 @@ impl Watchdog {
             has_received: true,
             lane: None,
             control: None,
+            senders: Senders::default(),
         }
     }
 
@@ -89,6 +135,10 @@ impl Watchdog {
     /// Returns a watchdog that only frees resources, because another timeout decides first.
     pub(crate) fn lenient(config: &Config) -> Self {
         Self { silent_max: 2 * CHECKS_MAX, ..Self::strict(config) }
+    }
+
+    pub(crate) fn senders(&self) -> Senders {
+        self.senders.clone()
     }
 
     pub(crate) fn watch(mut self, socket: Box<dyn Socket>) -> Box<dyn Socket> {
@@ -110,6 +160,10 @@ impl Watchdog {
             let silent_max = if is_excused { CHECKS_MAX } else { self.silent_max };
             if self.silent >= silent_max && self.age >= CHECKS_MIN {
                 let reason = "the connection has fallen silent";
+                return Poll::Ready(io::Error::new(io::ErrorKind::TimedOut, reason));
+            }
+            if self.checks.period().saturating_mul(self.senders.on_check()) > PING_TIMEOUT {
+                let reason = "the other side has stopped taking the bytes of a stream";
                 return Poll::Ready(io::Error::new(io::ErrorKind::TimedOut, reason));
             }
         }
@@ -272,5 +326,39 @@ mod tests {
         let mut ticks = [0; 20];
         socket.read_exact(&mut ticks).await.expect("they were kept");
         assert!(ticks.into_iter().eq(0..20));
+    }
+
+    /// Returns the time after which a connection with ticks fails. Its stream reports to `each_second`.
+    async fn lifetime(each_second: impl Fn(&Sender, u64)) -> Option<u64> {
+        let (near, mut far) = duplex(64);
+        let watchdog = Watchdog::strict(&Config::default());
+        let sender = watchdog.senders().add();
+        let mut socket = watchdog.watch(Box::new(near));
+        let began = Instant::now();
+        let ticking = async {
+            for tick in 0..1200 {
+                each_second(&sender, tick / 2);
+                far.write_all(&[0]).await.expect("there is room");
+                sleep(Duration::from_millis(500)).await;
+            }
+        };
+        let mut ticks = Vec::new();
+        tokio::select! {
+            biased;
+            _ = socket.read_to_end(&mut ticks) => Some(began.elapsed().as_secs()),
+            () = ticking => None,
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_blocked_stream_ends_its_connection_but_a_slow_or_idle_one_does_not() {
+        assert_eq!(lifetime(|_, _| ()).await, Some(PING_TIMEOUT.as_secs()));
+        assert_eq!(lifetime(|sender, _| sender.on_idle()).await, None);
+        let slow = |sender: &Sender, second: u64| {
+            if second.is_multiple_of(100) {
+                sender.on_sent();
+            }
+        };
+        assert_eq!(lifetime(slow).await, None);
     }
 }

@@ -113,7 +113,7 @@ pub mod join_response {
 /// not repeat these ids, so no envelope can claim another sender.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Hello {
-    /// The protocol version: 2.
+    /// The protocol version: 3.
     #[prost(uint32, tag = "1")]
     pub version: u32,
     /// Generated once, when the cluster is created.

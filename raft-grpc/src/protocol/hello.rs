@@ -235,8 +235,8 @@ mod tests {
             to_incarnation: 5,
         };
         assert_eq!(read(&good), Ok(hello()));
-        let newer = read(&proto::Hello { version: 3, ..good }).expect_err("refused").to_string();
-        assert!(newer.contains("uses version 3") && newer.contains("node 2"), "{newer}");
+        let newer = read(&proto::Hello { version: 4, ..good }).expect_err("refused").to_string();
+        assert!(newer.contains("uses version 4") && newer.contains("node 2"), "{newer}");
         for bad in [
             proto::Hello { from: 0, ..good },
             proto::Hello { to: 0, ..good },

@@ -16,7 +16,9 @@ use tonic::server::NamedService;
 
 use super::GrpcTransport;
 use super::routes::Routes;
+use crate::net::checked;
 use crate::net::dialer::Dialer;
+use crate::net::liveness::Senders;
 use crate::net::tls::{PeerCertificate, ReadCertificates};
 use crate::protocol::refusal::HandshakeError;
 
@@ -104,6 +106,8 @@ impl Service<Request<Body>> for PeerPort {
     }
 
     fn call(&mut self, request: Request<Body>) -> Self::Future {
-        self.route(request).unwrap_or_else(|status| Box::pin(ready(Ok(status.into_http()))))
+        checked::serve(request, Senders::default(), |request| {
+            self.route(request).unwrap_or_else(|status| Box::pin(ready(Ok(status.into_http()))))
+        })
     }
 }

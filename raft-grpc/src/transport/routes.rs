@@ -17,6 +17,7 @@ use tonic::codegen::{BoxFuture, Service};
 use crate::config::TIMEOUT_FACTOR_MAX;
 use crate::handshake::Handshaker;
 use crate::net::incoming::{Client, IncomingConnections};
+use crate::protocol::PACKAGE;
 use crate::protocol::proto::discovery_server::{self, DiscoveryServer};
 use crate::protocol::proto::lines_server::{self, LinesServer};
 use crate::protocol::proto::operator_server::{self, OperatorServer};
@@ -32,8 +33,6 @@ use crate::services::snapshots::Snapshots;
 const OPEN_REQUEST_BYTES_MAX: usize = 1 << 10;
 /// The size limit of a request to join, which has an address and metadata.
 const JOIN_BYTES_MAX: usize = 8 << 10;
-/// The beginning of the names of all services.
-const PACKAGE: &str = "kontiki.raft.v1.";
 
 /// The services of one node.
 #[derive(Debug)]

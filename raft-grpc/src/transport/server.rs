@@ -19,8 +19,9 @@ use tokio::sync::Semaphore;
 use tonic::body::Body;
 
 use super::routes::Routes;
+use crate::net::checked;
 use crate::net::incoming::{Client, Connection};
-use crate::net::liveness::{self, Watchdog};
+use crate::net::liveness::{self, Senders, Watchdog};
 use crate::net::sockets::Runtime;
 use crate::net::stream::Stream;
 
@@ -75,9 +76,10 @@ impl Server {
                 () = &mut shutdown => break,
                 Some(_) = connections.join_next() => {}
                 (socket, remote) = poll_fn(|context| listener.poll_accept(context)) => {
-                    let socket = Watchdog::lenient(self.routes.handshaker.config()).watch(socket);
-                    let connection = self.routes.connections.receive(socket, remote);
-                    connections.spawn(Arc::clone(&self).serve(connection));
+                    let watchdog = Watchdog::lenient(self.routes.handshaker.config());
+                    let senders = watchdog.senders();
+                    let connection = self.routes.connections.receive(watchdog.watch(socket), remote);
+                    connections.spawn(Arc::clone(&self).serve(connection, senders));
                 }
             }
         }
@@ -88,7 +90,7 @@ impl Server {
         while connections.join_next().await.is_some() {}
     }
 
-    async fn serve(self: Arc<Self>, connection: Connection) {
+    async fn serve(self: Arc<Self>, connection: Connection, senders: Senders) {
         let accepted = tokio::select! {
             biased;
             _ = self.closing.acquire() => None,
@@ -96,7 +98,8 @@ impl Server {
         };
         let Some((stream, client)) = accepted else { return };
         let service = service_fn(|request: Request<Incoming>| {
-            self.routes.route(client.clone(), request.map(Body::new))
+            let route = |request| self.routes.route(client.clone(), request);
+            checked::serve(request.map(Body::new), senders.clone(), route)
         });
         let mut serving = pin!(self.http2().serve_connection(TokioIo::new(stream), service));
         let served = tokio::select! {

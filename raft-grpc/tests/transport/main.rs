@@ -2,6 +2,7 @@
 
 mod blackhole;
 mod callers;
+mod checksums;
 mod common;
 mod conformance;
 mod discovery;

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use kontiki_core::{Change, ChangeSet, Index, NodeId, SnapshotSource};
 use kontiki_grpc::Config;
+use kontiki_grpc::internal::Checked;
 use kontiki_grpc::internal::operator::{
     Access, BackupRequest, Failure, NodeState, Operated, OperatorClient, async_trait,
     change_request,
@@ -58,13 +59,13 @@ async fn start(snapshot_stall_timeout: Duration) -> (Node, String) {
     (node, format!("http://{address}"))
 }
 
-async fn connect(url: &str) -> OperatorClient<Channel> {
+async fn connect(url: &str) -> OperatorClient<Checked<Channel>> {
     let endpoint = Channel::from_shared(url.to_owned()).expect("a URL");
     let endpoint = endpoint.initial_stream_window_size(64 << 10);
-    OperatorClient::new(endpoint.connect().await.expect("connects"))
+    OperatorClient::new(Checked::new(endpoint.connect().await.expect("connects")))
 }
 
-async fn until_a_backup_begins(client: &mut OperatorClient<Channel>) {
+async fn until_a_backup_begins(client: &mut OperatorClient<Checked<Channel>>) {
     let retrying = async {
         while let Err(status) = client.backup(BackupRequest {}).await {
             assert_eq!(status.code(), Code::ResourceExhausted, "{status}");

@@ -6,8 +6,8 @@
 use kontiki::kontiki_core::ChangeSet;
 use kontiki::kontiki_grpc::internal::operator::{
     ActivateRequest, BackupPart, BackupRequest, ForceRequest, InspectRequest, NodeState,
-    OperatorClient, PlaceAction, PlaceRequest, PlacementState, ReplaceRequest, TransferRequest,
-    change_request,
+    PlaceAction, PlaceRequest, PlacementState, ReplaceRequest, TransferRequest, change_request,
+    client,
 };
 use kontiki_client::{Client, ClientError, Retry};
 use tonic::{Code, Streaming};
@@ -28,23 +28,18 @@ pub(super) struct Group(pub(super) Client);
 impl Group {
     /// Returns the state of the first node that answers. Later calls go to the same node.
     pub(super) async fn inspect(&self) -> Result<NodeState, Failure> {
-        let call =
-            |channel, request| async move { OperatorClient::new(channel).inspect(request).await };
+        let call = |channel, request| async move { client(channel).inspect(request).await };
         self.0.call(Retry::Safe, InspectRequest {}, call).await.map_err(failure)
     }
 
     pub(super) async fn change_members(&self, set: ChangeSet) -> Result<(), Failure> {
-        let call = |channel, request| async move {
-            OperatorClient::new(channel).change_members(request).await
-        };
+        let call = |channel, request| async move { client(channel).change_members(request).await };
         self.0.call(Retry::Never, change_request(set), call).await.map(drop).map_err(failure)
     }
 
     /// Replaces a member by a new one with the same address. Returns the new id.
     pub(super) async fn replace_member(&self, member: u64) -> Result<u64, Failure> {
-        let call = |channel, request| async move {
-            OperatorClient::new(channel).replace_member(request).await
-        };
+        let call = |channel, request| async move { client(channel).replace_member(request).await };
         let answer = self.0.call(Retry::Never, ReplaceRequest { member }, call).await;
         Ok(answer.map_err(failure)?.member)
     }
@@ -52,24 +47,20 @@ impl Group {
     /// Transfers leadership to `to`, or to the most suitable member if it is zero. Returns the new
     /// leader.
     pub(super) async fn transfer_leadership(&self, to: u64) -> Result<u64, Failure> {
-        let call = |channel, request| async move {
-            OperatorClient::new(channel).transfer_leadership(request).await
-        };
+        let call =
+            |channel, request| async move { client(channel).transfer_leadership(request).await };
         let answer = self.0.call(Retry::Never, TransferRequest { to }, call).await;
         Ok(answer.map_err(failure)?.leader)
     }
 
     pub(super) async fn activate_version(&self, request: ActivateRequest) -> Result<(), Failure> {
-        let call = |channel, request| async move {
-            OperatorClient::new(channel).activate_version(request).await
-        };
+        let call =
+            |channel, request| async move { client(channel).activate_version(request).await };
         self.0.call(Retry::Never, request, call).await.map(drop).map_err(failure)
     }
 
     pub(super) async fn force_state(&self, request: ForceRequest) -> Result<(), Failure> {
-        let call = |channel, request| async move {
-            OperatorClient::new(channel).force_state(request).await
-        };
+        let call = |channel, request| async move { client(channel).force_state(request).await };
         self.0.call(Retry::Never, request, call).await.map(drop).map_err(failure)
     }
 
@@ -78,23 +69,20 @@ impl Group {
         &self,
         action: Option<PlaceAction>,
     ) -> Result<PlacementState, Failure> {
-        let call =
-            |channel, request| async move { OperatorClient::new(channel).place(request).await };
+        let call = |channel, request| async move { client(channel).place(request).await };
         self.0.call(Retry::Safe, PlaceRequest { action }, call).await.map_err(failure)
     }
 
     /// Requests a backup of all groups of the hosts, or of the only group of a node.
     pub(super) async fn backup_all_groups(&self) -> Result<Streaming<BackupPart>, Failure> {
-        let call = |channel, request| async move {
-            OperatorClient::new(channel).backup_all_groups(request).await
-        };
+        let call =
+            |channel, request| async move { client(channel).backup_all_groups(request).await };
         self.0.call(Retry::Safe, BackupRequest {}, call).await.map_err(failure)
     }
 
     /// Requests a backup of the root alone, from the first node that has all acknowledged commands.
     pub(super) async fn backup(&self) -> Result<Streaming<BackupPart>, Failure> {
-        let call =
-            |channel, request| async move { OperatorClient::new(channel).backup(request).await };
+        let call = |channel, request| async move { client(channel).backup(request).await };
         self.0.call(Retry::Safe, BackupRequest {}, call).await.map_err(failure)
     }
 }

@@ -183,8 +183,8 @@ async fn exhaust(target: &Target) -> (Vec<TcpStream>, Vec<Connection>) {
                 let more = if number % 10 == 0 { &[header][..] } else { &[] };
                 let begun =
                     timeout(Duration::from_millis(50), connection.begin(method, more)).await;
-                let Ok(Some((_, mut body))) = begun else { break };
-                let _ = body.send_data(claims_16_mib.clone(), false);
+                let Ok(Some((_, mut body, mut seal))) = begun else { break };
+                let _ = body.send_data(seal(&claims_16_mib), false);
                 let _ = body.send_data(filling.clone(), false);
                 // Dropping the body would reset the stream.
                 tokio::spawn(async move {

@@ -6,7 +6,7 @@ use std::io;
 use kontiki::machine::Entry;
 use kontiki::storage::{Knowledge, LogReader, LogStore, RecoverableLog, Saved, Snapshot, Write};
 use kontiki::{App, Caller, CallerLimits, Context, Index, StartErrorKind as Kind, Table, Tables};
-use kontiki_grpc::internal::operator::{InspectRequest, OperatorClient};
+use kontiki_grpc::internal::operator::{self, InspectRequest};
 use kontiki_storage::{Disk, list_or_empty};
 use kontiki_testkit::conformance::writes::{at, founders};
 use serde::{Deserialize, Serialize};
@@ -223,7 +223,7 @@ async fn callers_and_the_command_line_reach_the_node() {
 
     let address = tonic::transport::Endpoint::new(format!("http://{}", site.addresses[0]));
     let channel = address.expect("valid").connect().await.expect("connects");
-    let state = OperatorClient::new(channel).inspect(InspectRequest::default()).await;
+    let state = operator::client(channel).inspect(InspectRequest::default()).await;
     assert_eq!(state.expect("answers").into_inner().role, "leader");
     node.shutdown().await;
 }

@@ -15,6 +15,7 @@ use tonic::transport::Endpoint;
 use tonic::{Code, IntoStreamingRequest as _, Status, Streaming};
 
 use crate::config::{ClusterId, Config, Identity};
+use crate::net::checked::Checked;
 use crate::peers::peer::{Kind, Peer};
 use crate::peers::route::Route;
 use crate::protocol::codec::StreamCodec;
@@ -45,7 +46,7 @@ async fn send<T: prost::Message + 'static>(messages: Vec<T>) -> Status {
     tokio::spawn(transport.serve(listener, std::future::pending()));
 
     let endpoint = Endpoint::from_shared(format!("http://{address}")).expect("an address");
-    let mut client = Grpc::new(endpoint.connect().await.expect("the server listens"));
+    let mut client = Grpc::new(Checked::new(endpoint.connect().await.expect("the server listens")));
     client.ready().await.expect("connected");
     // Send the messages after the response, because a connection is limited to a few bytes
     // until its handshake is accepted.

@@ -15,6 +15,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Code, Request, Streaming};
 
 use crate::config::{ClusterId, Config, Identity};
+use crate::net::checked::Checked;
 use crate::peers::event::PeerEvent;
 use crate::protocol::hello::{ConnectReason, Hello, StreamKind};
 use crate::protocol::offer::encode_offer;
@@ -139,7 +140,8 @@ impl Receiver {
         hello.write(request.metadata_mut());
         let endpoint = tonic::transport::Endpoint::new(self.address.clone()).expect("an address");
         let channel = endpoint.connect().await.expect("the server listens");
-        let response = PeerClient::new(channel).ship(request).await.expect("accepted");
+        let response =
+            PeerClient::new(Checked::new(channel)).ship(request).await.expect("accepted");
         Sender { parts, receipts: response.into_inner() }
     }
 

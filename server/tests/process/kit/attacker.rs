@@ -12,7 +12,7 @@ use tokio::time::{Duration, timeout};
 use tonic::metadata::{Binary, MetadataValue};
 
 /// The version of the peer protocol.
-pub(crate) const VERSION: u32 = 2;
+pub(crate) const VERSION: u32 = 3;
 pub(crate) const TALK: &str = "Peer/Talk";
 pub(crate) const SHIP: &str = "Peer/Ship";
 pub(crate) const ASK: &str = "Questions/Ask";
@@ -118,12 +118,14 @@ impl Connection {
         Some(Self { requests, driver })
     }
 
-    /// Sends the headers of a call, with some additional ones.
+    /// Sends the headers of a call, with some additional ones. Also returns the function that adds checksums
+    /// to its body.
     pub(crate) async fn begin(
         &self,
         method: &str,
         more: &[(&str, Bytes)],
-    ) -> Option<(h2::client::ResponseFuture, SendStream<Bytes>)> {
+    ) -> Option<(h2::client::ResponseFuture, SendStream<Bytes>, impl FnMut(&[u8]) -> Bytes + use<>)>
+    {
         let uri = format!("http://peer/kontiki.raft.v1.{method}");
         let mut request = http::Request::post(uri)
             .header("content-type", "application/grpc")
@@ -131,21 +133,24 @@ impl Connection {
         for (name, value) in more {
             request = request.header(*name, value.as_ref());
         }
-        let request = request.body(()).ok()?;
+        let mut request = request.body(()).ok()?;
+        let seal = wire::seal(&mut request);
         let mut requests = self.requests.clone().ready().await.ok()?;
-        requests.send_request(request, false).ok()
+        let (response, body) = requests.send_request(request, false).ok()?;
+        Some((response, body, seal))
     }
 
     /// Calls with this greeting, and sends these messages without waiting for an answer.
     pub(crate) async fn call(&self, method: &str, hello: &[u8], messages: &[Bytes]) -> Answer {
         let hello = MetadataValue::<Binary>::from_bytes(hello);
         let hello = Bytes::copy_from_slice(hello.as_encoded_bytes());
-        let Some((response, mut body)) = self.begin(method, &[("kontiki-hello-bin", hello)]).await
+        let Some((response, mut body, mut seal)) =
+            self.begin(method, &[("kontiki-hello-bin", hello)]).await
         else {
             return Answer::Closed;
         };
         for message in messages {
-            let _ = body.send_data(framed(message), false); // Ignore errors: it may be refused.
+            let _ = body.send_data(seal(&framed(message)), false); // Ignore errors: it may be refused.
         }
         match timeout(Duration::from_secs(10), response).await {
             Err(_) => Answer::Silent,
