@@ -3,7 +3,7 @@
 //! The transport keeps two streams to each peer, one per [`Lane`](kontiki_core::Lane), each on its
 //! own connection, so votes, heartbeats and read requests never queue behind entries. Queues are
 //! bounded and sending never blocks: when a queue is full, messages are dropped, which Raft
-//! tolerates. Snapshots use a separate stream. They are sent in checksummed chunks and resume after
+//! tolerates. Snapshots use a separate stream. They are sent in chunks and resume after
 //! a broken connection. [RPCs](GrpcTransport::ask) between nodes outside of Raft, which the API
 //! calls *questions*, also have their own connections.
 //!

@@ -280,9 +280,6 @@ pub struct SnapshotChunk {
     pub offset: u64,
     #[prost(bytes = "bytes", tag = "2")]
     pub bytes: ::prost::bytes::Bytes,
-    /// CRC-32C of `bytes`.
-    #[prost(fixed32, tag = "3")]
-    pub check: u32,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct SnapshotReceipt {

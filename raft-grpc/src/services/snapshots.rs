@@ -2,7 +2,7 @@
 //! [`kontiki_core::transfer`]. Each uses its own stream and connection, so it does not delay
 //! messages.
 //!
-//! Every chunk travels with its checksum, and several are in flight. After a broken connection, the sender
+//! Several chunks are in flight. After a broken connection, the sender
 //! connects again and repeats its offer. All disk access runs on blocking threads.
 
 mod chunks;
@@ -39,11 +39,6 @@ impl Snapshots {
         let rate_limit = RateLimit::new(handshaker.config().snapshot_bytes_per_second);
         Self { handshaker, incoming: Incoming::default(), rate_limit }
     }
-}
-
-/// Returns the checksum of a chunk.
-pub(crate) fn check(bytes: &[u8]) -> u32 {
-    crc_fast::crc32_iscsi(bytes)
 }
 
 /// Runs disk access on a blocking thread.

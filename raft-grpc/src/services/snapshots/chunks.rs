@@ -1,5 +1,4 @@
-//! The sending loop of a snapshot transfer, with a sliding window: reads each chunk, and sends it
-//! with its checksum.
+//! The sending loop of a snapshot transfer, with a sliding window: reads each chunk, and sends it.
 //!
 //! The loop begins after the bytes that the receiver has acknowledged, and stays at most 16 chunks
 //! ahead of them. Each chunk also waits for the node's rate limit. The loop returns only if the
@@ -12,7 +11,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use kontiki_core::transfer::Sender;
 use tokio::sync::{Notify, mpsc};
 
-use super::{CHUNKS_IN_FLIGHT, Snapshots, blocking, check};
+use super::{CHUNKS_IN_FLIGHT, Snapshots, blocking};
 use crate::peers::transfer::Progress;
 use crate::protocol::proto::{self, snapshot_part::Part};
 
@@ -45,7 +44,7 @@ impl Chunks {
             let bytes = read.map_err(|status| status.message().to_owned())??;
             let size = bytes.len() as u64;
             rate_limit.acquire(size).await;
-            let chunk = proto::SnapshotChunk { offset, check: check(&bytes), bytes };
+            let chunk = proto::SnapshotChunk { offset, bytes };
             permit.send(proto::SnapshotPart { part: Some(Part::Chunk(chunk)) });
             if size == 0 {
                 break;

@@ -2,7 +2,7 @@
 //! [`Receiver`], and sends its acknowledgements (*receipts*) back. A newer transfer replaces the
 //! current one.
 //!
-//! Each chunk must match its checksum. A complete snapshot is reported to the engine before its
+//! A complete snapshot is reported to the engine before its
 //! last receipt is sent. After a lost connection, the sender may resume the transfer.
 
 use std::convert::Infallible;
@@ -16,7 +16,7 @@ use tokio::time::timeout;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Status, Streaming};
 
-use super::{Snapshots, blocking, check};
+use super::{Snapshots, blocking};
 use crate::config::TIMEOUT_FACTOR_MAX;
 use crate::peers::event::PeerEvent;
 use crate::peers::transfer::Progress;
@@ -185,10 +185,6 @@ impl Connection {
         match part.ok_or_else(|| Status::cancelled("the sender closed the stream"))?.part {
             Some(Part::Chunk(chunk)) if chunk.bytes.is_empty() && extent == Extent::File => {
                 Err(Status::invalid_argument("the chunk is empty"))
-            }
-            Some(Part::Chunk(chunk)) if check(&chunk.bytes) != chunk.check => {
-                let at = chunk.offset;
-                Err(Status::data_loss(format!("the chunk at offset {at} has a wrong checksum")))
             }
             Some(Part::Chunk(chunk)) => Ok(chunk),
             _ => Err(Status::invalid_argument("expected a chunk")),

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use crc_fast::crc32_iscsi as check;
 use kontiki_core::{
     Incarnation, Index, LogPosition, Membership, NodeId, Snapshot, SnapshotOffer, SnapshotSink,
     SnapshotSource, SnapshotStore, Term,
@@ -23,7 +24,6 @@ use crate::protocol::proto::{
     self, peer_client::PeerClient, snapshot_part::Part, snapshot_receipt::State,
 };
 use crate::services::messages::Inbound;
-use crate::services::snapshots::check;
 use crate::transport::GrpcTransport;
 
 type Failed = Box<dyn std::error::Error + Send + Sync>;
@@ -166,8 +166,8 @@ impl Sender {
     }
 
     async fn chunk(&mut self, offset: u64, bytes: &[u8]) {
-        let (check, bytes) = (check(bytes), bytes.to_vec().into());
-        self.send(Part::Chunk(proto::SnapshotChunk { offset, bytes, check })).await;
+        let bytes = bytes.to_vec().into();
+        self.send(Part::Chunk(proto::SnapshotChunk { offset, bytes })).await;
     }
 
     async fn next_receipt(&mut self) -> Result<State, Code> {
@@ -227,18 +227,6 @@ async fn ignores_a_repeated_chunk() {
     assert_eq!(sender.next_receipt().await, received(7));
     assert_eq!(sender.next_receipt().await, DELIVERED);
     assert_eq!(receiver.published(), [b"one two"]);
-}
-
-#[tokio::test]
-async fn does_not_write_a_corrupted_chunk() {
-    let receiver = Receiver::start().await;
-    let mut sender = receiver.offer(1, offer(4, 9, b"one two")).await;
-    assert_eq!(sender.next_receipt().await, received(0));
-    let chunk = proto::SnapshotChunk { offset: 0, bytes: "one".into(), check: 1 };
-    sender.send(Part::Chunk(chunk)).await;
-    assert_eq!(sender.next_receipt().await, Err(Code::DataLoss));
-    let mut sender = receiver.offer(1, offer(4, 9, b"one two")).await;
-    assert_eq!(sender.next_receipt().await, received(0));
 }
 
 #[tokio::test]
