@@ -37,8 +37,9 @@ fn read_line<'a>(
         return Err("has binary data or UTF-16; save the file in PEM format, as UTF-8".to_owned());
     }
     let mut rest = trim(line);
-    while !rest.is_empty() && !(open.is_none() && rest.starts_with('#')) {
+    while !rest.is_empty() {
         let part_bytes = match *open {
+            None if rest.starts_with('#') => break,
             None => {
                 let Some(label) = label_after(BEGIN, rest) else { return check_comment(rest) };
                 *open = Some(label);
