@@ -233,6 +233,7 @@ mod tests {
             is_host: true,
             standing: Standing::Recorded.into(),
             to_incarnation: 5,
+            has_majority: true,
         };
         assert_eq!(read(&good), Ok(hello()));
         let newer = read(&proto::Hello { version: 4, ..good }).expect_err("refused").to_string();
