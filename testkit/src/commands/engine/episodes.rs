@@ -35,6 +35,7 @@ mod parts;
 mod placement;
 mod poison;
 mod restores;
+mod rollouts;
 mod runs;
 mod sizes;
 mod slowness;
@@ -165,6 +166,9 @@ pub(super) const KINDS: &[Kind] = kinds! {
     poison::keep_majority [Usual, Nodes, Peers],
     poison::cross_panics [Usual, Nodes, Peers],
     poison::skip_abort [Usual, Unplaced],
+    rollouts::panic_on_old [Unplaced],
+    rollouts::change_old [Unplaced],
+    rollouts::answer_late [Usual, Peers, Unplaced],
     tables::harm_tables [Peers, Tables],
     tables::lose_tables [Peers, Tables],
     tables::cut_merges [Tables, Unpaced],

@@ -36,6 +36,7 @@ const FAMILIES: &[(&str, &[&str])] = &[
             "skip_abort",
         ],
     ),
+    ("rollouts", &["panic_on_old", "change_old", "answer_late"]),
     ("sizes", &["large_commands"]),
     ("slowness", &["slow_member"]),
 ];

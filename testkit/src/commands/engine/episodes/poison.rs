@@ -346,20 +346,24 @@ pub(super) async fn skip_abort(episode: &Episode) {
 
 /// Calls a function with each machine that executes [`Command::Abort`] in its sequence, until it is dropped. An
 /// undo or a replay may repeat the commands of earlier traps, which must then behave as before.
-struct Trap {
-    sequence: u64,
+pub(super) struct Trap {
+    pub(super) sequence: u64,
     index: Rc<Cell<Index>>,
 }
 
 impl Trap {
-    fn set(episode: &Episode, spring: impl Fn(&Machine) + 'static) -> Self {
+    pub(super) fn set(episode: &Episode, spring: impl Fn(&Machine) + 'static) -> Self {
         Self::set_at(episode, move |machine, _| spring(machine))
     }
 
     /// Also passes the index of the entry to the function.
     fn set_at(episode: &Episode, spring: impl Fn(&Machine, Index) + 'static) -> Self {
-        let trap = Self { sequence: episode.below(u64::MAX), index: Rc::default() };
-        let own = trap.sequence;
+        Self::set_for(episode, episode.below(u64::MAX), spring)
+    }
+
+    /// Sets a trap for the commands of this sequence, which may have been executed before.
+    pub(super) fn set_for(episode: &Episode, own: u64, spring: impl Fn(&Machine, Index) + 'static) -> Self {
+        let trap = Self { sequence: own, index: Rc::default() };
         let index = Rc::clone(&trap.index);
         let world = episode.world.clone();
         ON_ABORT.set(Some(Box::new(move |entry, sequence| {
