@@ -227,6 +227,10 @@ pub struct AppStatus {
     pub active_version: u32,
     /// The reason why this node does not serve, if its state differs from the group's.
     pub divergence: Option<String>,
+    /// The entry for which this node does not serve, because its command panics in this release and an earlier run
+    /// may have acknowledged it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub doubted_entry: Option<u64>,
     /// The number of times that this node has replaced a diverged state since it started.
     pub repairs: u64,
     /// The number of commands that this node has rejected since it started.

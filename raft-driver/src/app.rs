@@ -70,6 +70,7 @@ pub mod protocol {
     pub use super::replica::{AbortNote, Executed, Overview, Replica, Supervision};
     pub use super::snapshot::Image;
     pub use super::supervisor::Supervisor;
+    pub use super::supervisor::confirmation::REPLY_TIME;
     pub use super::supervisor::duties::{Duty, Effect, Outcome, Pause, Surroundings};
     pub use super::supervisor::evidence::Evidence;
     pub use super::supervisor::gate::{Claim, Closed, Held};

@@ -5,8 +5,8 @@
 //! the digest of the replica is not in dispute, and the group has decided every panic whose outcome the read could
 //! see. So the read does not show a state which the group may still replace.
 //!
-//! A stale read is weaker: it waits neither for those decisions, nor for the first comparison of
-//! digests after a start. A lease read whose lease has expired meanwhile is repeated as a
+//! A stale read passes the same gate, but does not wait for the first comparison of digests after a start.
+//! A lease read whose lease has expired meanwhile is repeated as a
 //! linearizable read.
 
 use std::fmt;
@@ -43,7 +43,8 @@ impl<A: App> Node<A> {
 
     /// Reads the state under another [`Consistency`]. `read` may be called twice, and the last
     /// result counts. A [`Stale`](Consistency::Stale) read waits for its index without a timeout. It
-    /// does not wait until a node that has just started was compared with the group.
+    /// fails if the node gets no state of its group within the call timeout. It does not wait until a node that has
+    /// just started was compared with the group.
     ///
     /// # Errors
     /// See [`ReadError`].
@@ -255,8 +256,7 @@ impl Service {
             }
         };
         let late = |_| {
-            let closed =
-                self.supervision.look(|supervisor| supervisor.admits(Claim::StaleRead)).err();
+            let closed = self.supervision.look(|supervisor| supervisor.admits(Claim::Call)).err();
             closed.as_ref().and_then(describe).map_or(ReadError::TimedOut, ReadError::Diverged)
         };
         Box::pin(async move { timeout_at(deadline, attempts).await.map_err(late)? })

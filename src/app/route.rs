@@ -3,16 +3,17 @@
 
 use std::sync::Weak;
 
-use kontiki_driver::protocol::{Closed, FormatNumber, Held, Response, Supervisor};
+use kontiki_driver::protocol::{Closed, FormatNumber, Held, REPLY_TIME, Response, Supervisor};
 use kontiki_driver::sessions::queue::{Proposal, Terms};
 use kontiki_driver::sessions::{Answer, Outcome};
 use kontiki_platform::Boxed;
-use tokio::time::{Instant, sleep_until};
+use tokio::time::{Instant, sleep_until, timeout_at};
 
 use super::service::Service;
 use crate::engine::link::Link;
 use crate::error::NotExecuted;
 use crate::handle::sessions::{Replies, Route, Unanswered};
+use crate::sync::lock;
 
 pub(super) struct ReplicaRoute {
     pub(super) link: Link<Answer>,
@@ -30,8 +31,10 @@ impl Route for ReplicaRoute {
             let epoch = service.supervision.look(Supervisor::epoch);
             let noting = async { last.map(|last| service.arrivals.on_proposed(last)) };
             let proposing = Route::propose(&self.link, proposal, deadline);
-            let (replies, _) = tokio::join!(biased; proposing, noting);
-            let open = |supervisor: &Supervisor| supervisor.hold(replies, epoch).open(supervisor);
+            let (replies, _) = tokio::join!(biased; self.note_pauses(proposing), noting);
+            let late = *lock(&self.link.applied_late);
+            let open =
+                |supervisor: &Supervisor| supervisor.hold(replies, epoch, late).open(supervisor);
             let released = match service.supervision.look(open) {
                 Ok(replies) => return replies,
                 Err(closed) => Box::pin(service.wait_for_gate(closed.0, deadline)).await,
@@ -53,6 +56,28 @@ impl Route for ReplicaRoute {
     }
 }
 
+impl ReplicaRoute {
+    /// Waits for the replies. If the process pauses meanwhile, its entries count as applied late: the news of their
+    /// commit may have waited in a socket, beside a poll.
+    async fn note_pauses(&self, mut proposing: Boxed<'_, Replies>) -> Replies {
+        let step = REPLY_TIME / 2;
+        let mut has_paused = false;
+        loop {
+            let due = Instant::now() + step;
+            let replies = timeout_at(due, &mut proposing).await;
+            has_paused |= Instant::now() > due + step;
+            if let Ok(replies) = replies {
+                if has_paused {
+                    let last = replies.indexes.iter().copied().max().unwrap_or_default();
+                    let mut late = lock(&self.link.applied_late);
+                    *late = last.max(*late);
+                }
+                return replies;
+            }
+        }
+    }
+}
+
 impl Service {
     /// Waits until the gate releases the responses, or never will, or the time is up.
     async fn wait_for_gate(
@@ -63,8 +88,12 @@ impl Service {
         let has_responses = held.inspect(|replies| responses_in(replies).next().is_some());
         let panicked =
             |replies: &Replies| responses_in(replies).filter_map(Response::panicked_at).max();
-        if let Some(command) = held.inspect(panicked) {
-            self.supervision.change(|supervisor| supervisor.on_caller_waits(command));
+        if has_responses {
+            let panicked = held.inspect(panicked).unwrap_or_default();
+            self.supervision.change(|supervisor| {
+                supervisor.on_caller_waits(panicked);
+                supervisor.on_held(&held);
+            });
             self.facts.send_modify(|_| {}); // Wakes the task that performs the effects.
         }
         let mut facts = self.facts.subscribe();

@@ -13,7 +13,7 @@ use kontiki_core::{Index, NodeId};
 use kontiki_driver::View;
 use kontiki_driver::protocol::{
     AnyApp, Claim, Closed, Control, Format, FormatNumber, Overview, Phase, Replica, Roster,
-    ShapeLists, Supervision,
+    ShapeLists, Supervision, Supervisor,
 };
 use kontiki_driver::sessions::{Answer, Outcome};
 use kontiki_driver::threshold::Threshold;
@@ -140,7 +140,11 @@ impl Unstarted {
         let mut status = link.status.lock().unwrap_or_else(PoisonError::into_inner);
         status.app = Some(AppStatus { version: app.constants().version, ..AppStatus::default() });
         let id = status.id;
+        let has_lost_entries = status.repair_target.is_some() || status.awaited_voters.is_some();
         drop(status);
+        if has_lost_entries {
+            supervision.change(Supervisor::on_entries_lost);
+        }
         *lock(&link.changed_at) = Some(Index::ZERO);
         link.is_unfounded.store(true, Ordering::Release);
         if let Deployment::Hosted { .. } = deployment {
@@ -216,11 +220,11 @@ impl Service {
                 facts.format = replica.format();
                 facts.known_format = replica.known_format();
                 facts.usual_digest_time = replica.usual_digest_time();
-                let has_open_skip = self.supervision.look(|supervisor| {
+                let (has_open_skip, doubted) = self.supervision.look(|supervisor| {
                     facts.closed = supervisor.admits(Claim::Call).err();
                     facts.has_joined = supervisor.has_joined();
                     facts.has_supervisor_duties = supervisor.has_duties();
-                    supervisor.has_open_skip()
+                    (supervisor.has_open_skip(), supervisor.doubted())
                 });
                 facts.last_skipped = replica.last_skipped();
                 facts.converted_at = replica.converted_at();
@@ -234,6 +238,7 @@ impl Service {
                     version: self.version(),
                     active_version,
                     divergence: facts.closed.as_ref().and_then(describe),
+                    doubted_entry: doubted.map(|index| index.0),
                     repairs,
                     rejected_commands: rejected,
                     state_bytes,

@@ -16,7 +16,7 @@ use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, OnceLock, Weak};
 use std::time::Duration;
 
-use kontiki_core::{ChangeSet, GroupId, Index, Membership, NodeId, SnapshotStore};
+use kontiki_core::{ChangeSet, Entries, GroupId, Index, Membership, NodeId, SnapshotStore};
 use kontiki_driver::clock::ReplicatedClock;
 use kontiki_driver::{Captured, ReadKind};
 use kontiki_platform::{Boxed, Platform};
@@ -76,6 +76,8 @@ pub(crate) struct LinkState<R> {
     pub(crate) leadership: watch::Receiver<Leadership>,
     pub(crate) members: watch::Receiver<Members>,
     pub(crate) applied: watch::Receiver<Index>,
+    /// The last entry that was applied more than [`REPLY_TIME`](kontiki_driver::protocol::REPLY_TIME) after its commit.
+    pub(crate) applied_late: Mutex<Index>,
     /// Becomes true when the replica stops because its removal is committed.
     pub(crate) is_removed: watch::Receiver<bool>,
     /// True once a call on this node has requested its removal.
@@ -156,6 +158,8 @@ pub(crate) enum Request<R> {
     /// Passes no further entries to the state machine. The answer is the last one that it was given.
     HoldEntries(oneshot::Sender<Index>),
     ReleaseEntries,
+    /// Asks for the committed entries after this index, as far as they are in memory.
+    CommittedAfter(Index, oneshot::Sender<Vec<Entries>>),
     /// The state machine has become durable up to this index, or has failed, between two tasks.
     Saved(Result<Index, String>),
     /// Transfers the leadership, and stops with this reason.
@@ -367,6 +371,13 @@ impl<R: Send + 'static> Link<R> {
     /// the state machine will have applied, unless the node stops.
     pub(crate) async fn hold_entries(&self) -> Option<Index> {
         self.ask(Request::HoldEntries, deadline(Duration::MAX)).await.ok()
+    }
+
+    /// Returns consecutive committed entries that begin after this index. There are none if the first is no longer in
+    /// memory.
+    pub(crate) async fn committed_after(&self, index: Index) -> Vec<Entries> {
+        let request = |answer| Request::CommittedAfter(index, answer);
+        self.ask(request, self.deadline()).await.unwrap_or_default()
     }
 
     /// Waits for a permit, and sends a request. Returns false if the node has stopped.

@@ -240,6 +240,7 @@ mod tests {
             key_bytes: 8,
             key_bytes_max: 9,
             uncompared: vec![String::new(); 10],
+            doubted_entry: None,
             has_open_skip: false,
         };
         let page = TextEncoder::new().encode_to_string(&app(&status)).expect("encoded");

@@ -42,8 +42,8 @@ pub(crate) enum ReplicaRpc {
     /// Works like `FetchChunk`, but may be repeated, and the chunk is followed by its CRC-32C. A
     /// request for no bytes ends the transfer.
     FetchCheckedChunk { offset: u64, bytes: u32 },
-    /// Asks whether the commands at these ascending indexes may be rejected. The reply is a
-    /// `RejectReply`, or empty if the replica cannot tell.
+    /// Asks whether the commands at these ascending indexes may be rejected. The reply is an
+    /// `Option<RejectReply>` in bincode.
     MayReject(Vec<Index>),
 }
 

@@ -219,6 +219,12 @@ pub fn admit_key(entry: &mut [u8], has_room: bool) {
     }
 }
 
+/// Returns the control entry in an entry, with its index.
+pub(super) fn control_in(entry: &Entry) -> Option<(Index, Control)> {
+    let Payload::Command(bytes) = &entry.payload else { return None };
+    Some((entry.index, Contents::control(bytes)?))
+}
+
 /// Returns the time in an entry that fires a timer.
 pub(crate) fn fired_at(entry: &[u8]) -> Option<u64> {
     let Control::Fire { clock_ms } = Contents::control(entry)? else { return None };

@@ -47,7 +47,7 @@ use super::command::lists::ShapeLists;
 use super::contract::host::Host;
 use super::copies::pauses::Pauses;
 use super::copies::savepoint::Savepoint;
-use super::entry::{Command, Contents, Control, format_begun_by};
+use super::entry::{Command, Contents, Control, control_in, format_begun_by};
 use super::group::registry::Registry;
 use super::group::{Group, Phase};
 use super::supervisor::Supervisor;
@@ -228,7 +228,7 @@ impl<A: AnyApp> Replica<A> {
     pub(super) fn new(mut state: A) -> Result<Self, CodecError> {
         let rows = saving::adopt(&mut state)?;
         let stability = Arc::default();
-        let first = InitialState::of(&state, &stability)?;
+        let first = InitialState::of(&mut state, &stability)?;
         rows.iter().for_each(|rows| rows.set_savepoint());
         Ok(Self {
             app: Executor {
@@ -318,9 +318,12 @@ impl<A: AnyApp + ?Sized> Replica<A> {
     }
 
     pub(super) fn preview(&mut self, entries: &mut dyn Iterator<Item = Entry>) {
+        let mut entries = entries.peekable();
+        let first = entries.peek().map_or(Index::ZERO, |entry| entry.index);
         let mut last = Index::ZERO;
         let entries = entries.inspect(|entry| last = entry.index);
         self.tell(|supervisor| supervisor.preview(entries.filter_map(|entry| control_in(&entry))));
+        self.tell(|supervisor| supervisor.on_started(first..=last));
         self.begin_watch(last);
     }
 
@@ -338,9 +341,14 @@ impl<A: AnyApp + ?Sized> Replica<A> {
         let last = entries.last().map_or(self.applied, |entry| entry.index);
         let controls = entries.iter().filter_map(control_in);
         self.app.to_skip = self.tell(|supervisor| supervisor.begin_batch(last, controls));
+        let executed_before = self.app.executed_at;
         let applied = self.apply_entries(entries, answers, weight_max);
         let reached = self.applied;
-        self.tell(|supervisor| supervisor.end_batch(reached));
+        let executed = Some(self.app.executed_at).filter(|index| *index != executed_before);
+        self.tell(|supervisor| {
+            supervisor.end_batch(reached);
+            executed.into_iter().for_each(|command| supervisor.on_executed(command));
+        });
         self.publish_shapes();
         self.pause_watch();
         // Also after an error, the standby must get all steps that the state has.
@@ -504,9 +512,4 @@ impl<A: AnyApp + ?Sized> Replica<A> {
         let (now_ms, next) = (self.sessions.clock_ms(), &mut self.next_timers_ms);
         self.is_news |= self.app.state.update_next_timers(now_ms, FIRED_MAX.get(), next);
     }
-}
-
-fn control_in(entry: &Entry) -> Option<(Index, Control)> {
-    let Payload::Command(bytes) = &entry.payload else { return None };
-    Some((entry.index, Contents::control(bytes)?))
 }

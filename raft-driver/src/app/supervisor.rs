@@ -8,34 +8,32 @@
 //!                          a command panics                  the log rejects that command
 //!   catching up ──▶ SOUND ─────────────────▶ sound, with an ─────────────────────────────▶ SOUND
 //!                   │   ▲                    undecided panic ────────┐ another member has executed it
-//!   a voter differs,│   │ a majority agrees,                         ▼
-//!   or a skip begins▼   │ or all vote for the skip               DIVERGED ──▶ fetches a state ──▶ SOUND
+//!  a voter differs, │   │ a majority agrees,                         │
+//! a skip begins, or │   │ or the log rejects                         ▼
+//! a panic is doubted▼   │ the command                            DIVERGED ──▶ fetches a state ──▶ SOUND
 //!                  DISPUTED ─────────────────────────────────────────▲
 //!                             a majority differs; or, from any state, the log rejects what was executed here
 //! ```
 //! | state | calls begin | responses and linearizable reads | stale reads | snapshots |
 //! |---|---|---|---|---|
-//! | catching up | later | later | leave | after the replay is verified |
+//! | catching up | later | later | leave once the group has a state | after the replay is verified |
 //! | sound | now | leave | leave | leave |
-//! | an undecided panic | now | wait if they depend on it | leave | leave, and name the panic |
+//! | an undecided panic | now | wait if they depend on it | likewise | leave, and name the panic |
 //! | disputed | later | wait | wait | are refused |
 //! | diverged | never | are refused | are refused | are refused |
 //!
 //! Invariants, which `search` checks for three replicas:
-//! 1. **A released result stays**, apart from the exceptions in `docs/learn/guarantees.md`.
+//! 1. **A released result stays**, within the fault model in `docs/learn/guarantees.md`. That includes the results of
+//!    earlier runs.
 //! 2. **A minority never overrules a majority.** A command is rejected only with the consent of a majority of
-//!    the voters, and silence is no consent.
-//! 3. **While a majority has the same state, all replicas serve again without an operator**, unless
-//!    that state lacks a result that a caller may have got. The log must then have decided a command against the
-//!    majority, and no member may offer a state that follows that decision:
-//!    - The majority has executed a rejected command, which a caller may know as rejected. The member that has
-//!      rejected it keeps the right state, unless the log rejects one of its own executions too. A
-//!      [confirmation](veto) prevents that, except if a member breaks its promise to skip by a restart, or if
-//!      the member runs release 0.1.5, which ignores a crossing veto.
+//!    the voters. A member consents only if it knows that none of its runs has released a result of the command.
+//! 3. **While a majority has the same state, all replicas serve again without an operator**, unless that state may
+//!    lack a result that a caller has got:
+//!    - The majority lacks a command that one of its [earlier runs](earlier_runs) may have executed.
 //!    - The majority lacks a command that a member has executed. It [keeps its state](repair) only if that member
-//!      is known to be wrong, because a result of a right member must stay. Release 0.1.5 gives no evidence of
-//!      that. A member that only differs from its previous run may have been right in that run, whose release
-//!      brings its state back. A skip never gives up a command that a member can execute.
+//!      is known to be wrong, because a result of a right member must stay. A member that only differs from its
+//!      previous run may have been right in that run, whose release brings its state back. A skip never gives up a
+//!      command that a member can execute.
 //!
 //! | module | job |
 //! |---|---|
@@ -43,6 +41,8 @@
 //! | `repair` | decides when a diverged replica fetches a state |
 //! | `evidence` | explains the refusal of a state, and replaces a vote that a snapshot has lost |
 //! | `veto` | polls the members before a command is rejected, and answers their polls |
+//! | `earlier_runs` | doubts a panic on a command that an earlier run may have executed |
+//! | `confirmation` | holds back the results of a command that the others may be rejecting |
 //! | `gate` | releases responses, reads and snapshots |
 //! | `replay` | knows the reports ahead in the log, and verifies a replay by them |
 //! | `comparison` | compares the digests of the replicas through the log |
@@ -51,7 +51,9 @@
 //! | `standing` | describes a difference, and its remedy |
 
 mod comparison;
+pub(super) mod confirmation;
 pub(super) mod duties;
+mod earlier_runs;
 pub(super) mod evidence;
 pub(super) mod gate;
 mod rejections;
@@ -62,6 +64,7 @@ pub(super) mod standing;
 pub(super) mod veto;
 
 use std::collections::BTreeSet;
+use std::ops::RangeInclusive;
 
 use kontiki_core::Index;
 
@@ -70,7 +73,9 @@ use super::entry::{Control, Digests, Roster};
 use crate::values::digest::Digester;
 use comparison::Comparison;
 pub(super) use comparison::OwnDigest;
+use confirmation::Confirming;
 use duties::{Joining, Lanes};
+use earlier_runs::EarlierRuns;
 use rejections::Rejection;
 pub(super) use rejections::Rejections;
 use repair::Repairing;
@@ -85,8 +90,6 @@ use veto::Polling;
 #[doc(hidden)]
 pub struct Supervisor {
     applied: Index,
-    /// The last entry of the batch that the replica is applying.
-    applying: Index,
     /// The index of the state that the last repair has brought. It may be ahead of `applied`.
     fetched: Index,
     /// False while the group may have members that neither report nor reject.
@@ -96,12 +99,14 @@ pub struct Supervisor {
     owes_check: bool,
     /// The number of states that were replaced while their responses could still be held.
     epoch: u64,
-    /// The commands that have a `Reject` ahead in the log, or that this replica has promised to skip.
+    /// The commands that have a `Reject` ahead in the log.
     to_skip: BTreeSet<Index>,
     comparison: Comparison,
     rejections: Rejections,
     skips: Skips,
     replay: Replay,
+    earlier_runs: EarlierRuns,
+    confirming: Confirming,
     joining: Joining,
     polling: Polling,
     repairing: Repairing,
@@ -144,6 +149,17 @@ impl Supervisor {
         self.replay.expect(replay);
     }
 
+    /// Notes the entries that the log has after its snapshot at the start.
+    pub(super) fn on_started(&mut self, entries: RangeInclusive<Index>) {
+        self.earlier_runs.on_started(entries);
+    }
+
+    /// Notes that the log has had more entries before the start, until it was damaged or restored from a copy.
+    pub fn on_entries_lost(&mut self) {
+        self.earlier_runs.on_entries_lost();
+        self.review_undecided();
+    }
+
     /// Notes the rejections ahead in the log of an offline replay, which skips no digest.
     pub(super) fn look_for_rejections(&mut self, controls: impl Iterator<Item = (Index, Control)>) {
         self.look_ahead(controls);
@@ -157,7 +173,6 @@ impl Supervisor {
         controls: impl Iterator<Item = (Index, Control)>,
     ) -> Vec<Index> {
         self.look_ahead(controls);
-        self.applying = last;
         let skipped = self.to_skip.iter().copied().chain(self.skips.requested());
         let mut skipped = Vec::from_iter(skipped.filter(|index| *index <= last));
         skipped.sort_unstable();
@@ -166,11 +181,17 @@ impl Supervisor {
 
     pub(super) fn end_batch(&mut self, applied: Index) {
         self.applied = applied;
-        self.applying = applied;
         if self.to_skip.first().is_some_and(|first| *first <= applied) {
-            self.to_skip = self.to_skip.split_off(&applied.next());
+            let mut ahead = self.to_skip.split_off(&applied.next());
+            ahead.extend(self.undecided().filter(|index| self.to_skip.contains(index)));
+            self.to_skip = ahead;
         }
         self.replay.on_applied(applied);
+    }
+
+    /// Notes the last command of a batch that the replica has executed.
+    pub(super) fn on_executed(&mut self, command: Index) {
+        self.confirming.executed = command;
     }
 
     /// Notes that the group has a new record of its rejections, by its bootstrap or its conversion.
@@ -184,7 +205,11 @@ impl Supervisor {
         self.skips.on_not_executed(index);
         if self.is_founded {
             self.rejections.on_skipped(index);
-            self.note_open_skip();
+            self.review_undecided();
+            if self.skips.get(index).is_none() && self.doubted() == Some(index) {
+                let reason = Divergence::of_doubt(index);
+                tracing::error!(%reason, "this node does not serve until the group has decided on a command");
+            }
         }
     }
 
@@ -213,11 +238,14 @@ impl Supervisor {
             let reporter = self.comparison.naming.of(node);
             let divergence = match self.skips.get(index) {
                 Some(_) => Divergence::of_executed_skip(index, &reporter),
-                None => Divergence::of_executed_panic(index, &reporter),
+                None if self.doubts(index) => Divergence::of_changed_release(index, &reporter),
+                None => Divergence::of_executed_panic(index, &reporter)
+                    .by(Cause::Overruled { command: index.0, reporter: node }),
             };
             self.comparison.overrule(index, divergence);
-            self.note_open_skip();
+            self.review_undecided();
         }
+        self.confirming.on_report(check);
         self.comparison.on_report(check, node, digests);
     }
 
@@ -232,7 +260,7 @@ impl Supervisor {
                 self.on_difference(Divergence::new(finding, Remedy::Adopt).by(Cause::Outvoted));
             }
         }
-        self.note_open_skip();
+        self.review_undecided();
         true
     }
 
@@ -243,7 +271,8 @@ impl Supervisor {
     /// Notes that the state of `node` is the group's from this entry on.
     pub(super) fn on_force(&mut self, index: Index, node: u64) {
         self.comparison.force(index, node);
-        self.note_open_skip();
+        self.earlier_runs.on_forced(index);
+        self.review_undecided();
     }
 
     /// Notes a divergence that no report has shown.
@@ -259,12 +288,17 @@ impl Supervisor {
         rejections: Rejections,
         is_founded: bool,
     ) {
-        self.epoch += u64::from(self.admits(self.responses_since(self.epoch)).is_err());
+        let held = self.responses_since(self.epoch, self.confirming.wanted);
+        self.epoch += u64::from(self.admits(held).is_err());
+        for command in Vec::from_iter(rejections.undecided().filter(|index| self.defends(*index))) {
+            self.earlier_runs.on_execution_lost(command);
+        }
+        self.confirming.on_replaced();
         self.rejections = rejections;
         self.is_founded = is_founded;
         self.owes_check = self.joining != Joining::CatchingUp; // A check follows each start anyway.
         self.comparison.reset(index);
-        self.note_open_skip();
+        self.review_undecided();
         if replacement == Replacement::Repair {
             self.fetched = index;
         } else {
@@ -292,9 +326,16 @@ impl Supervisor {
         }
     }
 
-    fn note_open_skip(&mut self) {
-        let first = self.skips.first_among(self.rejections.undecided());
-        self.comparison.await_skip(first);
+    /// Keeps the replica out of service while its state may lack an acknowledged command.
+    fn review_undecided(&mut self) {
+        let skip = self.skips.first_among(self.undecided()).map(Divergence::of_skip);
+        self.comparison.suspend(skip.or_else(|| self.doubted().map(Divergence::of_doubt)));
+    }
+
+    /// Returns whether an earlier run may have executed this command. A `Reject` ahead in the log shows that a
+    /// majority has consented.
+    fn doubts(&self, command: Index) -> bool {
+        self.earlier_runs.may_have_executed(command) && !self.to_skip.contains(&command)
     }
 }
 
@@ -311,6 +352,11 @@ impl Supervisor {
     /// Returns whether an operator's skip waits for other members.
     pub fn has_open_skip(&self) -> bool {
         self.skips.first_among(self.undecided()).is_some()
+    }
+
+    /// Returns the first command that has panicked here, and that an earlier run may have acknowledged.
+    pub fn doubted(&self) -> Option<Index> {
+        self.undecided().find(|index| self.doubts(*index))
     }
 
     /// Returns the last check at which a majority agreed with this replica.
@@ -355,11 +401,6 @@ impl Supervisor {
     /// Returns whether a digest of the replay at the start is still being computed.
     pub(super) fn awaits_replay_digest(&self) -> bool {
         self.replay.awaits_digest(&self.comparison)
-    }
-
-    /// Returns the last entry whose effect the state has.
-    fn reached(&self) -> Index {
-        self.applied.max(self.fetched)
     }
 }
 

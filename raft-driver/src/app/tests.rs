@@ -19,6 +19,7 @@ mod stability;
 mod standby;
 mod undo;
 mod values;
+mod vetoes;
 mod walks;
 
 use std::sync::atomic::{AtomicU32, Ordering};

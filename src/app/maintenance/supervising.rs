@@ -56,6 +56,7 @@ impl Service {
                     return Outcome::Failed;
                 }
             }
+            Effect::Confirm { command, entry } => return self.confirm(command, entry).await,
             Effect::Poll(commands) => return Outcome::Polled(self.poll_members(commands).await),
             Effect::StepDown(reason) => {
                 tracing::error!(%reason, "this node has diverged, and does not serve");

@@ -6,6 +6,7 @@
 //! begins an orderly shutdown, in which a leader first transfers its leadership.
 
 use kontiki_core::{Index, Instant, PeerReport};
+use kontiki_driver::protocol::REPLY_TIME;
 use kontiki_driver::sessions::stopwatch::Laps;
 use kontiki_driver::{BuildFailed, Input, TaskError, TaskOutput};
 
@@ -14,6 +15,7 @@ use crate::engine::callers::Caller;
 use crate::engine::completion::Completion;
 use crate::error::{ProposeError, StopReason};
 use crate::peers::{IncomingReport, Notice};
+use crate::sync::lock;
 
 impl<R: Send + 'static> Replica<R> {
     /// Handles a completed or failed operation. Returns the reason if the node must stop.
@@ -140,6 +142,11 @@ impl<R: Send + 'static> Replica<R> {
     fn charge(&mut self, now: Instant, last: Index, laps: Laps, answers: &[AnswerOf<R>]) {
         let before = self.driver.raft().applied_index();
         let charges = self.apply_wait.on_applied(now, before, last, laps);
+        if charges.wait > REPLY_TIME
+            && let Some(link) = self.link.upgrade()
+        {
+            *lock(&link.applied_late) = last;
+        }
         for answer in answers {
             if let (Caller::Propose(seat), Some(applied)) = answer {
                 self.runs.charge(now, seat, charges.wait, charges.of(applied.index));

@@ -10,7 +10,7 @@
 
 use std::mem;
 
-use kontiki_core::{AdminRequest, Instant, Refusal};
+use kontiki_core::{AdminRequest, Entries, Index, Instant, Refusal};
 use kontiki_driver::sessions::linger::LINGER_MAX;
 use kontiki_driver::sessions::queue::Proposal;
 use kontiki_driver::threshold::Threshold;
@@ -89,6 +89,10 @@ impl<R: Send + 'static> Replica<R> {
                 Request::ReleaseLog(index) => self.driver.release_log(index),
                 // Ignore the error: the repair ends only with the replica.
                 Request::HoldEntries(caller) => _ = caller.send(self.driver.hold_entries()),
+                // Ignore the error: the caller has dropped its receiver.
+                Request::CommittedAfter(index, caller) => {
+                    _ = caller.send(self.committed_after(index))
+                }
                 Request::Transfer(to, it) => {
                     let (request, caller) =
                         (AdminRequest::Transfer(to), Caller::TransferLeadership(it));
@@ -103,6 +107,13 @@ impl<R: Send + 'static> Replica<R> {
             self.read_batch(now);
         }
         self.driver.read(now, ReadKind::Leased, &mut leased, &mut self.work);
+    }
+
+    fn committed_after(&self, index: Index) -> Vec<Entries> {
+        let raft = self.driver.raft();
+        let after =
+            |index: Index| raft.recent_entries(index.next(), raft.commit_index(), usize::MAX);
+        std::iter::successors(after(index), |chunk| after(chunk.last()?.index)).collect()
     }
 
     /// Load shedding, for the overload that many sessions cause together.
@@ -183,6 +194,7 @@ impl<R: Send + 'static> Replica<R> {
             | Request::WithholdLog(_)
             | Request::HoldEntries(_)
             | Request::ReleaseEntries
+            | Request::CommittedAfter(..)
             | Request::Saved(_)
             | Request::Shutdown(_) => Caller::Node,
         };

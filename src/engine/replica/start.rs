@@ -227,6 +227,7 @@ impl<R: Send + 'static> Replica<R> {
             leadership: leadership_seen,
             members: members_seen,
             applied: applied_seen,
+            applied_late: Mutex::default(),
             is_removed: is_removed_seen,
             has_asked_to_leave: AtomicBool::new(false),
             stopped: stopped_seen,

@@ -153,11 +153,13 @@ pub(super) fn run_seed(
     let (plan, episodes) = episodes::draw(seed, focus);
     kontiki_driver::threshold::set_shrunk(plan.shrinks_thresholds);
     service::GLITCH.set(false);
+    service::PANICKED.take();
     service::worker::BROKEN.set(None);
     World::try_run(seed, async |world| {
         world.note(format_args!("{plan:?}"));
         let cluster = Cluster::new(world, plan);
         cluster.world.spawn(checks::budgets::watch(cluster.clone()));
+        cluster.world.spawn(cluster.clone().resolve_doubts());
         cluster.found().await;
         for episode in &episodes {
             episode.play(&cluster).await;

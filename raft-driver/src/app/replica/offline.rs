@@ -9,10 +9,10 @@ use std::time::Duration;
 
 use kontiki_core::{Entry, Index, Payload, Term};
 
+use super::Replica;
 use super::runner::Runner;
-use super::{Replica, control_in};
 use crate::app::App;
-use crate::app::entry::{Command, Control};
+use crate::app::entry::{Command, Control, control_in};
 use crate::app::supervisor::Supervisor;
 use crate::app::supervisor::standing::Standing;
 use crate::codec::CodecError;

@@ -8,6 +8,7 @@ use std::sync::{Arc, PoisonError, RwLock};
 use kontiki_core::Index;
 
 use super::Replica;
+use crate::app::group::Phase;
 use crate::app::supervisor::Supervisor;
 use crate::app::supervisor::gate::{Claim, Closed};
 
@@ -38,9 +39,14 @@ impl<A: ?Sized> Replica<A> {
     /// The gate is closed.
     #[doc(hidden)]
     pub fn for_read(&self, at_least: Option<Index>) -> Result<&Self, Closed> {
+        // The state that was passed to `start` is not the group's: a node that has lost its disk would show no data.
+        if self.group.phase == Phase::New {
+            return Err(Closed::Behind);
+        }
         // The state also shows the commands that were executed after that index.
         let read = |index: Index| Claim::Read { through: index.max(self.app.executed_at) };
-        self.admits(at_least.map_or(Claim::StaleRead, read)).map(|()| self)
+        self.admits(at_least.map_or(Claim::StaleRead { through: self.app.executed_at }, read))
+            .map(|()| self)
     }
 
     pub(super) fn admits(&self, claim: Claim) -> Result<(), Closed> {

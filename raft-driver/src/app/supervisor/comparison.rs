@@ -22,9 +22,8 @@
 //!   replay at a later check, the mistake was in the previous run. If a majority has outvoted that run, the
 //!   replay may also be repaired.
 //!
-//! Two operator actions override the checks. After a `Force` entry, every replica except the named one has
-//! diverged. While the group has not decided on a command that this replica has skipped, a sound replica counts
-//! as disputed.
+//! Two things override the checks. After a `Force` entry, every replica except the named one has diverged. While the
+//! group has not decided on a skip or on a doubted panic, a sound replica counts as disputed.
 
 mod check;
 
@@ -60,8 +59,8 @@ pub(super) struct Comparison {
     result: Verdict,
     /// The node whose state was declared to be the group's, and the index of that entry.
     forced: Option<(u64, Index)>,
-    /// The first [skip](super::skips) that waits for the other members.
-    open_skip: Option<Index>,
+    /// The first [skip](super::skips) or [doubted panic](super::earlier_runs) that waits for a decision.
+    suspension: Option<Box<Divergence>>,
     /// The first command that a reporter has executed, and this replica has not.
     overruled: Option<Box<(Index, Divergence)>>,
     /// True if the previous run was repaired after `base`.
@@ -181,9 +180,10 @@ impl Comparison {
         }
     }
 
-    /// Makes a sound replica count as disputed while a skip is open.
-    pub(super) fn await_skip(&mut self, index: Option<Index>) {
-        if std::mem::replace(&mut self.open_skip, index) != index {
+    /// Makes a sound replica count as disputed for this reason, or ends that.
+    pub(super) fn suspend(&mut self, reason: Option<Divergence>) {
+        if self.suspension.as_deref() != reason.as_ref() {
+            self.suspension = reason.map(Box::new);
             self.update();
         }
     }
@@ -239,7 +239,7 @@ impl Comparison {
                 Standing::Diverged(overruled.by(Cause::Other))
             }
             (Standing::Sound, None) => {
-                self.open_skip.map(Divergence::of_skip).map_or(Standing::Sound, Standing::Disputed)
+                self.suspension.as_deref().cloned().map_or(Standing::Sound, Standing::Disputed)
             }
             (standing, _) => standing,
         };

@@ -11,8 +11,7 @@ use kontiki_core::Index;
 
 use super::Supervisor;
 use super::evidence::Evidence;
-use super::gate::Claim;
-use super::standing::Divergence;
+use super::standing::{Divergence, Standing};
 use super::veto::RejectReply;
 use crate::app::entry::skip_vote::SkipVote;
 use crate::app::entry::{Control, Digests, Roster};
@@ -34,6 +33,8 @@ pub enum Duty {
     Report,
     /// Rejects the commands that have panicked.
     Reject,
+    /// Confirms the commands that the replica has executed late.
+    Confirm,
     /// Votes for the commands that an operator skips.
     Skip,
     /// Replaces a diverged state.
@@ -52,6 +53,11 @@ pub enum Effect {
     Propose(Vec<Bytes>),
     /// Propose a check, likewise.
     Check,
+    /// Propose this entry, and show the committed entries to the supervisor until the command is confirmed.
+    Confirm {
+        command: Index,
+        entry: Bytes,
+    },
     /// Ask all other members whether these commands may be rejected.
     Poll(Vec<Index>),
     /// Log this reason, and transfer the leadership if this node leads.
@@ -71,7 +77,7 @@ pub enum Pause {
     Retry,
     /// A majority should confirm the state of a started replica. Its members may be slow, or unable to.
     Confirmation,
-    /// The node that has the caller of a command usually rejects it.
+    /// The node that has the caller of a command usually rejects it. Or members have not reached the command yet.
     Caller,
     /// A member that has executed a command should report.
     Reports,
@@ -130,8 +136,15 @@ pub(super) enum Lane {
 }
 
 impl Duty {
-    pub const ALL: [Self; 6] =
-        [Self::Join, Self::Report, Self::Reject, Self::Skip, Self::Repair, Self::Rest];
+    pub const ALL: [Self; 7] = [
+        Self::Join,
+        Self::Report,
+        Self::Reject,
+        Self::Confirm,
+        Self::Skip,
+        Self::Repair,
+        Self::Rest,
+    ];
 }
 
 impl Pause {
@@ -154,6 +167,8 @@ impl Supervisor {
     pub fn on_caught_up(&mut self, index: Index) {
         if self.joining == Joining::CatchingUp {
             self.joining = Joining::CaughtUp(index);
+            self.earlier_runs.on_caught_up(index);
+            self.review_undecided();
         }
     }
 
@@ -164,10 +179,11 @@ impl Supervisor {
 
     /// Returns whether any duty but `Join` has work, or state that it must keep for later.
     pub fn has_duties(&self) -> bool {
-        self.admits(Claim::StaleRead).is_err()
+        *self.standing() != Standing::Sound
             || self.undecided().next().is_some()
             || self.unreported().is_some()
             || self.owes_check
+            || !self.is_confirmed(self.confirming.wanted)
             || !self.repairing.is_idle()
     }
 
@@ -189,6 +205,7 @@ impl Supervisor {
                 report.map(|report| Effect::Propose(vec![report.encode()]))
             }
             Duty::Reject => self.next_to_reject(&mut lane, around.version),
+            Duty::Confirm => self.next_to_confirm(around.version),
             Duty::Skip => self.next_to_skip(lane, &around.roster),
             Duty::Repair => self.next_to_repair(lane),
             Duty::Rest => self.repairing.next_to_rest(lane),
@@ -215,7 +232,7 @@ impl Supervisor {
             }
             (Duty::Repair, _) => self.repairing.on_done(),
             (Duty::Rest, _) => self.repairing.on_rested(),
-            (Duty::Report | Duty::Reject | Duty::Skip, _) => {}
+            (Duty::Report | Duty::Reject | Duty::Confirm | Duty::Skip, _) => {}
         }
     }
 

@@ -2,7 +2,8 @@
 //!
 //! **A result leaves only once the group has decided every panic before it as this replica did.** Another member
 //! may have executed such a command, and its state then replaces the one that gave the result. So a caller that
-//! is told of a panic knows that the rejection is final.
+//! is told of a panic knows that the rejection is final. A result also waits while the others may be
+//! [rejecting](super::confirmation) a command that this replica has executed.
 //!
 //! A read or a snapshot asks while it holds the lock of the state. Responses exist before they may leave, so they
 //! are [`Held`].
@@ -10,6 +11,7 @@
 use kontiki_core::Index;
 
 use super::Supervisor;
+use super::confirmation::Confirming;
 use super::standing::{Divergence, Standing};
 
 /// The purpose for which the state is used.
@@ -19,12 +21,13 @@ use super::standing::{Divergence, Standing};
 pub enum Claim {
     /// A new call begins.
     Call,
-    /// The caller accepts a state that the group may still replace.
-    StaleRead,
+    /// The caller sees the effects of the entries up to this index, on a replica that may not have caught up.
+    StaleRead { through: Index },
     /// The caller sees the effects of the entries up to this index.
     Read { through: Index },
-    /// The same for responses, which a state of this epoch or a later one has computed.
-    Responses { epoch: u64, through: Index },
+    /// The same for responses, which a state of this epoch or a later one has computed. The commands up to `late`
+    /// need a confirmation.
+    Responses { epoch: u64, through: Index, late: Index },
     /// The state replaces the log, or the state of another member.
     Snapshot,
 }
@@ -37,7 +40,7 @@ pub enum Closed {
     Behind,
     /// The replay at the start was not compared with the reports from before the start yet.
     Unverified,
-    /// The group has not decided on an earlier panic.
+    /// The group has not decided on an earlier command that has panicked, or may have panicked elsewhere.
     Undecided,
     /// The group has not decided on a difference or a skip.
     Disputed(Divergence),
@@ -65,12 +68,18 @@ impl Supervisor {
             Standing::Disputed(reason) => return Err(Closed::Disputed(reason.clone())),
             Standing::Diverged(reason) => return Err(Closed::Diverged(reason.clone())),
         }
-        let is_undecided = |through| self.undecided().next().is_some_and(|first| first <= through);
+        let is_undecided = |through| {
+            self.undecided().next().is_some_and(|first| first <= through)
+                || self.is_contested(through)
+        };
         match claim {
             Claim::Call | Claim::Read { .. } if !self.has_joined() => Err(Closed::Behind),
-            Claim::Read { through } if is_undecided(through) => Err(Closed::Undecided),
+            Claim::Read { through } | Claim::StaleRead { through } if is_undecided(through) => {
+                Err(Closed::Undecided)
+            }
             Claim::Responses { epoch, .. } if epoch != self.epoch => Err(Closed::Discarded),
             Claim::Responses { through, .. } if is_undecided(through) => Err(Closed::Undecided),
+            Claim::Responses { late, .. } if !self.is_confirmed(late) => Err(Closed::Undecided),
             Claim::Snapshot if self.applied < self.fetched => Err(Closed::Behind),
             Claim::Snapshot if !self.replay.is_verified(self.applied, &self.comparison) => {
                 Err(Closed::Unverified)
@@ -84,13 +93,23 @@ impl Supervisor {
         self.epoch
     }
 
-    /// Holds the responses to applied commands, which were proposed in this epoch.
-    pub fn hold<T>(&self, responses: T, epoch: u64) -> Held<T> {
-        Held { value: responses, claim: self.responses_since(epoch) }
+    /// Holds the responses to applied commands, which were proposed in this epoch. The replica has applied the
+    /// entries up to `late` too slowly to rely on its veto.
+    pub fn hold<T>(&self, responses: T, epoch: u64, late: Index) -> Held<T> {
+        Held { value: responses, claim: self.responses_since(epoch, late) }
     }
 
-    pub(super) fn responses_since(&self, epoch: u64) -> Claim {
-        Claim::Responses { epoch, through: self.reached() }
+    /// Notes that a caller waits for these responses.
+    pub fn on_held<T>(&mut self, held: &Held<T>) {
+        if let Claim::Responses { late, .. } = held.claim {
+            let Confirming { wanted, executed, .. } = &mut self.confirming;
+            *wanted = late.min(*executed).max(*wanted);
+        }
+    }
+
+    pub(super) fn responses_since(&self, epoch: u64, late: Index) -> Claim {
+        let late = late.min(self.confirming.executed);
+        Claim::Responses { epoch, through: self.reached(), late }
     }
 }
 

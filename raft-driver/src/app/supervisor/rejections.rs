@@ -7,7 +7,7 @@
 //!   in its log skips the command. The caller is told of the rejection only now.
 //! - A `Report` of a later check: a member's digest of its state at a later index. Nodes do not
 //!   report while they have an undecided panic, so the reporter has executed the command, and may
-//!   have acknowledged it. A [confirmation](super::veto) is such a report on the command itself.
+//!   have acknowledged it. A [confirmation](super::confirmation) is such a report on the command itself.
 //!
 //! A node that did the opposite has diverged. A committed `Reject` is in the logs of a majority,
 //! which therefore skips the command in every release.

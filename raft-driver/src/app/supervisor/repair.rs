@@ -7,8 +7,9 @@
 //!
 //! One race leaves no sound member. A replica with a wrong state executes a command on which the others panic.
 //! Its report *overrules* them, while their earlier reports *outvote* it. **The overruled replicas keep their
-//! state if they are a majority, and every other member says that it is outvoted.** No member that serves has
-//! executed the command then. A vote that is missing for that comes from the [evidence](super::evidence).
+//! state if they are a majority, and every other member says that it is outvoted, including the one that has
+//! overruled them.** No member that serves has executed the command then. A replica whose
+//! [earlier run](super::earlier_runs) may have executed it does not count as overruled. A vote that is missing for that comes from the [evidence](super::evidence).
 
 use bytes::Bytes;
 use kontiki_core::Index;
@@ -59,9 +60,7 @@ impl Supervisor {
     /// Ends the divergence of an overruled replica, as if it had fetched its own state. Returns the index of
     /// that state.
     pub(in crate::app) fn keep_state(&mut self) -> Option<Index> {
-        if self.cause() != Some(Cause::Overruled) {
-            return None;
-        }
+        let Some(Cause::Overruled { .. }) = self.cause() else { return None };
         let index = self.reached();
         let rejections = self.rejections.clone();
         self.on_replaced(index, Replacement::Repair, rejections, self.is_founded);
@@ -104,9 +103,9 @@ impl Supervisor {
             Some((_, evidence)) => evidence.cause,
             None => self.cause().filter(|_| self.comparison.node() == Some(member)),
         };
-        let is_overruled = |member| cause_of(member) == Some(Cause::Overruled);
+        let is_overruled = |member| cause_of(member) == self.cause();
         let is_outvoted = |member| cause_of(member) == Some(Cause::Outvoted);
-        let may_keep = self.cause() == Some(Cause::Overruled)
+        let may_keep = matches!(self.cause(), Some(Cause::Overruled { reporter, .. }) if is_outvoted(reporter))
             && roster.is_majority(is_overruled)
             && roster.members().all(|member| is_overruled(member) || is_outvoted(member));
         self.repairing.stage = if may_keep {

@@ -12,7 +12,7 @@ mod nodes;
 mod world;
 
 use check::{Excuse, Scenario, Violation};
-use node::Conduct::{self, Errs, ErrsOnce, Executes, Panics, PanicsOnce, Skips};
+use node::Conduct::{self, Errs, ErrsOnce, Executes, Panics, PanicsLater, PanicsOnce, Skips};
 use node::{COMMANDS_MAX, Code};
 use world::Budget;
 
@@ -21,6 +21,8 @@ const ALL_FAULTS: Budget =
 const NO_RESTART: Budget = Budget { restarts: 0, ..ALL_FAULTS };
 const ONLY_RESTART: Budget = Budget { polls: 0, delays: 0, ..ALL_FAULTS };
 const ONLY_SNAPSHOT: Budget = Budget { restarts: 0, snapshots: 1, ..ONLY_RESTART };
+
+const DOUBT: Violation = Violation::Stopped(Excuse::Doubt);
 
 const WRONG_THEN_PANICS: [[Conduct; 3]; 2] =
     [[Errs, Executes, Executes], [Executes, Panics, Panics]];
@@ -43,11 +45,6 @@ fn scenario<const COMMANDS: usize>(
 }
 
 impl Scenario {
-    fn with_old(mut self, members: &[usize]) -> Self {
-        members.iter().for_each(|member| self.codes[*member].is_old = true);
-        self
-    }
-
     #[track_caller]
     fn assert_holds(&self, ignored: &[Violation]) {
         match self.search(ignored) {
@@ -83,7 +80,9 @@ fn an_operator_may_skip_a_command_on_any_members() {
     let others = [Executes, Panics, Skips];
     for (at, second) in others.into_iter().enumerate() {
         for third in &others[at..] {
-            scenario([[Skips, second, *third]], ALL_FAULTS, 5).assert_holds(&[]);
+            // A member on which the command panics needs the skip too, once it has restarted.
+            let ignored = if [second, *third].contains(&Panics) { &[DOUBT][..] } else { &[] };
+            scenario([[Skips, second, *third]], ALL_FAULTS, 5).assert_holds(ignored);
         }
     }
 }
@@ -115,68 +114,57 @@ fn two_commands_may_panic_on_different_members() {
 }
 
 #[test]
-fn one_member_may_run_the_previous_release() {
-    let commands = [
-        [Executes, Executes, Panics],
-        [Executes, Panics, Panics],
-        [Skips, Skips, Executes],
-        [Errs, Executes, Executes],
-    ];
-    for command in commands {
-        for old in [0, 2] {
-            // An old member that hears neither of the others still rejects a command alone.
-            let silences = if command[old] == Panics { 1 } else { 2 };
-            let budget = Budget { silences, ..NO_RESTART };
-            scenario([command], budget, 6).with_old(&[old]).assert_holds(&[]);
-        }
+fn a_member_may_restart_between_crosswise_panics() {
+    let polls_and_restart = Budget { checks: 0, delays: 0, refusals: 0, ..ALL_FAULTS };
+    scenario(CROSSWISE, polls_and_restart, 6).assert_holds(&[DOUBT]);
+}
+
+#[test]
+fn a_release_that_panics_on_an_old_command_loses_no_result() {
+    let rollout = Budget { checks: 1, polls: 1, delays: 0, restarts: 3, ..ALL_FAULTS };
+    for others in [[Executes; 2], [PanicsLater, Executes], [PanicsLater; 2]] {
+        let command = [PanicsLater, others[0], others[1]];
+        scenario([command], rollout, 6).assert_holds(&[DOUBT]);
     }
 }
 
-/// The vote of a member is lost if it restarts, or takes a snapshot, before it reports.
+#[test]
+fn a_member_that_is_too_late_for_a_veto_gives_no_response_that_is_lost() {
+    for command in [[Executes, Panics, Panics], [Executes, Executes, Panics]] {
+        let mut late = scenario([command], NO_RESTART, 7);
+        late.codes[0].is_late = true;
+        late.assert_holds(&[]);
+    }
+}
+
+/// The vote of a member is lost if it takes a snapshot before it reports.
 #[test]
 fn a_majority_keeps_its_state_against_a_wrong_member_that_has_overruled_it() {
-    let two_restarts = Budget { restarts: 2, ..ONLY_RESTART };
-    for budget in [two_restarts, ONLY_SNAPSHOT] {
-        scenario(WRONG_THEN_PANICS, budget, 6).assert_holds(&[]);
-    }
+    scenario(WRONG_THEN_PANICS, ONLY_SNAPSHOT, 6).assert_holds(&[DOUBT]);
 }
 
 #[test]
 fn a_member_may_take_a_snapshot_before_it_reports() {
-    for command in [[Errs, Executes, Executes], [Executes, Panics, Panics]] {
-        scenario([command], ONLY_SNAPSHOT, 6).assert_holds(&[]);
-    }
+    scenario([[Errs, Executes, Executes]], ONLY_SNAPSHOT, 6).assert_holds(&[]);
+    scenario([[Executes, Panics, Panics]], ONLY_SNAPSHOT, 6).assert_holds(&[DOUBT]);
 }
 
 #[test]
-#[ignore = "slow: searches five scenarios twice"]
+#[ignore = "slow: searches four scenarios twice"]
 fn a_group_stops_only_if_its_majority_may_not_keep_its_state() {
     let once_wrong_then_panics = [[ErrsOnce, Executes, Executes], WRONG_THEN_PANICS[1]];
     let wrong_then_skips = [WRONG_THEN_PANICS[0], [Executes, Skips, Skips]];
-    let polls_and_restart = Budget { checks: 0, delays: 0, refusals: 0, ..ALL_FAULTS };
+    let two_restarts = Budget { restarts: 2, ..ONLY_RESTART };
     for (stuck, excuse) in [
-        (scenario(CROSSWISE, polls_and_restart, 7), Excuse::BrokenPromise),
+        (scenario([[Panics; 3]], two_restarts, 5), Excuse::Doubt),
+        (scenario(WRONG_THEN_PANICS, two_restarts, 6), Excuse::Doubt),
         (scenario(once_wrong_then_panics, ONLY_RESTART, 6), Excuse::ChangedPast),
         (scenario(wrong_then_skips, NO_RESTART, 5), Excuse::Skip),
-        (scenario(WRONG_THEN_PANICS, NO_RESTART, 6).with_old(&[0]), Excuse::NoEvidence),
-        (scenario(CROSSWISE, NO_RESTART, 6).with_old(&[0]), Excuse::IgnoredVeto),
     ] {
-        stuck.assert_finds(Violation::Stopped(excuse), &[]);
-        stuck.assert_holds(&[Violation::Stopped(excuse)]);
+        let expected = Violation::Stopped(excuse);
+        stuck.assert_finds(expected, &Vec::from_iter((expected != DOUBT).then_some(DOUBT)));
+        stuck.assert_holds(&[expected, DOUBT]);
     }
-}
-
-#[test]
-fn the_rules_of_the_previous_release_let_one_member_overrule_two_and_stop_all() {
-    let canary = scenario([[Executes, Executes, Panics]], NO_RESTART, 6).with_old(&[0, 1, 2]);
-    canary.assert_finds(Violation::MajorityOverruled, &[]);
-    canary.assert_finds(Violation::OutOfService, &[Violation::MajorityOverruled]);
-}
-
-#[test]
-fn the_rules_of_the_previous_release_keep_a_member_out_that_is_killed_after_its_repair() {
-    let repaired = scenario([[Errs, Executes, Executes]], ONLY_RESTART, 8).with_old(&[0, 1, 2]);
-    repaired.assert_finds(Violation::OutOfService, &[]);
 }
 
 #[test]

@@ -39,8 +39,12 @@ pub struct Divergence {
 pub enum Cause {
     /// A majority has another state, or has rejected a command that this replica has executed.
     Outvoted,
-    /// The only difference is a command that has panicked here, and that a reporter has executed.
-    Overruled,
+    /// The only difference is a command that has panicked here, and that a reporter has executed. No earlier run
+    /// of this member has executed it.
+    Overruled {
+        command: u64,
+        reporter: u64,
+    },
     /// The replica differs from its previous run, and no other voter has sided with that run.
     Unwitnessed,
     Other,
@@ -87,7 +91,27 @@ impl Divergence {
     pub(super) fn of_executed_panic(index: Index, reporter: &str) -> Self {
         let finding =
             format!("the command in entry {index} panicked on this node, but not on {reporter}");
-        Self::new(finding, Remedy::Adopt).by(Cause::Overruled)
+        Self::new(finding, Remedy::Adopt)
+    }
+
+    pub(super) fn of_doubt(index: Index) -> Self {
+        let finding = format!(
+            "the command in entry {index} panics in this release, and an earlier run may have \
+             acknowledged it"
+        );
+        let advice = "start the previous release, or a member that executes the command; if it has \
+                      panicked in every release, call `Node::force_state` on one node, or run \
+                      `kontiki debug skip` for this entry on all";
+        Self { advice, ..Self::new(finding, Remedy::Adopt) }
+    }
+
+    pub(super) fn of_changed_release(index: Index, reporter: &str) -> Self {
+        let finding = format!(
+            "the command in entry {index} panics in this release, but {reporter} has executed it"
+        );
+        let advice = "use another node until this one has fetched the state of the group; if no \
+                      node serves, start the previous release";
+        Self { advice, ..Self::new(finding, Remedy::Adopt) }
     }
 
     pub(crate) fn new(finding: String, remedy: Remedy) -> Self {

@@ -8,51 +8,47 @@
 //! ```
 //! **A replica that has executed the command vetoes its rejection**, because it may have acknowledged results that
 //! depend on it. The veto also protects the later commands of the poll. It ends when the log has decided on the
-//! command, or when the replica has diverged. A replica that has not reached the command consents, and then skips
-//! it.
+//! command, or when the replica has diverged.
 //!
-//! **A rejection needs the consent of a majority of the voters, and no veto.** A member that does not reply gives
-//! no consent. The majority does not wait for that member if a caller waits, and otherwise for one report. A veto
-//! holds for a few polls without a reply, because a member cannot reply while it computes its digest.
+//! **A rejection needs the consent of a majority of the voters, and no veto.** A member consents only after it has
+//! passed the command, and only if no [earlier run](super::earlier_runs) may have executed it. A member that does not
+//! reply gives no consent. The majority does not wait for that member if a caller waits, and otherwise for one report.
+//! A veto holds for a few polls without a reply, because a member cannot reply while it computes its digest. The
+//! majority does not wait for a member that lags either, because the poll [contests](super::confirmation) the command.
 //!
 //! **No replica ignores a veto.** Two replicas can each execute a command on which the other panics, so that
 //! neither can report, and each vetoes the other. The one with the earlier execution then *confirms* it: it proposes
 //! a report without digests, which names that command in place of a check. The log decides between that report and
 //! a `Reject`, in every release. The replica that loses has diverged, and its veto ends.
 
-use bytes::{Buf, Bytes};
 use kontiki_core::Index;
+use serde::{Deserialize, Serialize};
 
 use super::Supervisor;
 use super::duties::{Effect, Lane, Pause};
 use super::standing::Standing;
-use crate::app::entry::{Control, Digests, Roster};
+use crate::app::entry::{Control, Roster};
 
-/// The most commands that a replica promises to skip, and so the most in one request.
-const PROMISES_MAX: usize = 16_384;
+/// The most commands in one poll, and the most that are contested on one replica.
+const POLLED_MAX: usize = 16_384;
 /// The number of polls for which a veto holds without a reply. They take about one call timeout.
 const VETO_POLLS: u8 = 3;
 
-/// The first bytes of a reply. Earlier releases refuse the request with a reply that begins with 1.
-const CONSENT: u8 = 2;
-const VETO: u8 = 3;
-
 /// The reply of a replica to the request to reject commands.
-///
-/// ```text
-///   2                                      consent
-///   3 │ executed u64 │ undecided u64       veto; little-endian, and zero for `None`
-/// ```
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[doc(hidden)]
-pub enum RejectReply {
-    Consent,
-    Veto {
-        /// The first of the commands that the replica has executed.
-        executed: Index,
-        /// An earlier command that has panicked there.
-        undecided: Option<Index>,
-    },
+pub struct RejectReply {
+    /// The replica consents to the rejection of the commands up to this index.
+    consents_through: u64,
+    veto: Option<Veto>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+struct Veto {
+    /// The first of the commands that the replica has executed.
+    executed: u64,
+    /// An earlier command that has panicked there.
+    undecided: Option<u64>,
 }
 
 /// The progress of the veto round of this replica.
@@ -82,50 +78,48 @@ enum Stage {
 }
 
 impl RejectReply {
-    pub fn encode(self) -> Bytes {
-        let Self::Veto { executed, undecided } = self else {
-            return Bytes::from_static(&[CONSENT]);
-        };
-        let undecided = undecided.unwrap_or_default();
-        [&[VETO][..], &executed.0.to_le_bytes(), &undecided.0.to_le_bytes()].concat().into()
+    /// Returns whether the reply settles all commands up to this one, so that waiting would not change it.
+    pub fn is_final(self, command: Index) -> bool {
+        self.veto.is_some() || self.consents_to(command)
     }
 
-    pub fn decode(mut bytes: &[u8]) -> Option<Self> {
-        match bytes.try_get_u8().ok()? {
-            CONSENT => Some(Self::Consent),
-            VETO => Some(Self::Veto {
-                executed: Index(bytes.try_get_u64_le().ok()?),
-                undecided: Some(bytes.try_get_u64_le().ok()?).filter(|index| *index > 0).map(Index),
-            }),
-            _ => None,
-        }
+    fn consents_to(self, command: Index) -> bool {
+        command.0 <= self.consents_through
     }
 
     fn vetoed(self) -> Option<Index> {
-        let Self::Veto { executed, .. } = self else { return None };
-        Some(executed)
+        Some(Index(self.veto?.executed))
     }
 }
 
 impl Supervisor {
-    /// Replies to the poll of another member about these commands, and promises to skip those that the replica has
-    /// not reached. Returns `None` while it cannot tell.
+    /// Replies to the poll of another member about these commands, which are in ascending order. Returns `None` if
+    /// the replica cannot tell.
     pub fn on_poll(&mut self, commands: &[Index]) -> Option<RejectReply> {
-        if let Some(executed) = commands.iter().copied().find(|index| self.defends(*index)) {
-            let undecided = self.undecided().next().filter(|index| *index < executed);
-            return Some(RejectReply::Veto { executed, undecided });
-        }
-        let is_open = |index: &Index| *index > self.reached() && !self.to_skip.contains(index);
-        let open = Vec::from_iter(commands.iter().copied().filter(is_open));
-        // A command may be running. Before the replica has joined, its previous run may have executed one.
-        let may_promise = self.has_joined()
-            && open.iter().all(|index| *index > self.applying)
-            && self.to_skip.len() + open.len() <= PROMISES_MAX;
-        if !open.is_empty() && !may_promise {
+        let is_open = |index: &Index| self.rejections.would_contradict(*index);
+        let mut open = Vec::from_iter(commands.iter().copied().filter(is_open));
+        open.retain(|index| !self.confirming.contested.contains(index));
+        if self.confirming.contested.len() + open.len() > POLLED_MAX {
             return None;
         }
-        self.to_skip.extend(open);
-        Some(RejectReply::Consent)
+        self.confirming.contested.extend(open);
+
+        let executed = commands.iter().copied().find(|index| self.defends(*index));
+        let is_doubted = |index: &Index| !self.is_confirmed(*index) && self.doubts(*index);
+        let doubted = commands.iter().copied().find(is_doubted);
+        if executed.is_none() && doubted.is_some() {
+            return None;
+        }
+        let withheld = executed.into_iter().chain(doubted).min();
+        let veto = executed.map(|executed| Veto {
+            executed: executed.0,
+            undecided: self
+                .undecided()
+                .next()
+                .filter(|index| *index < executed)
+                .map(|index| index.0),
+        });
+        Some(RejectReply { consents_through: withheld.map_or(self.reached(), Index::prev).0, veto })
     }
 
     /// Notes that a caller of this node waits for the decision on a command that has panicked.
@@ -134,8 +128,8 @@ impl Supervisor {
     }
 
     pub(super) fn next_to_reject(&mut self, lane: &mut Lane, version: u32) -> Option<Effect> {
-        // A replica that may be wrong, or that has skipped a command for an operator, rejects nothing.
-        let count_max = if *self.standing() == Standing::Sound { PROMISES_MAX } else { 0 };
+        // A replica that may be wrong, or that has a skip or a doubt, rejects nothing.
+        let count_max = if *self.standing() == Standing::Sound { POLLED_MAX } else { 0 };
         let open = Vec::from_iter(self.undecided().take(count_max));
         let Polling { stage, commands, overdue, .. } = &mut self.polling;
         commands.retain(|index| open.binary_search(index).is_ok());
@@ -157,10 +151,7 @@ impl Supervisor {
             }
             Stage::Confirm(command) => {
                 *stage = Stage::Poll;
-                let node = self.comparison.node()?;
-                let digests = Digests::default();
-                let report = Control::Report { node, version, check: command.0, digests };
-                Some(Effect::Propose(vec![report.encode()]))
+                Some(Effect::Propose(vec![self.confirmation(command, version)?]))
             }
             Stage::Reject(end) if first < end => {
                 *stage = Stage::Check;
@@ -181,6 +172,15 @@ impl Supervisor {
             self.comparison.node() == Some(member) || replies.iter().any(|(id, _)| *id == member)
         };
         let is_complete = roster.members().all(has_replied);
+        let has_consent = |command: &&Index| {
+            roster.is_majority(|member| {
+                let consents = |(id, reply): &(u64, RejectReply)| {
+                    *id == member && reply.consents_to(**command)
+                };
+                self.comparison.node() == Some(member) || replies.iter().any(consents)
+            })
+        };
+        let consented = self.polling.commands.iter().take_while(has_consent).last().copied();
         let has_majority = roster.is_majority(has_replied);
         let vetoed = replies.iter().filter_map(|(_, reply)| reply.vetoed()).min();
         let crossed = replies.iter().filter_map(|(_, reply)| self.crossed_by(*reply)).min();
@@ -192,25 +192,27 @@ impl Supervisor {
             .into_iter()
             .chain(vetoed.map(|index| (index, VETO_POLLS)))
             .reduce(|(earlier, _), (index, polls)| (earlier.min(index), polls));
-        let end = match (has_majority, is_complete) {
-            (false, _) => Index::ZERO,
-            (true, false) => overdue.next(),
-            (true, true) => Index(u64::MAX),
+        let last = consented
+            .map_or(Index::ZERO, |last| if is_complete { last } else { last.min(*overdue) });
+        *stage = match (crossed, *veto) {
+            (Some(command), _) => Stage::Confirm(command),
+            (None, Some((vetoed, _))) => Stage::Reject(vetoed.min(last.next())),
+            (None, None) if consented.is_some() => Stage::Reject(last.next()),
+            (None, None) if has_majority => Stage::AwaitCaller, // The others lag.
+            (None, None) => Stage::AwaitReports,
         };
-        let reject = Stage::Reject(veto.map_or(end, |(index, _)| index.min(end)));
-        *stage = crossed.map_or(reject, Stage::Confirm);
     }
 
     /// Returns the command that has panicked on a member with a veto, if this replica has executed it before its
     /// own first panic. That member has answered nothing since.
-    pub(super) fn crossed_by(&self, reply: RejectReply) -> Option<Index> {
-        let RejectReply::Veto { undecided, .. } = reply else { return None };
+    fn crossed_by(&self, reply: RejectReply) -> Option<Index> {
+        let undecided = Index(reply.veto?.undecided?);
         let first = self.undecided().next()?;
-        undecided.filter(|index| *index < first && self.defends(*index))
+        (undecided < first && self.defends(undecided)).then_some(undecided)
     }
 
     /// Returns whether this replica has executed a command that the log could still reject.
-    fn defends(&self, index: Index) -> bool {
+    pub(super) fn defends(&self, index: Index) -> bool {
         index <= self.reached()
             && self.rejections.would_contradict(index)
             && !matches!(self.standing(), Standing::Diverged(_))

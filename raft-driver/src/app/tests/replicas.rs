@@ -5,12 +5,12 @@ use std::time::Duration;
 
 use super::group::{Log, Node, around, assert_says};
 use super::*;
-use crate::protocol::Outcome::{Done, Polled};
-use crate::protocol::{Closed, Control, Duty, Effect, Image, RejectReply, Response};
+use crate::protocol::Outcome::Done;
+use crate::protocol::{Closed, Control, Duty, Image, Response};
 
 /// A sum. Its code differs from node to node.
 #[derive(Default, Serialize, Deserialize)]
-struct Sum {
+pub(super) struct Sum {
     sum: u64,
     timers: Timers<Op>,
     #[serde(skip)]
@@ -18,7 +18,7 @@ struct Sum {
 }
 
 #[derive(Clone, Copy, Default, PartialEq)]
-enum Code {
+pub(super) enum Code {
     #[default]
     Usual,
     /// Adds this much more, and responds as usual.
@@ -29,7 +29,7 @@ enum Code {
 }
 
 #[derive(Serialize, Deserialize)]
-enum Op {
+pub(super) enum Op {
     Add(u64),
     AddAt(u64, u64),
 }
@@ -56,11 +56,11 @@ impl App for Sum {
     }
 }
 
-fn sum(code: Code) -> Sum {
+pub(super) fn sum(code: Code) -> Sum {
     Sum { code, ..Sum::default() }
 }
 
-fn group(codes: [Code; 3]) -> (Log, [Node<Sum>; 3]) {
+pub(super) fn group(codes: [Code; 3]) -> (Log, [Node<Sum>; 3]) {
     (Log::founded(Sum::default()), [1, 2, 3].map(|id| Node::new(id, sum(codes[id as usize - 1]))))
 }
 
@@ -223,91 +223,6 @@ fn a_rejection_holds_for_a_release_that_does_not_panic() {
 }
 
 #[test]
-fn a_replica_vetoes_the_rejection_of_what_it_has_executed_and_skips_what_it_has_not_reached() {
-    let (mut log, mut nodes) = group([Code::Fixed, Code::Usual, Code::Fixed]);
-    let Response::Panicked(index) = nodes[1].execute(&mut log, Op::Add(13)) else { panic!() };
-    nodes[0].follow(&log);
-    let ask = |node: &Node<Sum>| {
-        let reply = node.supervise(|supervisor| supervisor.on_poll(&[index]));
-        reply.and_then(|reply| RejectReply::decode(&reply.encode()))
-    };
-    assert_eq!(ask(&nodes[0]), Some(RejectReply::Veto { executed: index, undecided: None }));
-    assert_eq!(ask(&nodes[1]), Some(RejectReply::Consent));
-    assert_eq!(ask(&nodes[2]), None, "its previous run may have executed the command");
-    nodes[2].supervise(|supervisor| supervisor.on_outcome(Duty::Join, Done, &around()));
-    assert_eq!(ask(&nodes[2]), Some(RejectReply::Consent));
-    nodes[2].follow(&log);
-    assert_eq!(nodes[2].state(|state| state.sum), 0);
-}
-
-/// Answers each poll of a node that has a caller, and returns the number of polls until it proposes a rejection.
-fn polls_until_rejection(
-    node: &Node<Sum>,
-    command: Index,
-    replies: impl IntoIterator<Item = Vec<(u64, RejectReply)>>,
-) -> Option<usize> {
-    let mut replies = (1..).zip(replies);
-    let mut polls = 0;
-    node.supervise(|supervisor| {
-        supervisor.on_caller_waits(command);
-        loop {
-            let outcome = match supervisor.next_effect(Duty::Reject, &around())? {
-                Effect::Propose(_) => return Some(polls),
-                Effect::Poll(_) => {
-                    let polled;
-                    (polls, polled) = replies.next()?;
-                    Polled(polled)
-                }
-                _ => Done,
-            };
-            supervisor.on_outcome(Duty::Reject, outcome, &around());
-        }
-    })
-}
-
-/// Returns node 1 after a command has panicked there, and the index of that command.
-fn after_panic() -> (Node<Sum>, Index) {
-    let (mut log, [mut node, ..]) = group([Code::Usual; 3]);
-    node.execute(&mut log, Op::Add(1));
-    let Response::Panicked(index) = node.execute(&mut log, Op::Add(13)) else { panic!() };
-    (node, index)
-}
-
-#[test]
-fn a_rejection_needs_the_consent_of_a_majority_and_outlasts_no_recent_veto() {
-    let consent = || vec![(2, RejectReply::Consent)];
-    let (node, index) = after_panic();
-    assert_eq!(polls_until_rejection(&node, index, [vec![], vec![], consent()]), Some(3));
-
-    let (node, index) = after_panic();
-    let veto = vec![(3, RejectReply::Veto { executed: index, undecided: None })];
-    let replies = [veto].into_iter().chain(std::iter::repeat_with(consent));
-    assert_eq!(polls_until_rejection(&node, index, replies), Some(5));
-}
-
-#[test]
-fn a_replica_confirms_an_earlier_execution_only_to_a_member_that_has_panicked_on_it() {
-    for has_earlier_panic in [true, false] {
-        let (node, index) = after_panic();
-        let undecided = has_earlier_panic.then_some(index.prev());
-        let veto = RejectReply::Veto { executed: index, undecided };
-        assert_eq!(RejectReply::decode(&veto.encode()), Some(veto));
-        let effect = node.supervise(|supervisor| {
-            supervisor.on_caller_waits(index);
-            supervisor.next_effect(Duty::Reject, &around());
-            supervisor.on_outcome(Duty::Reject, Polled(vec![(2, veto), (3, veto)]), &around());
-            supervisor.next_effect(Duty::Reject, &around())
-        });
-        let expected = undecided.map_or(Effect::Check, |command| {
-            let digests = Default::default();
-            let report = Control::Report { node: 1, version: 1, check: command.0, digests };
-            Effect::Propose(vec![report.encode()])
-        });
-        assert_eq!(effect, Some(expected));
-    }
-}
-
-#[test]
 fn a_read_waits_for_a_later_panic_only_if_it_would_see_past_it() {
     let (mut log, [mut node, ..]) = group([Code::Usual; 3]);
     node.execute(&mut log, Op::Add(1));
@@ -317,9 +232,10 @@ fn a_read_waits_for_a_later_panic_only_if_it_would_see_past_it() {
     let Response::Panicked(index) = node.execute(&mut log, Op::Add(13)) else { panic!() };
     assert_eq!(closed(&node, Some(before)), None);
     assert_eq!(closed(&node, Some(index)), Some(Closed::Undecided));
+    assert_eq!(closed(&node, None), None, "a stale read sees the state before the command");
     node.execute(&mut log, Op::Add(1));
     assert_eq!(closed(&node, Some(before)), Some(Closed::Undecided));
-    assert_eq!(closed(&node, None), None, "a stale read does not wait");
+    assert_eq!(closed(&node, None), Some(Closed::Undecided));
     log.control(&Control::Reject { index: index.0 });
     node.follow(&log);
     assert_eq!(closed(&node, Some(index)), None);

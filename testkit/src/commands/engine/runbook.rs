@@ -9,12 +9,12 @@ use kontiki::status::Status;
 use kontiki::{ExecuteError, GroupId, NodeId, NotExecuted, StartErrorKind};
 use kontiki_platform::JoinSet;
 use kontiki_testkit::world::{End, Machine};
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
 use super::checks;
 use super::cluster::{Cluster, is_shard, retry, root};
 use super::plan::{Need, SECOND};
-use super::service::{Command, KEYS, attempt};
+use super::service::{Command, KEYS, PANICKED, attempt, on};
 
 impl Cluster {
     pub(super) async fn recover(&self) {
@@ -83,6 +83,48 @@ impl Cluster {
             for machine in self.world.machines() {
                 self.replace_refused_disk(&machine);
                 drop(machine.start());
+            }
+        }
+    }
+
+    /// Forces the state of a group that has stopped at a command which panics in every release. Only the restart of
+    /// too many voters between that command and its rejection may cause this.
+    pub(super) async fn resolve_doubts(self) {
+        loop {
+            sleep(SECOND / 2).await;
+            // A frozen host does not answer.
+            let statuses = timeout(SECOND / 10, self.statuses()).await.unwrap_or_default();
+            let doubt = |status: &Status| status.app.as_ref()?.doubted_entry;
+            let is_poison = |entry| PANICKED.with_borrow(|entries| entries.contains(&entry));
+            for (group, status) in
+                statuses.iter().filter(|(_, it)| doubt(it).is_some_and(is_poison))
+            {
+                let may_consent = |voter| {
+                    let is_own =
+                        |(other, it): &&(GroupId, Status)| other == group && it.id == voter;
+                    statuses.iter().find(is_own).is_some_and(|(_, it)| doubt(it).is_none())
+                };
+                if status.leadership.leader.is_some()
+                    && !status.members.membership.has_quorum(may_consent)
+                {
+                    let machine = self.world.machine(status.given.id);
+                    let group = *group;
+                    self.world.note(format_args!(
+                        "the operator forces the state of {machine:?} in group {group}"
+                    ));
+                    self.facts().has_glitched = true; // The others have to fetch that state.
+                    let forcing = async {
+                        on!(machine, |server| server
+                            .open(group)
+                            .await
+                            .ok()?
+                            .force_state()
+                            .await
+                            .ok())
+                    };
+                    drop(timeout(5 * SECOND, forcing).await);
+                    break;
+                }
             }
         }
     }

@@ -45,6 +45,8 @@ type Abort = Box<dyn Fn(Index, u64)>;
 thread_local! {
     /// Makes the next replica that executes [`Command::Glitch`] diverge, like a flipped bit.
     pub(super) static GLITCH: Cell<bool> = const { Cell::new(false) };
+    /// The entries in which [`Command::Panic`] was executed, in any group.
+    pub(super) static PANICKED: RefCell<BTreeSet<u64>> = const { RefCell::new(BTreeSet::new()) };
     /// Ends the process that executes [`Command::Abort`] in this entry and sequence, unless its machine survives it.
     pub(super) static ON_ABORT: RefCell<Option<Abort>> = const { RefCell::new(None) };
 }
@@ -168,6 +170,7 @@ impl<const RELEASE: u32> App for Lists<RELEASE> {
             Command::Echo(number) => return respond(vec![number]),
             Command::Panic(key) => {
                 self.append(key, 0);
+                PANICKED.with_borrow_mut(|entries| entries.insert(context.index.0));
                 panic!("as requested");
             }
             Command::Compute(time) => drop(compute(time)),

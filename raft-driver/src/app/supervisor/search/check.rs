@@ -38,16 +38,12 @@ pub(super) enum Violation {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Excuse {
-    /// The majority has executed a rejected command, because a member has forgotten its promise to skip it.
-    BrokenPromise,
+    /// A member that has restarted, or has lost an execution to a snapshot, may have acknowledged a command.
+    Doubt,
     /// The member that has overruled the majority differs from its previous run, which no majority has outvoted.
     ChangedPast,
     /// An operator has made the majority skip a command that a member has executed.
     Skip,
-    /// The majority is overruled, and a member of the previous release gives no evidence.
-    NoEvidence,
-    /// The majority has executed a rejected command, because a member of the previous release has ignored its veto.
-    IgnoredVeto,
 }
 
 struct Search<'a> {
@@ -131,7 +127,14 @@ impl Search<'_> {
                 world.append(&self.nodes, &[check]);
             }
             for at in 0..MEMBERS.len() {
-                for duty in [Duty::Report, Duty::Reject, Duty::Skip, Duty::Rest, Duty::Repair] {
+                for duty in [
+                    Duty::Report,
+                    Duty::Reject,
+                    Duty::Confirm,
+                    Duty::Skip,
+                    Duty::Rest,
+                    Duty::Repair,
+                ] {
                     self.catch_up(world);
                     self.perform(world, at, duty);
                 }
@@ -172,7 +175,8 @@ impl Search<'_> {
             }
             Output::Fetch => {
                 let peers = peers_of(at).map(|peer| (MEMBERS[peer], world.nodes[peer]));
-                let refusal = |(member, node)| Some((member, nodes.get(node).refusal()?));
+                let refusal =
+                    |(member, node)| Some((member, nodes.get(node).supervisor.evidence()?));
                 let refused = Outcome::NotFetched(peers.into_iter().filter_map(refusal).collect());
                 let source = peers.into_iter().find(|(_, node)| nodes.get(*node).can_snapshot());
                 source.map_or(Input::End(duty, refused), |(_, node)| Input::Install(node))
@@ -192,10 +196,16 @@ impl Search<'_> {
             |node: &&Node| counted.iter().filter(|other| other.state == node.state).count() > 1;
         let majority = Vec::from_iter(counted.iter().map(|node| **node).filter(is_shared));
         let is_out = !majority.is_empty() && counted.iter().any(|node| !node.serves());
-        let excuse = excuse(nodes, &majority, world.faults).filter(|_| served.is_empty());
-        let mut released = nodes.iter().flat_map(|node| &node.released);
-        let is_discarded = released
-            .any(|shown| served.iter().any(|kept| !may_end_as(*shown, *kept, world.faults)));
+        let excuse = excuse(nodes, &majority).filter(|_| served.is_empty());
+        let is_settled =
+            |node: &&&Node| node.can_snapshot() && node.supervisor.undecided().next().is_none();
+        let saved = nodes.iter().filter(is_settled).map(|node| node.state);
+        let kept = Vec::from_iter(served.iter().copied().chain(saved));
+        let is_discarded = nodes.iter().any(|node| {
+            let may_lose = |command| may_lose(node, command, nodes, world.faults);
+            let stays = |shown: &State| kept.iter().all(|kept| may_end_as(*shown, *kept, may_lose));
+            !node.released.iter().all(stays)
+        });
         let checks = [
             (Violation::Undetected, served.iter().any(|state| *state != served[0])),
             (Violation::ResultDiscarded, is_discarded),
@@ -205,8 +215,7 @@ impl Search<'_> {
         checks.into_iter().filter(|(_, is_violated)| *is_violated).map(|(violation, _)| violation)
     }
 
-    /// Returns whether a majority has executed the first command with the right state, and has lost it. A member
-    /// that restarts forgets its promise to skip a command, and then executes it.
+    /// Returns whether a majority has executed the first command with the right state, and has lost it.
     fn is_majority_overruled(&self, nodes: [&Node; 3], faults: Faults) -> bool {
         let errs = |code: &Code| {
             code.conduct.iter().any(|it| matches!(it, Conduct::Errs | Conduct::ErrsOnce))
@@ -214,7 +223,6 @@ impl Search<'_> {
         let executors = nodes.iter().filter(|node| node.first_fates[0] == Fate::Executed);
         executors.count() > 1
             && nodes.iter().any(|node| node.serves() && node.state[0] == Fate::NotExecuted)
-            && !faults.has_restart
             && !faults.has_lost_veto
             && !self.scenario.codes.iter().any(errs)
     }
@@ -246,8 +254,7 @@ impl Search<'_> {
 }
 
 /// Returns the reason why the members that have the same state may not keep it.
-fn excuse(nodes: [&Node; 3], majority: &[&Node], faults: Faults) -> Option<Excuse> {
-    let has_old = nodes.iter().any(|node| node.code.is_old);
+fn excuse(nodes: [&Node; 3], majority: &[&Node]) -> Option<Excuse> {
     let is_overruled = majority.iter().all(|node| node.is_overruled());
     let has_skipped = majority.iter().any(|node| node.code.conduct.contains(&Conduct::Skips));
     let lacks_vote = majority.iter().any(|node| node.supervisor.has_open_skip());
@@ -256,30 +263,31 @@ fn excuse(nodes: [&Node; 3], majority: &[&Node], faults: Faults) -> Option<Excus
         fates.any(|fates| matches!(fates, (Fate::Executed | Fate::Wrong, Fate::NotExecuted)))
     };
     let has_executor = nodes.iter().any(has_more);
-    let is_rejected = majority.iter().all(|node| node.has_executed_rejected());
-    let has_promised = nodes.iter().any(|node| node.has_broken_promise);
-    let has_ignored_veto = nodes.iter().any(|node| node.has_ignored_veto);
     let excuses = [
-        (Excuse::BrokenPromise, is_rejected && has_promised && faults.has_silence),
         (Excuse::ChangedPast, is_overruled && nodes.iter().any(|node| node.needs_other_release())),
         (Excuse::Skip, has_executor && has_skipped && (is_overruled || lacks_vote)),
-        (Excuse::NoEvidence, is_overruled && has_old),
-        (Excuse::IgnoredVeto, is_rejected && has_ignored_veto && faults.has_silence),
+        (Excuse::Doubt, nodes.iter().any(|node| node.has_doubt())),
     ];
     excuses.into_iter().find(|(_, applies)| *applies).map(|(excuse, _)| excuse)
 }
 
-/// Returns whether the guarantees allow a group to keep this state, after a result has shown that one.
-fn may_end_as(shown: State, kept: State, faults: Faults) -> bool {
-    let mut fates = shown.into_iter().zip(kept);
-    match fates.find(|(shown, kept)| ![Fate::Unreached, *kept].contains(shown)) {
+/// Returns whether the fault model allows the rejection of a command that this member has acknowledged: a majority has
+/// panicked or erred up to that command at its first attempt, and the member has failed or was cut off before its veto.
+fn may_lose(node: &Node, command: usize, nodes: [&Node; 3], faults: Faults) -> bool {
+    let is_faulty = |fate: &Fate| matches!(fate, Fate::NotExecuted | Fate::Wrong);
+    let panics = nodes.iter().filter(|node| node.first_fates[..=command].iter().any(is_faulty));
+    let has_failed = faults.has_silence || faults.has_restart || faults.has_lost_veto;
+    panics.count() > 1 && has_failed && !node.code.is_late
+}
+
+/// Returns whether the fault model allows a group to keep this state, after a result has shown that one.
+fn may_end_as(shown: State, kept: State, may_lose: impl Fn(usize) -> bool) -> bool {
+    let mut fates = shown.into_iter().zip(kept).enumerate();
+    match fates.find(|(_, (shown, kept))| ![Fate::Unreached, *kept].contains(shown)) {
         None => true,
         // The comparison had not finished, or a majority has copied the mistake.
-        Some((Fate::Wrong, _) | (Fate::Executed, Fate::Wrong)) => true,
-        // No member that had executed the command has replied in time.
-        Some((Fate::Executed, _)) => {
-            faults.has_silence || faults.has_restart || faults.has_lost_veto
-        }
+        Some((_, (Fate::Wrong, _) | (Fate::Executed, Fate::Wrong))) => true,
+        Some((command, (Fate::Executed, _))) => may_lose(command),
         // A rejection is final.
         Some(_) => false,
     }

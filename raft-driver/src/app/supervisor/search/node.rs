@@ -1,6 +1,4 @@
 //! One replica of the search: a real supervisor, around a state that only records the fate of each command.
-//!
-//! A member of release 0.1.5 runs the same supervisor, with the differences that [`Code::is_old`] lists.
 
 use std::collections::BTreeSet;
 use std::hash::{Hash, Hasher};
@@ -10,11 +8,8 @@ use kontiki_core::Index;
 
 use crate::app::entry::{Contents, Control, Roster};
 use crate::app::supervisor::duties::{Duty, Effect, Outcome, Pause, Surroundings};
-use crate::app::supervisor::evidence::Evidence;
 use crate::app::supervisor::gate::{Claim, Closed};
-use crate::app::supervisor::rejections::Rejection;
-use crate::app::supervisor::standing::{Cause, Divergence, Remedy, Standing};
-use crate::app::supervisor::veto::RejectReply;
+use crate::app::supervisor::standing::{Cause, Remedy, Standing};
 use crate::app::supervisor::{OwnDigest, Replacement, Supervisor};
 use crate::values::digest::{Digester, Rules};
 
@@ -29,6 +24,8 @@ pub(super) enum Conduct {
     Panics,
     /// A restart brings the corrected release.
     PanicsOnce,
+    /// A restart brings a release that panics.
+    PanicsLater,
     /// An operator has told the member to skip it.
     Skips,
     /// The member gets a wrong state, and so a wrong digest.
@@ -40,10 +37,8 @@ pub(super) enum Conduct {
 #[derive(Clone, Copy, Debug, Default, Hash)]
 pub(super) struct Code {
     pub(super) conduct: [Conduct; COMMANDS_MAX],
-    /// The member takes silence for consent, ignores the veto of a member that has panicked earlier, counts late
-    /// reports, and reports only on its newest check. It neither names nor notices a repair in a report, or the
-    /// evidence in a refusal.
-    pub(super) is_old: bool,
+    /// It executes every command too late for a veto, and has only responses.
+    pub(super) is_late: bool,
     /// Its reads ignore undecided panics.
     pub(super) has_leaky_gate: bool,
 }
@@ -75,21 +70,16 @@ pub(super) struct Node {
     pub(super) state: State,
     pub(super) applied: usize,
     fetched: usize,
-    last_check: Index,
     has_restarted: bool,
     /// True if it has taken the snapshot of a leader, and so lacks the start of the log.
     pub(super) is_restored: bool,
-    has_promised: bool,
-    /// True if it has restarted after a promise to skip a command.
-    pub(super) has_broken_promise: bool,
-    pub(super) has_ignored_veto: bool,
     /// The duties that wait until their last entry is applied.
     proposing: Vec<(Duty, usize)>,
     /// The responses at the gate, with the state that has given each.
     held: Vec<(Claim, State)>,
     /// The states that responses and reads have shown, in any run.
     pub(super) released: BTreeSet<State>,
-    /// The fate that this member has given each command by itself, in its first run.
+    /// The fate that this member has given each command by itself, when it first reached it.
     pub(super) first_fates: State,
 }
 
@@ -124,12 +114,8 @@ impl Node {
             state: State::default(),
             applied: 0,
             fetched: 0,
-            last_check: Index::ZERO,
             has_restarted: false,
             is_restored: false,
-            has_promised: false,
-            has_broken_promise: false,
-            has_ignored_veto: false,
             proposing: Vec::new(),
             held: Vec::new(),
             released: BTreeSet::new(),
@@ -145,11 +131,6 @@ impl Node {
         self.supervisor.admits(Claim::Snapshot).is_ok()
     }
 
-    /// Returns the evidence in its refusal of a state.
-    pub(super) fn refusal(&self) -> Option<Evidence> {
-        self.supervisor.evidence().filter(|_| !self.code.is_old)
-    }
-
     /// Returns whether its release gives a command another fate than it has given it before the restart.
     pub(super) fn has_changed_the_past(&self) -> bool {
         let mut fates = self.first_fates.iter().zip(self.state);
@@ -160,11 +141,17 @@ impl Node {
         self.supervisor.comparison.is_overruled()
     }
 
+    /// Returns whether an earlier run of this member may have executed a command that its state lacks.
+    pub(super) fn has_doubt(&self) -> bool {
+        let is_doubted = (1..=self.reached().0).any(|index| self.supervisor.doubts(Index(index)));
+        self.supervisor.doubted().is_some() || (is_doubted && self.is_overruled())
+    }
+
     pub(super) fn needs_other_release(&self) -> bool {
         matches!(self.supervisor.standing(), Standing::Diverged(divergence) if divergence.remedy == Remedy::Release)
     }
 
-    pub(super) fn has_executed_rejected(&self) -> bool {
+    fn has_executed_rejected(&self) -> bool {
         matches!(self.supervisor.standing(), Standing::Diverged(divergence)
             if (divergence.cause, divergence.remedy) == (Cause::Outvoted, Remedy::Adopt))
     }
@@ -194,10 +181,6 @@ impl Node {
     /// Returns the next effect of a duty that concerns other members. Pauses end at once, except for the one
     /// between two repairs.
     pub(super) fn begin(&mut self, duty: Duty) -> Option<Effect> {
-        let is_held_back = self.supervisor.undecided().any(|command| command < self.last_check);
-        if self.code.is_old && duty == Duty::Report && is_held_back {
-            return None;
-        }
         loop {
             match self.supervisor.next_effect(duty, &surroundings())? {
                 Effect::Pause(Pause::Vote { .. }) => return None,
@@ -207,17 +190,11 @@ impl Node {
                     self.end(duty, Outcome::Done);
                     return None;
                 }
+                Effect::Confirm { entry, .. } => return Some(Effect::Propose(vec![entry])),
                 effect => return Some(effect),
             }
             self.end(duty, Outcome::Done);
         }
-    }
-
-    pub(super) fn answer(&mut self, commands: &[Index]) -> Option<RejectReply> {
-        let promises = self.supervisor.to_skip.len();
-        let reply = self.supervisor.on_poll(commands);
-        self.has_promised |= self.supervisor.to_skip.len() > promises;
-        reply
     }
 
     /// Notes that the entries of a duty are in the log, and end at this position.
@@ -225,17 +202,7 @@ impl Node {
         self.proposing.push((duty, last));
     }
 
-    pub(super) fn end(&mut self, duty: Duty, mut outcome: Outcome) {
-        match &mut outcome {
-            Outcome::Polled(replies) if self.code.is_old => {
-                let count = replies.len();
-                replies.retain(|(_, reply)| self.supervisor.crossed_by(*reply).is_none());
-                self.has_ignored_veto |= replies.len() < count;
-                replies.extend(MEMBERS.map(|member| (member, RejectReply::Consent)));
-            }
-            Outcome::NotFetched(refusals) if self.code.is_old => refusals.clear(),
-            _ => {}
-        }
+    pub(super) fn end(&mut self, duty: Duty, outcome: Outcome) {
         self.supervisor.on_outcome(duty, outcome, &surroundings());
         self.release();
     }
@@ -264,8 +231,6 @@ impl Node {
         }
         self.has_restarted = true;
         self.is_restored = before.is_restored;
-        self.has_broken_promise = before.has_broken_promise || before.has_promised;
-        self.has_ignored_veto = before.has_ignored_veto;
         self.released = before.released;
         self.first_fates = before.first_fates;
         let entries = (1..).map(Index).zip(log).skip(self.applied);
@@ -273,6 +238,7 @@ impl Node {
             Entry::Proposed(bytes) => Some((index, Contents::control(bytes)?)),
             Entry::Command(_) | Entry::Check => None,
         }));
+        self.supervisor.on_started(Index(self.applied as u64 + 1)..=Index(log.len() as u64));
         for entry in &log[self.applied..] {
             self.apply(entry);
         }
@@ -291,7 +257,6 @@ impl Node {
         let rejections = crate::codec::decode(&bytes).expect("it was just encoded");
         self.supervisor.on_replaced(index, replacement, rejections, true);
         self.state = source.state;
-        self.last_check = Index::ZERO;
     }
 
     fn execute(&mut self, index: Index, number: usize) {
@@ -303,21 +268,28 @@ impl Node {
         let fate = match conduct {
             _ if is_skipped => Fate::NotExecuted,
             Conduct::PanicsOnce | Conduct::ErrsOnce if self.has_restarted => Fate::Executed,
-            Conduct::Executes => Fate::Executed,
+            Conduct::PanicsLater if self.has_restarted => Fate::NotExecuted,
+            Conduct::Executes | Conduct::PanicsLater => Fate::Executed,
             Conduct::Panics | Conduct::PanicsOnce | Conduct::Skips => Fate::NotExecuted,
             Conduct::Errs | Conduct::ErrsOnce => Fate::Wrong,
         };
         self.state[number] = fate;
-        if !self.has_restarted {
+        if self.first_fates[number] == Fate::Unreached {
             self.first_fates[number] = fate;
         }
         if fate == Fate::NotExecuted {
             self.supervisor.on_not_executed(index);
             self.supervisor.on_caller_waits(index); // Without a caller, a rejection only takes more polls.
+        } else {
+            self.supervisor.on_executed(index);
         }
         self.supervisor.end_batch(index);
         if self.supervisor.has_joined() {
-            self.held.push((self.supervisor.responses_since(self.supervisor.epoch()), self.state));
+            let late = if self.code.is_late { index } else { Index::ZERO };
+            let held = self.supervisor.hold((), self.supervisor.epoch(), late);
+            self.supervisor.on_held(&held);
+            self.held
+                .push((self.supervisor.responses_since(self.supervisor.epoch(), late), self.state));
         }
     }
 
@@ -329,25 +301,15 @@ impl Node {
             state = OwnDigest::Taken(Digester::of(&number, Rules::Fields).expect("it is a number"));
         }
         self.supervisor.on_check(index, surroundings().roster, Digester::default(), state);
-        self.last_check = index;
     }
 
     fn control(&mut self, index: Index, bytes: &Bytes) {
         let supervisor = &mut self.supervisor;
         match Contents::decode(index, bytes).expect("a supervisor has proposed it") {
             Contents::SkipVote(vote) => supervisor.on_vote(vote),
-            Contents::Control(Control::Report { node, check, mut digests, .. }) => {
-                if self.code.is_old {
-                    digests.responses.truncate(0);
-                }
+            Contents::Control(Control::Report { node, check, digests, .. }) => {
                 supervisor.on_report(node, Index(check), digests);
                 self.void_results_if_outvoted();
-            }
-            Contents::Control(Control::Reject { index }) if self.code.is_old => {
-                if let Rejection::Contradicted = supervisor.rejections.on_reject(index) {
-                    supervisor.on_difference(Divergence::new("rejected".into(), Remedy::Adopt));
-                }
-                supervisor.note_open_skip();
             }
             Contents::Control(Control::Reject { index }) => _ = supervisor.on_reject(Index(index)),
             _ => unreachable!("a supervisor proposes nothing else"),
@@ -374,7 +336,7 @@ impl Node {
     /// Lets a read and the held responses pass the gate, if it is open.
     fn release(&mut self) {
         let through = if self.code.has_leaky_gate { Index::ZERO } else { self.reached() };
-        if self.supervisor.admits(Claim::Read { through }).is_ok() {
+        if !self.code.is_late && self.supervisor.admits(Claim::Read { through }).is_ok() {
             self.released.insert(self.state);
         }
         self.held.retain(|(claim, state)| match self.supervisor.admits(*claim) {

@@ -93,7 +93,7 @@ impl Nodes {
             Input::Appended(duty, last) => node.on_appended(*duty, *last),
             Input::End(duty, outcome) => node.end(*duty, outcome.clone()),
             Input::Poll(commands) => {
-                return node.answer(commands).map_or(Output::Nothing, Output::Reply);
+                return node.supervisor.on_poll(commands).map_or(Output::Nothing, Output::Reply);
             }
             Input::Install(source) => node.install(self.get(*source)),
             Input::Restore(source) => node.restore(self.get(*source)),

@@ -104,7 +104,7 @@ impl World {
         self.grow_log(nodes, &mut next);
         let ahead = [0, 1, 2].map(|at| self.ahead(nodes, at));
         for at in 0..ahead.len() {
-            for duty in [Duty::Report, Duty::Reject, Duty::Skip, Duty::Repair] {
+            for duty in [Duty::Report, Duty::Reject, Duty::Confirm, Duty::Skip, Duty::Repair] {
                 let mut last = Output::Nothing;
                 for node in &ahead[at] {
                     let (node, output) = begin(nodes, *node, duty);
@@ -223,7 +223,7 @@ impl World {
             sources.retain(|source| nodes.get(*source).applied >= nodes.get(fetcher).applied);
             sources.dedup_by_key(|source| {
                 let source = nodes.get(*source);
-                (source.can_snapshot(), source.refusal(), source.state, source.serves())
+                (source.can_snapshot(), source.supervisor.evidence(), source.state, source.serves())
             });
             sources
         });
@@ -239,7 +239,9 @@ impl World {
         let Some(refusals) = self.budget.refusals.checked_sub(1) else { return };
         for pair in first.iter().flat_map(|one| second.iter().map(move |other| [*one, *other])) {
             // A refusal without evidence changes nothing.
-            let [Some(one), Some(other)] = pair.map(|source| nodes.get(source).refusal()) else {
+            let [Some(one), Some(other)] =
+                pair.map(|source| nodes.get(source).supervisor.evidence())
+            else {
                 continue;
             };
             let mut world = self.with(peers[0], pair[0]).with(peers[1], pair[1]);
@@ -336,10 +338,10 @@ fn answers(nodes: &mut Nodes, ahead: &[NodeRef], commands: &Rc<[Index]>) -> Vec<
     for before in ahead {
         let (node, output) = nodes.step(*before, Input::Poll(Rc::clone(commands)));
         let Output::Reply(reply) = output else { continue };
-        let has_promised = node != *before;
-        if last.replace((reply, has_promised)) != Some((reply, has_promised)) {
+        let has_contested = node != *before;
+        if last.replace((reply, has_contested)) != Some((reply, has_contested)) {
             answers.push(Answer { node, reply: Some(reply) });
-            if has_promised {
+            if has_contested {
                 answers.push(Answer { node, reply: None });
             }
         }

@@ -362,7 +362,11 @@ impl Trap {
     }
 
     /// Sets a trap for the commands of this sequence, which may have been executed before.
-    pub(super) fn set_for(episode: &Episode, own: u64, spring: impl Fn(&Machine, Index) + 'static) -> Self {
+    pub(super) fn set_for(
+        episode: &Episode,
+        own: u64,
+        spring: impl Fn(&Machine, Index) + 'static,
+    ) -> Self {
         let trap = Self { sequence: own, index: Rc::default() };
         let index = Rc::clone(&trap.index);
         let world = episode.world.clone();

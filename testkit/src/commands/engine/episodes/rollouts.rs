@@ -21,7 +21,10 @@ pub(super) async fn panic_on_old(episode: &Episode) {
     let group = episode.pick(episode.groups());
     let machines = machines_of(episode, group).await;
     let sequence = episode.below(u64::MAX);
-    episode.execute(&machines[0], group, Command::Abort(sequence)).await.expect("there is no fault");
+    episode
+        .execute(&machines[0], group, Command::Abort(sequence))
+        .await
+        .expect("there is no fault");
     if episode.chance(500) {
         episode.pause(3000).await; // The log may then have reports on the command.
     }
@@ -31,7 +34,8 @@ pub(super) async fn panic_on_old(episode: &Episode) {
         assert_eq!(seen.numbers, [0], "{machine:?} serves a state without an acknowledged command");
         Ok(())
     };
-    roll_out_and_back(episode, group, &machines, (sequence, || panic!("as requested")), check).await;
+    roll_out_and_back(episode, group, &machines, (sequence, || panic!("as requested")), check)
+        .await;
 }
 
 /// Does the same with a release that executes a command differently, after the replicas were compared.
@@ -109,7 +113,8 @@ pub(super) async fn answer_late(episode: &Episode) {
 
 /// Returns the machines with a replica of a group, its leader first.
 async fn machines_of(episode: &Episode, group: GroupId) -> Vec<Machine> {
-    let mut machines = Vec::from_iter(episode.members(group).await.into_iter().map(|it| it.machine));
+    let mut machines =
+        Vec::from_iter(episode.members(group).await.into_iter().map(|it| it.machine));
     if let [only] = &machines[..] {
         machines.push(only.clone());
     }
