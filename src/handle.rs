@@ -84,6 +84,13 @@ impl<R: Send + 'static> Handle<R> {
     /// stopped, or its group was removed; it waits for as long as it takes.
     #[doc(alias("ReadIndex", "read_index", "linearizable read", "ensure_linearizable", "Barrier"))]
     pub async fn read(&self, consistency: Consistency) -> Result<ReadPermit, ReadError> {
+        let consistency = match consistency {
+            // Before the first entry, a node that has lost its disk would show an empty state.
+            Consistency::Stale { at_least } => {
+                Consistency::Stale { at_least: at_least.max(Index(1)) }
+            }
+            confirmed => confirmed,
+        };
         self.link.read(consistency).await
     }
 

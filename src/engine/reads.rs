@@ -26,7 +26,8 @@ pub enum Consistency {
     Lease,
     /// The read sees what this node has applied, however old that is, and waits until it has
     /// applied at least this index. With the index of an earlier command or read, it never sees an
-    /// older state than that. With index zero it never waits.
+    /// older state than that. With index zero it waits only until the node has a state of
+    /// its group, as after the loss of its disk.
     #[doc(alias("serializable", "follower read", "local read"))]
     Stale {
         /// The index that must be applied first.
