@@ -27,6 +27,9 @@ pub struct Timers<C> {
     access: Access<C>,
 }
 
+pub(crate) const IDLE_TIMERS: &str = "the state has Timers that App::timers does not return, so they \
+                                      never fire; keep one Timers, and return it from that method";
+
 /// Returns whether serde has met [`Timers`], from the names of a struct and of the type around it.
 #[inline]
 pub(crate) fn is_timers(name: &str, type_name: &str) -> bool {

@@ -173,6 +173,11 @@ impl Opened {
         machine: Runner<dyn AnyApp>,
         host: Option<HostSettings>,
     ) -> Result<StartedApp, StartError> {
+        let Recovered { log, founders, identity, .. } = &self.recovered;
+        let is_founder = founders.is_voter(identity.node_id);
+        let checked =
+            machine.view().look(|replica| replica.check_founder(log.last_index(), is_founder));
+        checked.map_err(|reason| StartError::Settings(reason.into()))?;
         let deployment = Deployment::Node(OldEntries::Removed);
         let unstarted = Service::prepare(app, machine.view(), deployment);
         let opened = self.load(&machine)?;

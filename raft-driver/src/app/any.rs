@@ -56,10 +56,8 @@ pub trait AnyApp: Any + Send + Sync {
     /// Calls [`App::disk_tables`].
     fn tables(&mut self) -> Option<&mut Tables>;
 
-    /// Returns whether [`App::timers`] returns any.
-    fn has_timers(&mut self) -> bool {
-        false
-    }
+    /// Returns whether a digest of the state has met timers that [`App::timers`] does not return.
+    fn has_idle_timers(&mut self, digester: &Digester) -> bool;
 
     /// Returns the time of the next [timer](App::timers).
     fn first_timer_ms(&mut self) -> Option<u64>;
@@ -288,8 +286,8 @@ impl<A: App> AnyApp for A {
         self.timers().is_some_and(|it| it.for_replica().update_next(now_ms, count_max, times_ms))
     }
 
-    fn has_timers(&mut self) -> bool {
-        self.timers().is_some()
+    fn has_idle_timers(&mut self, digester: &Digester) -> bool {
+        digester.timers > u8::from(self.timers().is_some())
     }
 
     fn first_timer_ms(&mut self) -> Option<u64> {

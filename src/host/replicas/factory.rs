@@ -222,6 +222,10 @@ impl Launch {
             root: self.cluster.registry().clone(),
         };
         let view = machine.view();
+        let is_founder = self.saved.founding.membership(id.group).is_voter(id.member);
+        let checked = view
+            .look(|replica| replica.check_founder(self.saved.saved.log.last_index(), is_founder));
+        checked.map_err(|reason| StartError::Settings(reason.into()))?;
         let unstarted = Service::prepare(app, view.clone(), deployment);
         view.load(&states.database, id, Use::Replica).map_err(|error| Kind::State.error(error))?;
         states.aborts.watch(id, &view);

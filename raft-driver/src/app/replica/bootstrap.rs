@@ -20,6 +20,7 @@ use crate::app::snapshot::{Capture, Image, check_version};
 use crate::codec::CodecError;
 use crate::format::{Format, FormatNumber};
 use crate::sessions::Outcome;
+use crate::timers::IDLE_TIMERS;
 use crate::values::digest::{Digest, Digester, Rules};
 use crate::values::responses::ResponseSums;
 use crate::values::stability::StateStability;
@@ -31,13 +32,14 @@ pub(super) struct InitialState {
     /// The hashes by which formats 2 and 3 identify an initial state.
     total: u64,
     whole: u64,
+    has_idle_timers: bool,
 }
 
 impl InitialState {
     /// Computes the digests of an initial state. Fails unless it survives a round trip through a
     /// snapshot.
     pub(super) fn of(
-        state: &dyn AnyApp,
+        state: &mut dyn AnyApp,
         stability: &Arc<StateStability>,
     ) -> Result<Self, CodecError> {
         Capture::bare(None, stability).encode(state)?.check()?;
@@ -45,10 +47,12 @@ impl InitialState {
             let mut digester = Digester::without_paths(rules);
             state.add_to(&mut digester).map(|_| digester)
         };
-        let Digester { digest: fields, bytes, .. } = digest(Rules::Fields)?;
+        let digester = digest(Rules::Fields)?;
         let total = digest(Rules::Format2)?.total;
+        let has_idle_timers = state.has_idle_timers(&digester);
+        let Digester { digest: fields, bytes, .. } = digester;
         // The clone has no spare capacity, which every replica of a host would keep.
-        Ok(Self { fields: fields.clone(), bytes, total, whole: whole(state)? })
+        Ok(Self { fields: fields.clone(), bytes, total, whole: whole(state)?, has_idle_timers })
     }
 
     /// Returns whether `state`, whose digest is in `digester`, equals the initial state.
@@ -79,6 +83,16 @@ pub(super) struct BootstrapChunks {
 }
 
 impl<A: AnyApp + ?Sized> Replica<A> {
+    /// Checks the initial state before this member starts. Only a founder with an empty log is refused, because a
+    /// group that exists has more to lose by a failed start.
+    ///
+    /// # Errors
+    /// The state has timers that would never fire.
+    pub fn check_founder(&self, last: Index, is_founder: bool) -> Result<(), &'static str> {
+        let is_refused = self.first.has_idle_timers && is_founder && last == Index::ZERO;
+        if is_refused { Err(IDLE_TIMERS) } else { Ok(()) }
+    }
+
     /// Returns the entries that found the group in this format, with the state of this replica.
     /// `attempt` tells them from those of another leader.
     ///

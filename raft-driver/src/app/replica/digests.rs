@@ -21,6 +21,7 @@ use crate::app::copies::standby::{Finding, Owner, OwnerLock, Standby};
 use crate::app::copies::{DIGESTS_MAX, digest_state};
 use crate::app::supervisor::standing::{Divergence, Remedy};
 use crate::app::supervisor::{OwnDigest, Supervisor};
+use crate::timers::IDLE_TIMERS;
 use crate::values::digest::{Digester, Rules};
 
 impl<A: AnyApp + ?Sized> Replica<A> {
@@ -74,12 +75,10 @@ impl<A: AnyApp + ?Sized> Replica<A> {
         self.digest_times.rotate_right(1);
         self.digest_times[0] = time;
         self.app.state_bytes = digester.bytes;
-        let returned = u8::from(self.app.state.has_timers());
-        if digester.timers > returned && !mem::replace(&mut self.has_warned_of_timers, true) {
-            tracing::warn!(
-                "the state has Timers that App::timers does not return, so they never fire; keep \
-                 one Timers, and return it from that method"
-            );
+        if self.app.state.has_idle_timers(&digester)
+            && !mem::replace(&mut self.has_warned_of_timers, true)
+        {
+            tracing::warn!("{IDLE_TIMERS}");
         }
         OwnDigest::Taken(digester)
     }
