@@ -39,6 +39,7 @@ mod progress;
 mod reacting;
 mod rejoin;
 mod replay;
+mod rollouts;
 mod secrets;
 mod sessions;
 mod skips;
