@@ -231,7 +231,6 @@ pub use kontiki_driver::{App, Queries, Query, Rejected, TimerId, Timers, codec, 
 pub use outbox::Outbox;
 #[cfg(feature = "wal")]
 pub use start::{Builder, JoinAs};
-// Former names too. They stay here, because `tests/releases/check-api` does not follow globs.
 #[doc(hidden)]
 pub use {internal::metrics, transport::Peers};
 

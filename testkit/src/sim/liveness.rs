@@ -122,6 +122,7 @@ impl Simulator {
                 _ => !raft.membership().has_quorum(is_whole),
             }
         };
+        // Excuse: damaged majority.
         group.is_abandoned
             || self.keys_of(group.id).count() > 1
             || self.leader(key).is_none() && self.rafts(key).any(is_stuck)

@@ -106,6 +106,7 @@ impl Cluster {
         others.retain(|other| other.id() != survivor.id());
         others.iter().for_each(Machine::lose_disk);
         survivor.kill();
+        // Excuse: restored clock.
         self.facts().ledger.forget_clocks();
         self.end_cluster();
         self.facts().deployment.survivor = Some(survivor.id());

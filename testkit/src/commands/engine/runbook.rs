@@ -95,6 +95,7 @@ impl Cluster {
             // A frozen host does not answer.
             let statuses = timeout(SECOND / 10, self.statuses()).await.unwrap_or_default();
             let doubt = |status: &Status| status.app.as_ref()?.doubted_entry;
+            // Excuse: doubted panic.
             let is_poison = |entry| PANICKED.with_borrow(|entries| entries.contains(&entry));
             for (group, status) in
                 statuses.iter().filter(|(_, it)| doubt(it).is_some_and(is_poison))
@@ -134,6 +135,7 @@ impl Cluster {
         if let Some(End::Refused(error)) = machine.end()
             && matches!(error.kind(), Damaged | StateLost | VoteLost)
         {
+            // Excuse: harmed disk.
             let is_harmed = self.facts().casualties.contains(&machine.id());
             assert!(is_harmed, "a sound disk is refused: {error}");
             machine.lose_disk();
@@ -142,6 +144,7 @@ impl Cluster {
 
     fn check_root(&self, status: &Status) -> Result<(), String> {
         let repairs = status.app.as_ref().map_or(0, |app| app.repairs);
+        // Excuse: repair.
         assert!(repairs == 0 || self.facts().has_glitched, "{} has diverged", status.given);
         let is_settled = |member: &Member| {
             let may_learn = self.plan.has(Need::Placed) && member.state == MemberState::LEARNER;
@@ -178,6 +181,7 @@ impl Cluster {
         let machine = &self.any_machine();
         let is_confirmed = is_shard(group) && self.repeat_creation(machine, group).await;
         let known = self.facts().groups[&group].clone();
+        // Excuse: only replica.
         let may_be_lost = known.founders.len() == 1 && !self.facts().casualties.is_empty();
         for key in KEYS {
             let Err(error) = self.execute(machine, group, Command::Read(key)).await else {
@@ -211,6 +215,7 @@ impl Cluster {
 
     /// Follows the advice of a restored replica, which must then serve.
     async fn accept_loss(&self, machine: &Machine, group: GroupId) {
+        // Excuse: accepted loss.
         self.facts().traces.accept_loss(group);
         if attempt!(machine, |server| server.host().accept_loss(group).await).is_ok() {
             retry(async || checks::contents(machine, group).await.transpose()).await;

@@ -263,6 +263,7 @@ fn excuse(nodes: [&Node; 3], majority: &[&Node]) -> Option<Excuse> {
         fates.any(|fates| matches!(fates, (Fate::Executed | Fate::Wrong, Fate::NotExecuted)))
     };
     let has_executor = nodes.iter().any(has_more);
+    // Excuse: stopped group.
     let excuses = [
         (Excuse::ChangedPast, is_overruled && nodes.iter().any(|node| node.needs_other_release())),
         (Excuse::Skip, has_executor && has_skipped && (is_overruled || lacks_vote)),
@@ -277,6 +278,7 @@ fn may_lose(node: &Node, command: usize, nodes: [&Node; 3], faults: Faults) -> b
     let is_faulty = |fate: &Fate| matches!(fate, Fate::NotExecuted | Fate::Wrong);
     let panics = nodes.iter().filter(|node| node.first_fates[..=command].iter().any(is_faulty));
     let has_failed = faults.has_silence || faults.has_restart || faults.has_lost_veto;
+    // Excuse: lost veto.
     panics.count() > 1 && has_failed && !node.code.is_late
 }
 
@@ -285,7 +287,7 @@ fn may_end_as(shown: State, kept: State, may_lose: impl Fn(usize) -> bool) -> bo
     let mut fates = shown.into_iter().zip(kept).enumerate();
     match fates.find(|(_, (shown, kept))| ![Fate::Unreached, *kept].contains(shown)) {
         None => true,
-        // The comparison had not finished, or a majority has copied the mistake.
+        // Excuse: unnoticed mistake. The comparison had not finished, or a majority has copied the mistake.
         Some((_, (Fate::Wrong, _) | (Fate::Executed, Fate::Wrong))) => true,
         Some((command, (Fate::Executed, _))) => may_lose(command),
         // A rejection is final.

@@ -324,6 +324,7 @@ impl Node {
         if !is_outvoted || self.has_executed_rejected() {
             return;
         }
+        // Excuse: unnoticed mistake.
         let until_mistake = |mut shown: State| {
             if let Some(at) = shown.iter().position(|fate| *fate == Fate::Wrong) {
                 shown[at + 1..].fill(Fate::Unreached);

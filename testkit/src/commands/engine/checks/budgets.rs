@@ -33,6 +33,7 @@ pub(crate) async fn watch(cluster: Cluster) {
         if roots.all(|node| node.status().leadership.leader.is_some()) {
             led_at = Instant::now();
         } else if led_at.elapsed() + SECOND / 2 >= 3 * cluster.plan.election_timeout {
+            // Excuse: host without root.
             cluster.facts().ledger.excuse_hosted_clocks();
         }
         let row_bytes = scattered::BYTES_MAX + cluster.facts().filled_bytes;

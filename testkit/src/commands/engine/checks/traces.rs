@@ -31,6 +31,7 @@ impl Traces {
     pub(crate) fn expect_restore(&self, host: NodeId) {
         for Trace { checker, members, .. } in self.groups().values_mut() {
             let on_host = members.keys().filter(|id| *id & NodeId::HOST_MAX == host.get());
+            // Excuse: restored disk.
             on_host.for_each(|member| checker.expect_restore(*member));
         }
     }
@@ -55,6 +56,7 @@ impl Traces {
                 trace.provisional.insert(record.node);
             }
         }
+        // Excuse: provisional log.
         if trace.provisional.contains(&record.node) {
             let commits = matches!(record.what, RecordKind::Apply { .. });
             assert!(trace.has_lost_entries || !commits, "member {} has another disk", record.node);

@@ -152,7 +152,7 @@ pub(super) async fn lose_majority(episode: &Episode) {
     let machines = episode.world.machines();
     let victims = &machines[..=machines.len() / 2];
     machines.iter().for_each(Machine::cut_power);
-    // The fault model: all listed founders are empty, and no other member reaches one of them.
+    // Excuse: empty founders. All listed founders are empty, and no other member reaches one of them.
     let may_found = episode.facts().deployment.listed <= victims.len();
     if may_found {
         episode.facts().traces = Default::default();
