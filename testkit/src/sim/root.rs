@@ -172,6 +172,7 @@ impl Simulator {
     /// Returns whether each founder is expendable or has no entry. The fault model excludes that: such
     /// founders cannot tell the loss of disks from a first start.
     pub(super) fn may_found_again(&self) -> bool {
+        // Excuse: empty founders.
         let monitor = self.monitor(ROOT);
         let may_be_empty = |id| {
             self.expendable.contains(&id)

@@ -53,7 +53,7 @@ pub(super) async fn miss_first_leader(episode: &Episode) {
     episode.connect_caller(&elected[0]).await;
     episode.facts().deployment.has_begun = true;
     machines.iter().for_each(Machine::cut_power);
-    // The fault model: if all listed founders are empty, only a setting prevents a second group.
+    // Excuse: empty founders. If all listed founders are empty, only a setting prevents a second group.
     let lost = &elected[usize::from(episode.plan.has(Need::Founding))..];
     let volumes: Vec<_> = lost.iter().map(|machine| machine.disk().files()).collect();
     lost.iter().for_each(Machine::lose_disk);
