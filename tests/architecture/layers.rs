@@ -94,6 +94,7 @@ const START: Layers = Layers {
         "own_transport",
         "encryption",
         "causes",
+        "called",
         "import",
         "disabled",
     ],

@@ -59,7 +59,7 @@ const TEST_DEPENDENCIES: &[(&str, &[&str])] = &[
     ("kontiki-storage", &["kontiki-testkit"]),
     ("kontiki-grpc", &["kontiki-testkit"]),
     ("kontiki-client", &["kontiki-client", "kontiki-server", "kontiki-torture"]),
-    ("kontiki-server", &["kontiki-testkit", "kontiki-torture"]),
+    ("kontiki-server", &["kontiki-driver", "kontiki-testkit", "kontiki-torture"]),
     (
         "kontiki-examples",
         &["kontiki", "kontiki-client", "kontiki-core", "kontiki-driver", "kontiki-testkit"],
