@@ -118,6 +118,9 @@ fn a_member_with_another_secret_is_refused_and_the_others_say_so() {
     simulate(async {
         let site = Site::new(3);
         let (one, two) = (start(&site, 1, OLD).await, start(&site, 2, OLD).await);
+        let founder = start(&site, 3, OLD).await;
+        founder.execute(note("a")).await.expect("all founders run");
+        founder.shutdown().await;
         let three = start(&site, 3, NEW).await;
         one.execute(note("a")).await.expect("a majority agrees");
         three.read(|_| ()).await.expect_err("it is not admitted");
