@@ -116,11 +116,11 @@ mod tests {
         for (part, text) in [
             (
                 1,
-                "N2 refuses to vote for N3: entry 4 of term 1 is less up to date than its entry 5 of term 1",
+                "N2 refuses to vote for N3: entry 3 of term 1 is less up to date than its entry 4 of term 1",
             ),
             (
                 3,
-                "N3 refuses to vote for N1: entry 7 of term 2 is less up to date than its entry 6 of term 3",
+                "N3 refuses to vote for N1: entry 6 of term 2 is less up to date than its entry 5 of term 3",
             ),
         ] {
             let events: Vec<_> = film(4, part).events.into_iter().map(|it| it.text).collect();
