@@ -120,7 +120,7 @@ fn a_late_response_leaves_when_its_confirmation_is_committed_before_a_rejection(
             assert!(supervisor.hold((), 0, Index::ZERO).open(supervisor).is_ok(), "a prompt one");
             assert_eq!(supervisor.next_effect(Duty::Confirm, &around()), None);
             let held = supervisor.hold((), 0, index);
-            let (held, _) = *held.open(supervisor).err().expect("it is late");
+            let (held, _) = *held.open(supervisor).expect_err("it is late");
             supervisor.on_held(&held);
             let effect = supervisor.next_effect(Duty::Confirm, &around());
             let Some(Effect::Confirm { entry, .. }) = effect else { panic!("{effect:?}") };
