@@ -23,7 +23,8 @@ fn save(endpoint: &str) -> Vec<u8> {
     saved.stdout
 }
 
-/// Restores three members from standard input. Starts the third only after a write, and returns its revision.
+/// Restores three members from standard input. The third is down during the first write. Returns the revision of a
+/// later write.
 async fn restore(backup: &[u8], token: &str) -> (Cluster, i64) {
     let mut cluster = Cluster::plan(token);
     let file = cluster.dir().join("backup");
@@ -37,8 +38,9 @@ async fn restore(backup: &[u8], token: &str) -> (Cluster, i64) {
         let output = run_to_end(restore.stdin(File::open(&file).expect("a file"))).succeeded();
         assert!(output.contains("a higher revision from the time of day"), "{output}");
     }
-    cluster.nodes[0].start();
-    cluster.nodes[1].start();
+    cluster.start_all();
+    cluster.leader().await;
+    cluster.nodes[2].kill();
     let revision = cluster.client(0).put_with_retry(token, "").await;
     cluster.nodes[2].start();
     assert_eq!(cluster.client(2).get_with_retry("key").await.as_deref(), Some("value"));

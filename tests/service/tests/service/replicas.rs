@@ -7,8 +7,9 @@ use crate::group::{ALL, Group};
 #[test]
 fn the_first_state_is_replicated() {
     let group = Group::stopped();
-    group.restart(1, "first-with-money");
-    group.restart(2, "first-with-money");
+    for id in ALL {
+        group.restart(id, "first-with-money");
+    }
     group.ok(1, "deposit anna 1");
     group.restart(3, "first");
     group.restart(1, "first");
