@@ -246,5 +246,5 @@ async fn the_only_founder_founds_no_second_cluster_after_the_loss_of_its_disk() 
     cluster.nodes[0].serve.extra_args.push("--election-timeout=20000".to_owned());
     cluster.nodes[0].serve.run_to_failure().failed(FINAL, "its group exists already");
     cluster.kill_all();
-    cluster.nodes[0].serve.run_to_failure().failed(1, "founds no second group");
+    cluster.nodes[0].serve.run_to_failure().failed(FINAL, "founds no second group");
 }
