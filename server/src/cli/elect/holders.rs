@@ -66,7 +66,7 @@ fn warn_of_plain_key(name: &str, seen: &Observation) {
 pub(super) async fn show(client: &Client, name: &str) -> Result<ExitCode, Failure> {
     let mut queue = client.range(RangeRequest::prefix(format!("{name}/"))).await?.kvs;
     if queue.is_empty() {
-        return cli::show(format!("{name} has no holder\n").as_bytes());
+        return cli::show(format!("{} has no holder\n", cli::printable::name(name)).as_bytes());
     }
     queue.sort_by_key(|kv| kv.create_revision);
     let mut table = Table::new([
