@@ -5,8 +5,9 @@ use std::os::linux::net::SocketAddrExt;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
 
 use kontiki_harness::Process;
+use kontiki_server::proto::etcdserverpb::RangeRequest;
 
-use crate::kit::{Client, Cluster, Node, base_port, command, eventually};
+use crate::kit::{Client, Cluster, Node, base_port, command, eventually, until};
 use crate::refusals::single_node;
 
 /// A socket like that of systemd, with the lines that it has received.
@@ -53,7 +54,7 @@ fn start_with_variable(node: &mut Node, name: &str) {
 }
 
 #[tokio::test]
-async fn a_node_is_ready_once_it_has_a_quorum() {
+async fn a_node_of_a_new_cluster_is_ready_once_all_founders_run() {
     let mut cluster = Cluster::plan("managed");
     let path = cluster.dir().join("notify").display().to_string();
     let mut first = Manager::start(&mut cluster.nodes[0], &path);
@@ -63,6 +64,15 @@ async fn a_node_is_ready_once_it_has_a_quorum() {
     assert!(!first.has_heard("READY"), "{:?}", first.lines);
 
     let mut second = Manager::start(&mut cluster.nodes[1], &format!("@{path}"));
+    let founder = cluster.nodes[2].serve.peer_url();
+    until("a call names the missing founder", async || {
+        let error = cluster.client(0).0.range(RangeRequest::prefix("key")).await.err()?;
+        error.to_string().contains(&format!("at {founder}")).then_some(())
+    })
+    .await;
+    assert!(!second.has_heard("READY"), "{:?}", second.lines);
+
+    cluster.nodes[2].start();
     second.hear("READY=1").await;
     first.hear("READY=1").await;
     assert!(!first.has_heard("STOPPING"), "{:?}", first.lines);

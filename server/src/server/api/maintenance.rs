@@ -20,7 +20,7 @@ use crate::proto::etcdserverpb::{
 use crate::proto::kontiki::command::Action;
 use crate::server::api::streams::disk::Messages;
 use crate::server::node::backend::mismatch;
-use crate::server::node::readiness::{NOT_CAUGHT_UP, Phase};
+use crate::server::node::readiness::{NOT_CAUGHT_UP, Phase, awaited_founders};
 use crate::server::node::refusal;
 use crate::store::{Answer, Failure};
 
@@ -204,14 +204,7 @@ fn errors(status: &kontiki::status::Status) -> Vec<String> {
             .push(format!("the log is corrupt or an old copy, repairing entries up to {missing}"));
     }
     errors.extend(status.conflicts.iter().cloned());
-    let members = status.members.membership.members().iter();
-    let founders = members.filter(|member| status.awaited_founders.contains(&member.id));
-    errors.extend(founders.map(|founder| {
-        format!(
-            "a new cluster needs all of its initial members, and waits for member {} at {}; start it",
-            founder.id, founder.address
-        )
-    }));
+    errors.extend(awaited_founders(status));
     if status.leadership.leader.is_none() {
         errors.extend(status.unrecorded_voters.iter().map(|voter| {
             format!(

@@ -46,7 +46,10 @@ impl Backend {
     pub(crate) async fn require_phase(&self, phase: Phase) -> Result<(), Status> {
         tokio::select! {
             reached = timeout_at(self.deadline(), self.reach(phase)) => {
-                reached.map_err(|_| Status::unavailable(NOT_CAUGHT_UP))
+                reached.map_err(|_| {
+                    let founder = awaited_founders(&self.node.status()).next();
+                    Status::unavailable(founder.unwrap_or_else(|| NOT_CAUGHT_UP.to_owned()))
+                })
             }
             _ = self.node.stopped() => Err(stopped()),
         }
@@ -56,6 +59,17 @@ impl Backend {
         // This backend holds the sender, so the channel stays open.
         drop(self.phase.subscribe().wait_for(|now| *now >= phase).await);
     }
+}
+
+/// Describes each initial member that a new cluster waits for.
+pub(crate) fn awaited_founders(status: &kontiki::status::Status) -> impl Iterator<Item = String> {
+    let members = status.members.membership.members().iter();
+    members.filter(|member| status.awaited_founders.contains(&member.id)).map(|founder| {
+        format!(
+            "a new cluster needs all of its initial members, and waits for member {} at {}; start it",
+            founder.id, founder.address
+        )
+    })
 }
 
 /// Updates the phase until the node has caught up, or stops.
