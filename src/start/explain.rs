@@ -55,14 +55,18 @@ pub(super) fn explain(cause: Cause, settings: &Settings, discovery: &Discovery) 
             advice::UNREACHABLE
         )),
         Cause::FoundedBefore => {
-            // Without an address to ask, another start cannot help.
-            let kind = if settings.seeds().is_empty() { Kind::DiskLost } else { Kind::Unreachable };
-            kind.error(format!(
-            "this node has begun with an empty directory, but a member of its group has called it, so it \
-             founds no second group; if that group was given up, stop its members and empty {dir}; to \
-             join it, {}",
-            advice::UNREACHABLE
-        ))}
+            let called = format!(
+                "this node has begun with an empty directory, but a member of its group has called it, so \
+                 it founds no second group; if that group was given up, stop its members and empty {dir}; \
+                 to join it,"
+            );
+            if settings.seeds().is_empty() {
+                // Without an address to ask, another start cannot help.
+                Kind::DiskLost.error(format!("{called} list its members. {}", advice::DISK_LOST))
+            } else {
+                Kind::Unreachable.error(format!("{called} {}", advice::UNREACHABLE))
+            }
+        }
         Cause::OwnGroup { peer } => Kind::WrongOwner.error(format!(
             "{dir} holds a group that has only this node, but node {peer:#} at {} belongs to another \
              group, and two groups cannot be merged; to keep this node's group, take the others out of \
