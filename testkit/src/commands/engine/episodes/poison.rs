@@ -16,7 +16,7 @@ use kontiki_testkit::world::Machine;
 use tokio::time::{sleep, timeout};
 
 use super::Episode;
-use crate::commands::engine::cluster::{Member, retry, until, within};
+use crate::commands::engine::cluster::{Member, retry, root, until, within};
 use crate::commands::engine::plan::SECOND;
 use crate::commands::engine::service::{Command, GLITCH, ON_ABORT, on};
 
@@ -235,9 +235,15 @@ pub(super) async fn keep_majority(episode: &Episode) {
     sleep(delay / 2).await; // The check is in the log, and no report on it is.
     forgetful.iter().for_each(|voter| network.cut_one_way(voter.id(), spared));
     let forgetting = forgetful.iter().map(async |voter| {
-        sleep(delay * 3 / 4).await;
+        sleep(delay * 5 / 4).await;
         drop(timeout(SECOND, episode.snapshot(voter, group)).await);
-        voter.cut_power();
+        // A replay of the command would doubt its panic, and the group would rightly stop.
+        let command = trap.index.get();
+        if command > Index::ZERO
+            && root(voter).is_some_and(|node| node.status().snapshot >= command)
+        {
+            voter.cut_power();
+        }
         network.reset(voter.id(), spared); // Otherwise its report would arrive when the link is healed.
     });
     let executing =
