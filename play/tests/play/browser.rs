@@ -174,7 +174,8 @@ impl Page {
 
     /// Rebuilds the split vote of lesson 2, and the partition of lesson 5.
     fn messages_and_partitions(&self) {
-        self.open("#view=sandbox&scene=nodes=5 latency=20 prevote=off;10 power N1&at=100");
+        let scene = "nodes=5 latency=20 prevote=off checkquorum=off;10 campaign N1;300 power N1";
+        self.open(&format!("#view=sandbox&scene={scene}&at=400"));
         self.click("#chosen [data-node='2']");
         self.click("#peer [value='N3>N4']");
         self.click("#cut");
@@ -187,14 +188,14 @@ impl Page {
         assert_eq!(chosen(), "N5 → N4: vote?");
         self.click("#flight :nth-child(6)");
         assert_eq!(chosen(), "N5 → N2: vote?");
-        self.expect("#content", "Term 1: RequestVote, my log ends with no entry.");
+        self.expect("#content", "Term 2: RequestVote, my log ends with entry 2 of term 1.");
         self.picture("sandbox-message");
         self.click("#drop");
         self.wait_ms(40);
         self.expect("#events", "message 1 on N5 → N2 is dropped");
-        let votes = ["no vote", "voted N3", "2 of 5 votes", "voted N5", "2 of 5 votes"];
+        let votes = ["voted N1", "voted N3", "2 of 5 votes", "voted N5", "2 of 5 votes"];
         self.browser.wait_for(".node .vote", &votes);
-        self.expect("#events", "N3 refuses to vote for N5: it has no vote left in term 1");
+        self.expect("#events", "N3 refuses to vote for N5: it has no vote left in term 2");
         assert!(!self.browser.texts("#events")[0].contains("N2 refuses"), "N2 has one request");
 
         self.open("#view=sandbox&scene=nodes=5;20 campaign N1&at=300");
