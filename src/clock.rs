@@ -70,7 +70,7 @@ fn since_boot() -> Duration {
 
 /// Returns the time since 1970 from which the first term of a restored or recovered group is derived.
 ///
-/// That term grows by one every 100 ms. The call pauses first, so that the term exceeds the first terms
+/// The term grows by one every 100 ms. The call pauses first, so that the term exceeds the first terms
 /// of a group that was restored or recovered a moment ago.
 #[cfg(feature = "wal")]
 pub(crate) async fn time_for_term() -> Duration {

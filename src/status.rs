@@ -184,7 +184,7 @@ pub struct Status {
     /// once an attempt at that election has failed, which takes two to four election timeouts.
     pub awaited_founders: Vec<NodeId>,
     /// The voters that do not count for a majority yet, because the group has not recorded their disks.
-    /// That needs a majority of the other voters.
+    /// Recording a disk needs a majority of the other voters.
     pub unrecorded_voters: Vec<NodeId>,
     /// The member to which this leader is transferring its leadership.
     pub transferring_to: Option<NodeId>,

@@ -20,7 +20,7 @@ pub(crate) const REPEATABLE: [&str; 2] = ["repeatable-early", "repeatable-late"]
 pub(crate) struct Machine {
     pub(crate) state: Arc<Mutex<State>>,
     applied: Index,
-    /// Whether `restore` takes the sessions from the records, as a durable state machine does.
+    /// True if `restore` takes the sessions from the records, as a durable state machine does.
     restores_records: bool,
 }
 

@@ -37,7 +37,7 @@ pub(super) enum Conduct {
 #[derive(Clone, Copy, Debug, Default, Hash)]
 pub(super) struct Code {
     pub(super) conduct: [Conduct; COMMANDS_MAX],
-    /// It executes every command too late for a veto, and has only responses.
+    /// True if the member executes every command too late for a veto, and has only responses.
     pub(super) is_late: bool,
     /// Its reads ignore undecided panics.
     pub(super) has_leaky_gate: bool,
