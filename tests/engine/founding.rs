@@ -128,7 +128,7 @@ fn the_only_founder_stops_when_its_group_calls_and_remembers_that() {
         assert_eq!(nodes[0].read().await, ["old"]);
 
         stop(nodes).await;
-        assert_eq!(failure(alone(&site, 1)).await, Kind::Unreachable);
+        assert_eq!(failure(alone(&site, 1)).await, Kind::DiskLost, "it has no address to ask");
         let _others =
             [Running::start(alone(&site, 2)).await, Running::start(alone(&site, 3)).await];
         let one = Running::start(alone(&site, 1).join(&site.addresses[1..])).await;
