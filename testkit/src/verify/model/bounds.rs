@@ -73,6 +73,9 @@ pub enum Opening {
     Start,
     /// N1 leads in term 1, and all nodes know that its first entry is committed.
     Led,
+    /// All logs begin with a record of the disks that lacks N3, as a group of 0.1 wrote it when a founder
+    /// missed the first election. No node knows whether that entry is committed.
+    LateFounder,
 }
 
 /// The voters that count for a majority.
@@ -154,6 +157,7 @@ impl fmt::Display for Bounds {
             ("clock jumps", self.silence),
             ("no duplicates", !self.repeats),
             ("N1 leads term 1", self.opening == Opening::Led),
+            ("the first record lacks N3", self.opening == Opening::LateFounder),
         ];
         for (what, _) in marks.iter().filter(|(_, is_on)| *is_on) {
             write!(f, ", {what}")?;

@@ -272,8 +272,18 @@ fn recorded_disks() -> Vec<Configuration> {
     vec![
         small(
             "recorded-founding",
-            "the first leader records the disks, also that of a late founder",
+            "the first leader records the disks",
             Bounds { term_max: 1, timeouts: Some(1), heartbeats: true, ..founding() },
+        ),
+        small(
+            "recorded-late",
+            "a later leader records the disk of a founder that the first record lacks",
+            Bounds {
+                opening: Opening::LateFounder,
+                timeouts: Some(1),
+                symmetry: false,
+                ..founding()
+            },
         ),
         small(
             "recorded-elections",

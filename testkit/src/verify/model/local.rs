@@ -4,13 +4,13 @@ use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;
 use kontiki_core::{
-    AdminRequest, ChangeSet, Config, Effect, Entries, Event, Incarnation, Index, Instant,
-    Knowledge, Membership, Message, NodeId, Raft, RequestId, Requests, RoleKind, Saved, Snapshot,
-    Term, Ticket,
+    AdminRequest, Change, ChangeSet, Config, Effect, Entries, Entry, Event, HardState, Incarnation,
+    Index, Instant, Knowledge, Membership, Message, NodeId, Payload, Raft, RequestId, Requests,
+    RoleKind, Saved, Snapshot, Term, Ticket,
 };
 
 use super::action::{Action, Machine, Packet};
-use super::bounds::{Bounds, Counting, Disks, HEARTBEAT, LONG};
+use super::bounds::{Bounds, Counting, Disks, HEARTBEAT, LONG, Opening};
 use super::rules::{self, Facts};
 use super::text::Text;
 use crate::cluster::{Image, SnapshotFile, Store, node};
@@ -75,9 +75,14 @@ impl Local {
         } else {
             Membership::unknown()
         };
-        let image = Image::new(known.clone(), Default::default(), Vec::new());
+        let (image, saved) = if bounds.opening == Opening::LateFounder {
+            let image = with_first_record(known);
+            let saved = image.saved(Index::ZERO);
+            (image, saved)
+        } else {
+            (Image::new(known.clone(), HardState::default(), Vec::new()), Saved::first_start(known))
+        };
         let config = bounds.config(node(number));
-        let saved = Saved::first_start(known);
         let raft = start(config, counting, saved, 0, Instant(0));
         Self {
             raft,
@@ -417,6 +422,15 @@ fn start(mut config: Config, counting: Counting, saved: Saved, seed: u64, now: I
     config.incarnation = records.then(disk);
     let raft = Raft::restore(config, saved, seed, now).expect("the saved state is valid");
     if records { raft.counting_recorded_disks() } else { raft }
+}
+
+/// Returns a log whose only entry records the disks of N1 and N2.
+fn with_first_record(founders: Membership) -> Image {
+    let changes = [1, 2].map(|number| Change::SetIncarnation(node(number), disk()));
+    let record = founders.changed(&changes, |_| false).expect("both nodes are founders");
+    let payload = Payload::Membership(record.into());
+    let entry = Entry { index: Index(1), term: Term(1), payload };
+    Image::new(founders, HardState { term: entry.term, ..HardState::default() }, vec![entry])
 }
 
 /// Returns the identity of every disk. No disk is replaced, and different ones would break the symmetry.
