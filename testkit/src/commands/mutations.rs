@@ -54,10 +54,18 @@ pub(crate) fn run(arguments: &Arguments) -> super::Outcome {
     }
     names.retain(|&name| arguments.only.is_empty() || arguments.only.iter().any(|it| it == name));
 
-    let testkit = build()?;
-    search::print_heading(arguments);
     let mut wrong = Vec::new();
     for &name in &names {
+        if let Some(test) = mutations::test(name)
+            && !fails(name, test)?
+        {
+            wrong.push(name);
+        }
+    }
+    let searched = Vec::from_iter(names.iter().filter(|name| mutations::test(name).is_none()));
+    let testkit = if searched.is_empty() { PathBuf::new() } else { build()? };
+    search::print_heading(arguments);
+    for &name in searched {
         let mut search = Command::new(&testkit);
         search.args(env::args_os().skip(1)).env(VARIABLE, name);
         if !search.status().map_err(|error| format!("cannot run {search:?}: {error}"))?.success() {
@@ -71,16 +79,35 @@ pub(crate) fn run(arguments: &Arguments) -> super::Outcome {
     Err(format!("not as expected: {}", wrong.join(", ")))
 }
 
+/// Returns whether `cargo test` with these arguments fails in a copy of the source code that has the mutation.
+fn fails(name: &str, test: &str) -> Result<bool, String> {
+    let root = root();
+    let copy = copy_with(&root, "tested", &mutations::sources_with(&root, name)?)?;
+    let target = env::var_os("CARGO_TARGET_DIR").map_or(root.join("target"), PathBuf::from);
+    let passes = |last: &[&str]| {
+        let mut cargo = cargo();
+        cargo.args(["test", "--workspace", "--locked", "--target-dir"]).arg(&target);
+        let output = cargo.args(test.split(' ')).args(last).current_dir(&copy).output();
+        output
+            .map(|output| output.status.success())
+            .map_err(|error| format!("cannot run {cargo:?}: {error}"))
+    };
+    if !passes(&["--no-run"])? {
+        return Err(format!(
+            "the source code with the mutation {name} in {copy:?} does not compile"
+        ));
+    }
+    let is_found = !passes(&["--", "--include-ignored"])?;
+    println!("{name:<31} cargo test {test} {}", if is_found { "fails" } else { "passes" });
+    Ok(is_found)
+}
+
 /// Builds the testkit from a copy of the source code with a switch for each mutation.
 fn build() -> Result<PathBuf, String> {
-    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
-    let sources = mutations::sources(&root)?;
-    let (copy, target) =
-        (root.join("target/mutations/source"), root.join("target/mutations/build"));
-    mirror(&root, &copy, &sources)
-        .map_err(|error| format!("cannot copy the source code to {copy:?}: {error}"))?;
-
-    let mut cargo = Command::new(env::var_os("CARGO").unwrap_or("cargo".into()));
+    let root = root();
+    let copy = copy_with(&root, "source", &mutations::sources(&root)?)?;
+    let target = root.join("target/mutations/build");
+    let mut cargo = cargo();
     cargo.args(["build", "--release", "--locked", "--no-default-features"]);
     cargo.args(["--features", "tls", "--package", "kontiki-testkit", "--target-dir"]);
     // A thin LTO takes longer than it saves. The switches cause warnings.
@@ -90,6 +117,26 @@ fn build() -> Result<PathBuf, String> {
         return Err(format!("the source code with the mutations in {copy:?} does not compile"));
     }
     Ok(target.join("release/kontiki-testkit"))
+}
+
+fn root() -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("..")
+}
+
+fn cargo() -> Command {
+    Command::new(env::var_os("CARGO").unwrap_or("cargo".into()))
+}
+
+/// Copies the source code into a directory of this name, with another text in the `changed` files.
+fn copy_with(
+    root: &Path,
+    name: &str,
+    changed: &BTreeMap<PathBuf, String>,
+) -> Result<PathBuf, String> {
+    let copy = root.join("target/mutations").join(name);
+    mirror(root, &copy, changed)
+        .map_err(|error| format!("cannot copy the source code to {copy:?}: {error}"))?;
+    Ok(copy)
 }
 
 /// Makes `to` a copy of `from` in which `changed` files have another text. Does not touch files

@@ -50,7 +50,7 @@ pub struct Mutation {
 pub fn all() -> Vec<Mutation> {
     let (mut mutations, mut file) = (Vec::<Mutation>::new(), "");
     for line in LIST.lines() {
-        if line.is_empty() || line.starts_with(['#', '@', '%']) {
+        if line.is_empty() || line.starts_with(['#', '@', '%', '!']) {
             continue;
         }
         if let Some(path) = line.strip_prefix("== ") {
@@ -75,6 +75,11 @@ pub fn episode(name: &str) -> Option<&'static str> {
 /// Returns the search in which the model checker looks for a mutation, if the list names one.
 pub fn configuration(name: &str) -> Option<&'static str> {
     line_after(name)?.strip_prefix("% ")
+}
+
+/// Returns the arguments of `cargo test` that must fail with a mutation, if the list names them.
+pub fn test(name: &str) -> Option<&'static str> {
+    line_after(name)?.strip_prefix("! ")
 }
 
 fn line_after(name: &str) -> Option<&'static str> {
@@ -131,6 +136,20 @@ pub fn sources(root: &Path) -> Result<BTreeMap<PathBuf, String>, String> {
     }
     sources.insert(CORE, read(root, CORE)? + &SWITCHES.replace("VARIABLE", VARIABLE));
     Ok(sources.into_iter().map(|(file, source)| (root.join(file), source)).collect())
+}
+
+/// Returns the path and the text of the source files that one mutation changes, without a switch.
+///
+/// # Errors
+/// Names a file that cannot be read.
+pub fn sources_with(root: &Path, name: &str) -> Result<BTreeMap<PathBuf, String>, String> {
+    let mut sources = BTreeMap::new();
+    for edit in all().iter().filter(|edit| edit.name == name) {
+        let path = root.join(edit.file);
+        let source = sources.remove(&path).map_or_else(|| read(root, edit.file), Ok)?;
+        sources.insert(path, source.replace(&edit.find, &edit.replace));
+    }
+    Ok(sources)
 }
 
 fn read(root: &Path, file: &str) -> Result<String, String> {
