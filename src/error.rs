@@ -565,6 +565,13 @@ pub enum StopReason {
     /// all other voters, as after [`rolled_back`](crate::Builder::rolled_back).
     #[error("this process is the second copy of a member: {0}")]
     RunsTwice(String),
+    /// A majority of the voters was started with [`rolled_back`](crate::Builder::rolled_back). Give up the
+    /// writes since their copies with [`recover`](crate::Builder::recover), which keeps fencing tokens growing.
+    #[error(
+        "a majority of the voters was restored from copies, so acknowledged writes may be lost; to give \
+         them up, stop all nodes, and recover the group from the newest directory, or restore a backup"
+    )]
+    MajorityRestored,
 }
 
 fn nodes(ids: &[NodeId]) -> String {

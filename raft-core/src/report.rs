@@ -16,6 +16,8 @@ pub struct PeerReport {
     pub(crate) from: NodeId,
     pub(crate) term: Term,
     pub(crate) leads: bool,
+    /// True if the sender was restored from a copy, and has not resumed since.
+    pub(crate) is_restored: bool,
     /// The last entry that the sender has or had. No entry that it knows to be committed, or may
     /// yet commit, is later.
     pub(crate) last: LogPosition,
@@ -35,7 +37,8 @@ impl PeerReport {
     /// Encodes the report for a transport.
     ///
     /// ```text
-    ///   from, term, leads    u64 each
+    ///   from, term           u64 each
+    ///   leads, is restored   u64 each
     ///   last, committed      index, term: u64 each
     ///   leaderships          their number, then term and session of each
     ///   membership           its length, then the encoded configuration
@@ -47,6 +50,7 @@ impl PeerReport {
         bytes.number(self.from.get());
         bytes.number(self.term.0);
         bytes.number(self.leads.into());
+        bytes.number(self.is_restored.into());
         bytes.position(self.last);
         bytes.position(self.committed);
         bytes.leaderships(&self.leaderships);
@@ -61,12 +65,13 @@ impl PeerReport {
         let from = NodeId::new(bytes.number()?)?;
         let term = Term(bytes.number()?);
         let leads = bytes.number()? != 0;
+        let is_restored = bytes.number()? != 0;
         let last = bytes.position().filter(|last| last.term <= term)?;
         let committed = bytes.position().filter(|committed| *committed <= last)?;
         let leaderships = bytes.leaderships()?;
         let length = usize::try_from(bytes.number()?).ok()?;
         let membership = Arc::new(Membership::decode(bytes.0.get(..length)?).ok()?);
-        Some(Self { from, term, leads, last, committed, leaderships, membership })
+        Some(Self { from, term, leads, is_restored, last, committed, leaderships, membership })
     }
 }
 
@@ -81,6 +86,7 @@ mod tests {
             from,
             term: Term(term),
             leads: true,
+            is_restored: true,
             last: LogPosition { term: Term(3), index: Index(last) },
             committed: LogPosition { term: Term(3), index: Index(committed) },
             leaderships: alloc::vec![Leadership { term: Term(2), session: 6 }],

@@ -88,8 +88,8 @@ pub(crate) struct Replica<R> {
     shutting_down: Option<ShuttingDown>,
     views: Views,
     commits: CommitTimer,
-    /// Returns the id by which an operator knows the process of a member.
-    process_of: fn(NodeId) -> NodeId,
+    /// True for every replica of a host except the root.
+    is_hosted: bool,
     /// The number of times that this leader has stepped down and logged a warning about it.
     resignations: u32,
 }
@@ -226,12 +226,21 @@ impl<R: Send + 'static> Replica<R> {
         }
     }
 
+    /// Returns the function from a member to the id by which an operator knows its process.
+    fn process_of(&self) -> fn(NodeId) -> NodeId {
+        if self.is_hosted { NodeId::host } else { |member| member }
+    }
+
     /// Returns the reason to stop once the shutdown is complete or has taken too long.
     pub(crate) fn has_finished(&mut self, now: Instant) -> Option<StopReason> {
         let raft = self.driver.raft();
         if let Some(mut contradiction) = raft.contradiction() {
-            contradiction.leader = (self.process_of)(contradiction.leader);
+            contradiction.leader = self.process_of()(contradiction.leader);
             return Some(StopReason::WrongDisk(contradiction.to_string()));
+        }
+        // A hosted replica is down instead, and keeps answering its peers.
+        if !self.is_hosted && raft.has_restored_majority() {
+            return Some(StopReason::MajorityRestored);
         }
         if raft.is_removed() && raft.role() != RoleKind::Leader {
             return Some(StopReason::Removed);

@@ -54,7 +54,7 @@ impl ReplicaDown {
             false => "what Host::salvage saves",
         };
         let reason = format!(
-            "its disk was restored from a copy, and no other voter has the commands that it \
+            "its disk was restored from a copy, and the other voters may lack commands that it has \
              acknowledged since; restore a backup as a new group, or {or}"
         );
         Box::new(Self { awaits_repair: true, ..*Self::new(replica, reason) })

@@ -1,10 +1,11 @@
-//! A copy of a data directory that runs beside its original.
+//! Copies of data directories: one that runs beside its original, and several that replace theirs.
 
 use std::time::Duration;
 
+use futures_util::future::select_all;
 use kontiki::{Builder, StopReason};
 use kontiki_testkit::world::World;
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
 use crate::kit::id;
 use crate::kit::journals::{Journal, note};
@@ -35,6 +36,36 @@ fn a_refused_copy_stops_and_later_waits_for_all_voters() {
         world.machine(1).start().await.expect("starts");
         sleep(5 * SECOND).await;
         assert_eq!(again.read(|journal| journal.notes.clone()).await, Ok(vec!["kept".to_owned()]));
+    });
+}
+
+#[test]
+fn a_restored_majority_stops_and_a_restored_minority_catches_up() {
+    World::search(0..3, async |world| {
+        let nodes = world.start(3, |builder| builder.start(Journal::default())).await;
+        world.settle().await;
+        let machines = [1, 2, 3].map(|number| world.machine(number));
+        let images = machines.each_ref().map(|machine| machine.disk().image());
+        nodes.get(3).await.execute(note("kept")).await.expect("there is no fault");
+
+        machines[0].restore_disk(images[0].clone());
+        machines[0].start().await.expect("starts");
+        sleep(5 * SECOND).await;
+        let notes = nodes.get(1).await.read(|journal| journal.notes.clone()).await;
+        assert_eq!(notes, Ok(vec!["kept".to_owned()]));
+
+        let mut restored = Vec::new();
+        for (number, image) in (1..=2).zip(images) {
+            world.machine(number).restore_disk(image);
+        }
+        for number in 1..=2 {
+            world.machine(number).start().await.expect("starts");
+            restored.push(nodes.get(number).await);
+        }
+        let stops = restored.iter().map(|node| Box::pin(node.stopped()));
+        let (reason, ..) = timeout(60 * SECOND, select_all(stops)).await.expect("one stops");
+        assert_eq!(reason, StopReason::MajorityRestored);
+        nodes.get(3).await.execute(note("lost")).await.expect_err("the other one waits");
     });
 }
 

@@ -18,6 +18,9 @@
 //!    lost went to one of them. A leader's report alone does not suffice: a silent voter may be a
 //!    candidate of a later term that holds this node's lost vote.
 //!
+//!    If the restored voters form a majority, they may have committed entries that no log has any more,
+//!    so none of them resumes. The first one that could would have seen all others as restored.
+//!
 //!    A sole voter has no one to ask, although its group may have grown since the copy. On a host,
 //!    it waits for *witnesses*: the group's members on other hosts. (They are not the voters
 //!    without data that other Raft systems call witnesses.) If they know no other voter either, the
@@ -44,6 +47,8 @@ use crate::{
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct ReportCollector {
     reported: BTreeSet<NodeId>,
+    /// The members that wait like this node, by their last answers, and this node itself.
+    restored: BTreeSet<NodeId>,
     /// The end of the most up-to-date log so far.
     last: LogPosition,
     /// The configuration of that log. The node's own may be outdated.
@@ -65,8 +70,17 @@ impl ReportCollector {
 
     fn is_complete(&self, own: NodeId) -> bool {
         let is_known = self.witnesses.is_some() && self.membership.voters().len() > 0;
-        let is_loss = !self.membership.is_joint() && self.membership.voters().eq([own]);
-        is_known && self.awaited().next().is_none() && !(is_loss && self.refuses_loss)
+        let is_refused =
+            if self.is_only_voter(own) { self.refuses_loss } else { self.has_restored_majority() };
+        is_known && self.awaited().next().is_none() && !is_refused
+    }
+
+    fn is_only_voter(&self, own: NodeId) -> bool {
+        !self.membership.is_joint() && self.membership.voters().eq([own])
+    }
+
+    fn has_restored_majority(&self) -> bool {
+        self.membership.has_quorum(|id| self.restored.contains(&id))
     }
 }
 
@@ -99,6 +113,7 @@ impl Raft {
             let membership = Arc::clone(&node.membership);
             let (last, witnesses) = (node.log.last(), Some(Vec::new()));
             let mut collector = Box::new(ReportCollector {
+                restored: reported.clone(),
                 reported,
                 last,
                 membership,
@@ -186,6 +201,7 @@ impl Raft {
             from: node.id(),
             term: node.term,
             leads,
+            is_restored: node.report_collector.is_some(),
             last: position(end).max(committed).max(lost),
             committed,
             leaderships: node.knowledge.leaderships.clone(),
@@ -231,6 +247,16 @@ impl Raft {
     /// wait.
     pub fn awaited_voters(&self) -> Option<impl Iterator<Item = NodeId>> {
         self.node.report_collector.as_ref().map(|collector| collector.awaited())
+    }
+
+    /// Returns whether this restored node cannot resume, because all voters have reported, and a majority
+    /// of them is restored too. The group must then be recovered.
+    pub fn has_restored_majority(&self) -> bool {
+        self.node.report_collector.as_ref().is_some_and(|collector| {
+            !collector.is_only_voter(self.node.id())
+                && collector.awaited().next().is_none()
+                && collector.has_restored_majority()
+        })
     }
 
     /// Returns the reason if this node has stopped taking part because its history contradicts a
@@ -291,6 +317,11 @@ impl Raft {
     fn collect_report(&mut self, report: &PeerReport) {
         let Some(collector) = &mut self.node.report_collector else { return };
         collector.reported.insert(report.from);
+        if report.is_restored {
+            collector.restored.insert(report.from);
+        } else {
+            collector.restored.remove(&report.from);
+        }
         if report.last >= collector.last && report.membership.voters().len() > 0 {
             collector.membership = Arc::clone(&report.membership);
         }

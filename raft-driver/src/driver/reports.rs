@@ -60,11 +60,11 @@ impl Exchanges {
     }
 
     /// Returns the peers to ask. A restored node keeps asking those that have replied, because they
-    /// may remove a member for which it waits.
+    /// may remove a member for which it waits, or accept a loss.
     fn peers_to_ask(&self, raft: &Raft) -> impl Iterator<Item = NodeId> {
         let members = raft.membership().members().iter().map(|member| member.id);
         let awaited: Vec<_> = raft.awaited_voters().into_iter().flatten().collect();
-        let is_blocked = !awaited.is_empty();
+        let is_blocked = !awaited.is_empty() || raft.has_restored_majority();
         let sender = self.last_sender.filter(|_| raft.awaited_voters().is_some());
         let others = members.chain(sender).filter(|id| *id != raft.id());
         others.filter(move |id| is_blocked || !self.replied.contains(id)).chain(awaited)

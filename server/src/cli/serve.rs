@@ -186,6 +186,9 @@ fn failure(error: ServeError) -> Failure {
             Failure::new(format!("{error}. {TO_REPLACE}, or kontiki member add for a new node"))
                 .with_code(REPLACE)
         }
+        ServeError::Stopped(StopReason::MajorityRestored) => {
+            Failure::new(format!("{error}. For the store, run kontiki recover")).with_code(REPLACE)
+        }
         ServeError::Stopped(StopReason::RunsTwice(_))
         | ServeError::Start(StartError::Contradiction(_))
         | ServeError::SecondCluster(_)

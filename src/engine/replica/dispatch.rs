@@ -19,7 +19,7 @@ use crate::sync::lock;
 impl<R: Send + 'static> Replica<R> {
     /// Distributes the work of this turn. Take its writes and messages first.
     pub(crate) fn dispatch(&mut self) {
-        let process_of = self.process_of;
+        let process_of = self.process_of();
         let work = &mut self.work;
         let term = self.driver.raft().term();
         for load in work.loads.drain(..) {

@@ -10,7 +10,7 @@ use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use kontiki_core::{Knowledge, NodeId, ReplicaId, Saved, SnapshotStore};
+use kontiki_core::{Knowledge, ReplicaId, Saved, SnapshotStore};
 use kontiki_driver::clock::ReplicatedClock;
 use kontiki_driver::start::{ReplicaKind, Start, StartFailed};
 use kontiki_driver::threshold::Threshold;
@@ -280,7 +280,7 @@ impl<R: Send + 'static> Replica<R> {
             views: Views { leadership, members, applied, is_removed, status },
             commits,
             resignations: 0,
-            process_of: if hosted.is_some() { NodeId::host } else { |id| id },
+            is_hosted: hosted.is_some(),
         };
         Ok((replica, link, stopped))
     }

@@ -93,6 +93,8 @@ impl Builder {
     /// state, also if it restarts meanwhile. [`Status::awaited_voters`](crate::status::Status) names
     /// them. Remove a voter that is gone for good. On a host, the only voter of a group waits for all
     /// other hosts, because the group may have spread to them since the copy.
+    ///
+    /// If a majority of several voters is restored, the group [does not resume](crate::StopReason::MajorityRestored).
     #[doc(alias = "rollback protection")]
     #[must_use]
     pub fn rolled_back(mut self) -> Self {

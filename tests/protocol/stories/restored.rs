@@ -213,6 +213,40 @@ fn a_node_that_is_told_does_not_vote_again_in_an_open_election() {
 }
 
 #[test]
+fn a_restored_majority_does_not_resume() {
+    let mut group = Group::led(3);
+    let copies = [A, B].map(|node| (node, group.copy(node)));
+    group.stop(C);
+    group.write(A);
+    copies.iter().for_each(|(node, copy)| group.restore(*node, copy, true));
+    group.start(C);
+    for (node, peer) in [(A, B), (A, C), (B, A), (B, C)] {
+        assert!(!group.raft(node).has_restored_majority(), "a voter has not reported");
+        group.ask(node, peer);
+    }
+    for node in [A, B] {
+        assert!(group.raft(node).has_restored_majority());
+        assert_eq!(group.awaited(node), Some(vec![]));
+    }
+    assert!([A, B, C].iter().all(|node| !group.campaign(*node)), "entry 2 is lost");
+}
+
+#[test]
+fn half_of_the_voters_resume_together() {
+    let mut group = Group::led(4);
+    let copies = [B, C].map(|node| (node, group.copy(node)));
+    group.write(A);
+    copies.iter().for_each(|(node, copy)| group.restore(*node, copy, true));
+    for (node, peer) in [(B, C), (C, B), (B, A), (C, A), (B, 4), (C, 4)] {
+        group.ask(node, peer);
+    }
+    for node in [B, C] {
+        assert_eq!(group.awaited(node), None);
+        assert_eq!(group.raft(node).repair_target().map(|target| target.last), Some(at(2, 1)));
+    }
+}
+
+#[test]
 fn the_only_voter_has_no_one_to_wait_for() {
     let mut group = Group::led(1);
     let copy = group.copy(A);

@@ -216,8 +216,8 @@ fn errors(status: &kontiki::status::Status) -> Vec<String> {
     if let Some(voters) = &status.awaited_voters {
         let voters = voters.iter().map(ToString::to_string).collect::<Vec<_>>().join(",");
         errors.push(format!(
-            "this member was restored from a copy and waits for the voters {voters}; start them with \
-             this release or a later one; remove those that are gone, or without a majority stop \
+            "this member was restored from a copy and waits for the voters {voters}; start them, \
+             remove those that are gone, or without a majority stop \
              this member and run kontiki recover --force-new-cluster --data-dir=DIR"
         ));
     }
