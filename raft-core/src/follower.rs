@@ -11,7 +11,6 @@ use crate::backlog;
 use crate::election_timer::Input;
 use crate::node::{Node, Promise};
 use crate::reads::FollowerReads;
-use crate::signal::Signal;
 use crate::straw_poll::StrawPoll;
 use crate::untracked::Untracked;
 use crate::uplink::Uplink;
@@ -120,7 +119,7 @@ impl Follower {
         }
         node.confirm_stored_promise();
         let promise_ms = node.lease_promise_ms();
-        node.signal(leader, Signal::Promise { round, sent_at, promise_ms });
+        node.send(leader, Message::HeartbeatReply { round, sent_at, promise_ms });
         if commit > node.log.last_index() && node.repair_target.is_none() {
             // This node has lost entries that it had acknowledged. They are of this term or older.
             node.require_repair(LogPosition { term: node.term, index: commit });
@@ -170,7 +169,7 @@ impl Follower {
             && self.decline_at(node).is_some_and(|at| at <= node.now.0)
         {
             self.decline_after.0 = node.now.0 + backlog::lag_limit(&node.config);
-            node.signal(leader, Signal::Decline);
+            node.send(leader, Message::DeclineTransfer);
         }
         if self.reads.expires_at().is_some_and(|at| at <= node.now.0) {
             let reason = Refusal::NotLeader { leader: self.leader };

@@ -41,7 +41,7 @@ use crate::reads::{LeaderReads, Reader};
 use crate::untracked::Untracked;
 use crate::{
     AdminRequest, AppendReply, Effect, Entries, Entry, Index, Instant, Message, NodeId, Payload,
-    Refusal, Requests, Round, lease, signal,
+    Refusal, Requests, Round, lease,
 };
 
 /// Invariants: `peers` contains every other member, and removed members that may not know of their
@@ -193,7 +193,7 @@ impl Leader {
     }
 
     fn heartbeat(&self, node: &mut Node) {
-        let sent_at = signal::heartbeat_time(node.now.0, &node.config);
+        let sent_at = node.now.0;
         for (peer, progress) in self.peers.iter() {
             let commit = node.commit.min(progress.matched);
             node.send(peer, Message::Heartbeat { commit, round: self.reads.newest_round, sent_at });

@@ -8,12 +8,10 @@
 //! - A node stores the duration in its [`Knowledge`](crate::Knowledge) before it states it. After a
 //!   restart, it keeps that promise once more, even if its settings have changed.
 //!
-//! The promise travels in the reply to a heartbeat; see [`crate::signal`]. A follower of an earlier
-//! release promises nothing.
+//! The promise travels in the reply to a heartbeat.
 
 use core::time::Duration;
 
-use crate::signal::PROMISE_MS_MAX;
 use crate::{Config, Instant, Ticket};
 
 /// Returns the time until which a leader may rely on a promise that began no earlier than `start`.
@@ -41,7 +39,7 @@ impl LeasePromises {
     /// [`restore`](Self::restore) is called.
     pub(crate) fn new(now: Instant, config: &Config) -> Self {
         let wanted_ms = config.lease.map_or(0, |_| config.election_timeout.as_millis());
-        let wanted_ms = wanted_ms.min(PROMISE_MS_MAX.into()) as u32;
+        let wanted_ms = u32::try_from(wanted_ms).unwrap_or(u32::MAX);
         let mut promises =
             Self { until: Instant(0), started: now, wanted_ms, stored_ms: wanted_ms, proof: None };
         promises.renew(now, config); // This node may have answered a heartbeat just before it stopped.

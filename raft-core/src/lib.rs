@@ -21,7 +21,6 @@
 //! | Membership changes: joint consensus (§6, thesis §4) | `leader/membership.rs`, `membership/change.rs` |
 //! | Leadership transfer (thesis §3.10) | `leader/transfer.rs` |
 //! | Leader priorities | `leader/priority.rs`, `straw_poll.rs` |
-//! | The encoding of polls, refusals of the leadership and lease promises | `signal.rs` |
 //! | Snapshots and log compaction (§7) | `node/history.rs` |
 //! | InstallSnapshot: resumable transfer in chunks | `transfer.rs` |
 //! | Rollback protection: a disk that was restored from an older copy | `raft/reports.rs` |
@@ -73,7 +72,6 @@ mod retention;
 mod revision;
 pub mod run;
 mod saved;
-mod signal;
 mod straw_poll;
 mod successor;
 pub mod transfer;
@@ -95,7 +93,7 @@ pub use membership::{
     AfterLeaving, Change, ChangeError, ChangeSet, Member, MemberState, Membership,
     MembershipDecodeError, NewMember,
 };
-pub use message::{Append, AppendReply, Envelope, Lane, Message};
+pub use message::{Append, AppendReply, Envelope, Lane, Message, PollPurpose};
 pub use pauses::Pauses;
 pub use ports::{
     LogReader, LogStore, SnapshotOffer, SnapshotSink, SnapshotSource, SnapshotStore,

@@ -1,5 +1,5 @@
 //! The Raft RPCs as one-way messages: RequestVote, PreVote, AppendEntries, heartbeats, TimeoutNow,
-//! ReadIndex and forwarded requests, each with its reply if it has one.
+//! ReadIndex, polls and forwarded requests, each with its reply if it has one.
 //!
 //! Every message carries its sender's term, and may be lost, duplicated, delayed or reordered. Each
 //! kind belongs to one of two *lanes*, which a transport sends separately. Elections, heartbeats
@@ -36,9 +36,6 @@ pub struct Envelope {
 pub enum Message {
     /// Asks whether the receiver would vote for the sender in the next term (thesis §9.6). Changes
     /// no state.
-    ///
-    /// Before a leadership transfer by priority, the leader and the target send this with an empty
-    /// log, to find out whether the target reaches a majority.
     #[doc(alias = "MsgPreVote")]
     PreVote {
         /// The last entry of the sender's log.
@@ -85,15 +82,13 @@ pub enum Message {
     HeartbeatReply {
         /// The round of the heartbeat.
         round: Round,
-        /// The time at which the heartbeat was sent, by the leader's clock. A follower with
-        /// [leases](crate::Config::lease) subtracts one nanosecond for each millisecond for which it
-        /// promises to elect no other leader, so a transport must not round it.
+        /// The time at which the heartbeat was sent, by the leader's clock.
         sent_at: Instant,
+        /// The time for which the follower promises to elect no other leader, for
+        /// [leases](crate::Config::lease). It may be zero.
+        promise_ms: u32,
     },
     /// Tells the receiver to start an election at once, to transfer leadership (thesis §3.10).
-    ///
-    /// From a follower to its leader, it declines such a transfer for an election timeout, because the
-    /// follower's state machine is behind. Leaders of earlier releases ignore that.
     #[doc(alias("MsgTimeoutNow", "leadership transfer"))]
     TimeoutNow,
     /// Announces a commit index that no append carries. There is no reply: if the message is lost,
@@ -153,6 +148,28 @@ pub enum Message {
         /// The outcome.
         outcome: AdminOutcome,
     },
+    /// The leader asks a voter whether it could win an election. Changes no term.
+    Poll(PollPurpose),
+    /// A polled voter asks another voter for a sign of life. Changes no term.
+    RollCall,
+    /// Says yes to a poll or a roll call. There is no reply that says no. Changes no term.
+    PollReply {
+        /// The term of the request.
+        asked: Term,
+    },
+    /// A follower declines leadership transfers for an election timeout, because its state machine is
+    /// behind.
+    DeclineTransfer,
+}
+
+/// The reason for a [poll](Message::Poll).
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
+pub enum PollPurpose {
+    /// A transfer by priority. The leader would vote for the polled voter.
+    Transfer,
+    /// A resignation. The majority must do without the leader.
+    Succession,
 }
 
 /// AppendEntries (Raft §5.3). Without entries, it is a probe or announces a commit index.
@@ -220,6 +237,9 @@ impl Message {
             | Self::VoteReply { .. }
             | Self::Heartbeat { .. }
             | Self::HeartbeatReply { .. }
+            | Self::Poll(_)
+            | Self::RollCall
+            | Self::PollReply { .. }
             | Self::Read { .. }
             | Self::ReadReply { .. } => Lane::Control,
             Self::Append(_)
@@ -227,6 +247,7 @@ impl Message {
             | Self::Commit { .. }
             // Must arrive after the entries that bring the receiver's log up to date.
             | Self::TimeoutNow
+            | Self::DeclineTransfer
             | Self::Propose { .. }
             | Self::ProposeReply { .. }
             | Self::Admin { .. }

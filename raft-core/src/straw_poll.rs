@@ -6,31 +6,18 @@
 //!   leader ◀─reply── voter ◀────reply──── each voter whose disk works
 //!          once a majority has replied
 //! ```
-//!
-//! Nodes of all releases reply to a roll call, which proves the link; see [`crate::signal`]. A voter
-//! of a release that does not know the poll replies to it at once, without a roll call.
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
 
 use crate::node::Node;
-use crate::signal::Signal;
 use crate::untracked::Untracked;
-use crate::{Instant, NodeId, Term, pace};
-
-/// The purpose of a poll.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub(crate) enum Poll {
-    /// A transfer by priority. The leader would vote for the polled voter.
-    Transfer,
-    /// A resignation. The majority must do without the leader.
-    Succession,
-}
+use crate::{Instant, Message, NodeId, PollPurpose, Term, pace};
 
 /// The polled voter's side of a poll.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct StrawPoll {
-    purpose: Poll,
+    purpose: PollPurpose,
     replied: Vec<NodeId>,
     /// The time at which the replies are too old.
     until: Untracked<Instant>,
@@ -43,11 +30,11 @@ impl StrawPoll {
         current: &mut Option<Box<Self>>,
         node: &mut Node,
         leader: NodeId,
-        purpose: Poll,
+        purpose: PollPurpose,
     ) {
         let is_unfit = match purpose {
-            Poll::Transfer => node.election_timer.resignations.is_on_probation(node.now.0),
-            Poll::Succession => !could_vote(node),
+            PollPurpose::Transfer => node.election_timer.resignations.is_on_probation(node.now.0),
+            PollPurpose::Succession => !could_vote(node),
         };
         if is_unfit {
             return;
@@ -59,7 +46,7 @@ impl StrawPoll {
         }
         let is_awaited = |voter: &NodeId| *voter != leader && !poll.replied.contains(voter);
         for voter in node.other_voters().into_iter().filter(is_awaited) {
-            node.signal(voter, Signal::RollCall);
+            node.send(voter, Message::RollCall);
         }
     }
 
@@ -67,7 +54,7 @@ impl StrawPoll {
     pub(crate) fn on_reply(&mut self, node: &mut Node, leader: NodeId, voter: NodeId, term: Term) {
         // A transfer has one election, in which a voter of a later term cannot vote. After a
         // resignation, the candidates learn of that term and try again.
-        let can_vote = term <= node.term || self.purpose == Poll::Succession;
+        let can_vote = term <= node.term || self.purpose == PollPurpose::Succession;
         let is_awaited = node.membership.is_voter(voter) && !self.replied.contains(&voter);
         if can_vote && is_awaited && !self.has_quorum(node) {
             self.replied.push(voter);
@@ -77,10 +64,10 @@ impl StrawPoll {
         }
     }
 
-    fn new(node: &Node, leader: NodeId, purpose: Poll) -> Self {
+    fn new(node: &Node, leader: NodeId, purpose: PollPurpose) -> Self {
         let replied = match purpose {
-            Poll::Transfer => Vec::from([node.id(), leader]),
-            Poll::Succession => Vec::from([node.id()]),
+            PollPurpose::Transfer => Vec::from([node.id(), leader]),
+            PollPurpose::Succession => Vec::from([node.id()]),
         };
         Self { purpose, replied, until: Untracked(node.now.0 + node.config.election_timeout) }
     }
@@ -96,5 +83,5 @@ pub(crate) fn could_vote(node: &Node) -> bool {
 }
 
 fn reply(node: &mut Node, leader: NodeId) {
-    node.signal(leader, Signal::PollReply { asked: node.term });
+    node.send(leader, Message::PollReply { asked: node.term });
 }

@@ -95,8 +95,11 @@ impl Hand {
             if let Effect::Send(Envelope { to, term, message, .. }) = effect
                 && let Message::Heartbeat { round, sent_at, .. } = *message
             {
-                let sent_at = sent_at - Duration::from_nanos(1000);
-                self.receive(to.get(), term.0, Message::HeartbeatReply { round, sent_at });
+                self.receive(
+                    to.get(),
+                    term.0,
+                    Message::HeartbeatReply { round, sent_at, promise_ms: 1000 },
+                );
             }
         }
     }
@@ -104,14 +107,8 @@ impl Hand {
     /// Says yes to the polls among these effects.
     fn pass_polls(&mut self, effects: &[Effect]) {
         for effect in effects {
-            if let Effect::Send(Envelope { to, term, message: Message::PreVote { .. }, .. }) =
-                effect
-            {
-                self.receive(
-                    to.get(),
-                    term.0,
-                    Message::PreVoteReply { asked: *term, granted: false },
-                );
+            if let Effect::Send(Envelope { to, term, message: Message::Poll(_), .. }) = effect {
+                self.receive(to.get(), term.0, Message::PollReply { asked: *term });
             }
         }
     }
@@ -492,7 +489,7 @@ fn a_transfer_to_a_higher_priority_is_repeated_after_ten_election_timeouts() {
     while told.len() < 3 {
         let effects = hand.time_out();
         let stands = |it: &Effect| matches!(it, Effect::Send(envelope) if envelope.message == Message::TimeoutNow);
-        let reply = Message::PreVoteReply { asked: hand.raft.term(), granted: false };
+        let reply = Message::PollReply { asked: hand.raft.term() };
         let after_poll = hand.receive(2, hand.raft.term().0, reply);
         told.extend(after_poll.iter().any(stands).then_some(hand.now));
         hand.echo(&effects); // Node 2 never campaigns.

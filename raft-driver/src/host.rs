@@ -20,7 +20,7 @@
 //! The root group, whose members are the hosts, is not among the replicas. It never sleeps.
 //!
 //! While too many bytes wait for the disk, the host drops messages that carry entries. While its
-//! log is stuck and most hosts work, it sends only `TimeoutNow`, so that its groups elect other leaders.
+//! log is stuck and most hosts work, it sends only `TimeoutNow` and `DeclineTransfer`, so that its groups elect other leaders.
 //!
 //! | Rule | File |
 //! |---|---|
@@ -401,7 +401,7 @@ impl Host {
         self.slack.on_sent(mem::take(&mut self.turns));
         if self.must_be_silent(now) {
             self.sends.retain(|message| {
-                matches!(message, HostMessage::Raft { envelope, .. } if envelope.message == Message::TimeoutNow)
+                matches!(message, HostMessage::Raft { envelope, .. } if matches!(envelope.message, Message::TimeoutNow | Message::DeclineTransfer))
             });
         }
         mem::take(&mut self.sends)

@@ -11,9 +11,7 @@
 
 use super::Leader;
 use crate::node::Node;
-use crate::signal::Signal;
-use crate::straw_poll::Poll;
-use crate::{Index, Instant, NodeId};
+use crate::{Index, Instant, Message, NodeId, PollPurpose};
 
 /// The pause after an election, in election timeouts. It keeps the leadership from moving back and forth.
 const FIRST_PAUSE: u32 = 2;
@@ -66,7 +64,7 @@ impl Leader {
             || self.preference.is_close(node, self.peers[target].matched)
         {
             self.preference.poll.get_or_insert((target, now + timeout * POLL_TIMEOUTS));
-            node.signal(target, Signal::Poll(Poll::Transfer));
+            node.send(target, Message::Poll(PollPurpose::Transfer));
         }
     }
 

@@ -9,11 +9,9 @@
 //! A voter of an earlier release replies at once, and so always counts as a successor.
 
 use super::Leader;
-use crate::NodeId;
 use crate::election_timer::{Input, Resignation};
 use crate::node::Node;
-use crate::signal::Signal;
-use crate::straw_poll::Poll;
+use crate::{Message, NodeId, PollPurpose};
 
 /// The reason why a leader wants a successor.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -28,7 +26,7 @@ impl Leader {
         self.seeks_successor = self.fault(node).is_some();
         if self.seeks_successor {
             for voter in node.other_voters() {
-                node.signal(voter, Signal::Poll(Poll::Succession));
+                node.send(voter, Message::Poll(PollPurpose::Succession));
             }
         }
     }

@@ -1,7 +1,7 @@
 //! Receives Raft RPCs: applies the term rules (Raft §5.1) and leader stickiness (thesis §4.2.3),
 //! then passes the message to the current role.
 //!
-//! A newer term makes the node a follower, except in a pre-vote or its granted reply (thesis §9.6).
+//! A newer term makes the node a follower, except in a poll, a pre-vote or its granted reply (thesis §9.6).
 //! While the node hears from a leader or has promised it a lease, it ignores vote requests, unless
 //! a leadership transfer caused them. A message of an older term is rejected, but still completes a
 //! forwarded request. A term that is implausibly far ahead is ignored.
@@ -12,12 +12,11 @@ use crate::candidate::CampaignReason;
 use crate::election_timer::{Input, PreviousRole};
 use crate::follower::{self, Follower};
 use crate::reads::Reader;
-use crate::signal::Signal;
 use crate::straw_poll::{self, StrawPoll};
 use crate::vote::Verdict;
 use crate::{
-    Contradiction, Envelope, Instant, LogPosition, Message, NodeId, Refusal, Requests, Round,
-    Snapshot, Term,
+    Contradiction, Envelope, Instant, LogPosition, Message, NodeId, PollPurpose, Refusal, Requests,
+    Round, Snapshot, Term,
 };
 
 /// The maximum number of terms that a node can have missed. Each term is an election. At a hundred
@@ -47,12 +46,12 @@ impl Raft {
             return; // This node does not know yet what it has promised; see `reports.rs`.
         }
         self.node.tell_timer(Input::Message(from));
-        if let Some(signal) = Signal::decode(&envelope, &self.node, &self.role) {
-            return self.on_signal(from, term, signal);
-        }
         // Vote requests do not depose a leader that this node hears from (thesis §4.2.3). Pre-votes
-        // and their granted replies change no term (thesis §9.6).
+        // and their granted replies change no term (thesis §9.6), and neither do polls.
         match envelope.message {
+            Message::Poll(purpose) => return self.on_poll(from, term, purpose),
+            Message::RollCall => return self.on_roll_call(from, term),
+            Message::PollReply { asked } => return self.on_poll_reply(from, term, asked),
             Message::PreVote { last } => return self.on_pre_vote(from, term, last),
             // The leader itself told this candidate to campaign (thesis §3.10).
             Message::Vote { transfer: true, .. } => {}
@@ -134,7 +133,7 @@ impl Raft {
             // Rounds and log positions of an older term have no meaning in this one, whose leader
             // may be the same node. The reply therefore carries nothing but the term.
             Message::Heartbeat { .. } | Message::Append(_) => {
-                Message::HeartbeatReply { round: Round::ZERO, sent_at: Instant(0) }
+                Message::HeartbeatReply { round: Round::ZERO, sent_at: Instant(0), promise_ms: 0 }
             }
             // The leader of the older term reports the outcome of a forwarded request.
             Message::ProposeReply { requests, outcome } => {
@@ -159,7 +158,11 @@ impl Raft {
     #[inline(always)] // Avoids a copy of the message.
     fn on_message(&mut self, from: NodeId, message: Message) {
         match message {
-            Message::PreVote { .. } => {} // Handled in `on_receive`.
+            // Handled in `on_receive`.
+            Message::PreVote { .. }
+            | Message::Poll(_)
+            | Message::RollCall
+            | Message::PollReply { .. } => {}
             Message::PreVoteReply { asked, granted } => {
                 self.on_pre_vote_reply(from, asked, granted);
             }
@@ -228,7 +231,16 @@ impl Raft {
                     role.on_append_reply(node, from, reply);
                 }
             }
-            Message::HeartbeatReply { .. } => {} // A leader has received it as a signal.
+            Message::HeartbeatReply { round, sent_at, promise_ms } => {
+                if let Some((role, node)) = self.as_leader() {
+                    role.on_heartbeat_reply(node, from, (round, sent_at), promise_ms);
+                }
+            }
+            Message::DeclineTransfer => {
+                if let Some((role, node)) = self.as_leader() {
+                    role.on_declined(node, from);
+                }
+            }
             Message::Read { read_id } => {
                 if let Some((role, node)) = self.as_leader() {
                     role.on_read(node, Reader::Remote { peer: from, read_id });
@@ -250,36 +262,40 @@ impl Raft {
         }
     }
 
-    /// Handles a signal. None of them changes the term of this node.
-    fn on_signal(&mut self, from: NodeId, term: Term, signal: Signal) {
+    #[cold]
+    fn on_poll(&mut self, from: NodeId, term: Term, purpose: PollPurpose) {
+        if let Role::Follower(role) = &mut self.role
+            && (role.leader, term) == (Some(from), self.node.term)
+            && !role.delays_leader(&self.node)
+        {
+            StrawPoll::on_asked(&mut role.poll, &mut self.node, from, purpose);
+        }
+    }
+
+    #[cold]
+    fn on_roll_call(&mut self, from: NodeId, asked: Term) {
+        let is_slow = matches!(&self.role, Role::Follower(role) if role.delays_leader(&self.node));
+        if !is_slow && straw_poll::could_vote(&self.node) {
+            self.node.send(from, Message::PollReply { asked });
+        }
+    }
+
+    #[cold]
+    fn on_poll_reply(&mut self, from: NodeId, term: Term, asked: Term) {
         let node = &mut self.node;
-        match (signal, &mut self.role) {
-            (Signal::Promise { round, sent_at, promise_ms }, Role::Leader(role)) => {
-                role.on_heartbeat_reply(node, from, (round, sent_at), promise_ms);
-            }
-            (Signal::Decline, Role::Leader(role)) => role.on_declined(node, from),
-            (Signal::Poll(_) | Signal::RollCall, Role::Follower(role))
-                if role.delays_leader(node) => {}
-            (Signal::Poll(purpose), Role::Follower(role))
-                if role.leader == Some(from) && term == node.term =>
-            {
-                StrawPoll::on_asked(&mut role.poll, node, from, purpose);
-            }
-            // The sender may be a pre-candidate. The refusal of its pre-vote is also the reply to a
-            // roll call.
-            (Signal::RollCall, _) if straw_poll::could_vote(node) => {
-                self.on_pre_vote(from, term, LogPosition::ZERO);
-            }
-            (Signal::PollReply { .. }, Role::Leader(role)) => {
+        if asked != node.term {
+            return;
+        }
+        match &mut self.role {
+            Role::Leader(role) if term == asked => {
                 let stays = role.on_poll_reply(node, from);
                 if !stays {
                     self.become_follower(None);
                 }
             }
-            (
-                Signal::PollReply { .. },
-                Role::Follower(Follower { leader: Some(leader), poll: Some(poll), .. }),
-            ) => poll.on_reply(node, *leader, from, term),
+            Role::Follower(Follower { leader: Some(leader), poll: Some(poll), .. }) => {
+                poll.on_reply(node, *leader, from, term);
+            }
             _ => {}
         }
     }

@@ -509,7 +509,7 @@ fn the_log_is_truncated_although_no_snapshot_can_be_built_for_a_peer() {
         // The learner still replies, and still needs a snapshot.
         scene.wait(Duration::from_millis(100));
         let (round, sent_at) = (Round::ZERO, Instant(0));
-        scene.hear(2, 2, Message::HeartbeatReply { round, sent_at });
+        scene.hear(2, 2, Message::HeartbeatReply { round, sent_at, promise_ms: 0 });
         scene.propose(text);
         scene.persist();
         let last = scene.driver.raft().commit_index();

@@ -60,6 +60,14 @@ pub enum MessageSummary {
     Admin { request: u64 },
     /// The outcome of an accepted [`Admin`](Self::Admin).
     AdminReply { request: u64 },
+    /// Asks a voter whether it could win an election.
+    Poll,
+    /// Asks a voter for a sign of life.
+    RollCall,
+    /// Says yes to `Poll` or `RollCall`.
+    PollReply { asked: u64 },
+    /// Declines leadership transfers.
+    DeclineTransfer,
 }
 
 impl MessageSummary {
@@ -89,6 +97,10 @@ impl MessageSummary {
             }
             Message::HeartbeatReply { round, .. } => Self::HeartbeatReply { round: round.0 },
             Message::TimeoutNow => Self::TimeoutNow,
+            Message::Poll(_) => Self::Poll,
+            Message::RollCall => Self::RollCall,
+            Message::PollReply { asked } => Self::PollReply { asked: asked.0 },
+            Message::DeclineTransfer => Self::DeclineTransfer,
             Message::Commit { commit } => Self::Commit { commit: commit.0 },
             Message::Read { read_id } => Self::Read { read_id: read_id.0 },
             Message::ReadReply { read_id, index } => {

@@ -5,7 +5,9 @@
 //! The sender and the receiver come from the stream, so a message cannot claim others. The indexes
 //! of appended entries follow from the previous index, so they have no gaps.
 
-use kontiki_core::{Append, AppendReply, Envelope, Index, Instant, Message, NodeId, Round};
+use kontiki_core::{
+    Append, AppendReply, Envelope, Index, Instant, Message, NodeId, PollPurpose, Round,
+};
 
 use super::entries::{self, APPEND, PROPOSE};
 use super::fields::{DecodeError, index, invalid, position, requests, term};
@@ -55,9 +57,18 @@ fn message(wire: Wire) -> Result<Message, DecodeError> {
             round: Round(it.round),
             sent_at: Instant(it.sent_at),
         },
-        Wire::HeartbeatReply(it) => {
-            Message::HeartbeatReply { round: Round(it.round), sent_at: Instant(it.sent_at) }
+        Wire::HeartbeatReply(it) => Message::HeartbeatReply {
+            round: Round(it.round),
+            sent_at: Instant(it.sent_at),
+            promise_ms: it.promise_ms,
+        },
+        Wire::Poll(poll) if poll.is_for_succession => Message::Poll(PollPurpose::Succession),
+        Wire::Poll(_) => Message::Poll(PollPurpose::Transfer),
+        Wire::RollCall(_) => Message::RollCall,
+        Wire::PollReply(reply) => {
+            Message::PollReply { asked: term("poll_reply.asked", reply.asked)? }
         }
+        Wire::DeclineTransfer(_) => Message::DeclineTransfer,
         Wire::TimeoutNow(_) => Message::TimeoutNow,
         Wire::Commit(it) => Message::Commit { commit: index("commit.commit", it.commit)? },
         Wire::Read(it) => Message::Read { read_id: Round(it.read_id) },

@@ -4,7 +4,9 @@
 //! The sender and the receiver are not sent, because they are properties of the stream. Neither are
 //! the indexes of entries, which follow from the previous index. `entries.rs` encodes the entries.
 
-use kontiki_core::{Append, AppendReply, Envelope, Index, LogPosition, Message, Refusal};
+use kontiki_core::{
+    Append, AppendReply, Envelope, Index, LogPosition, Message, PollPurpose, Refusal,
+};
 
 use super::entries::{self, Packing};
 use super::proto::envelope::Message as Wire;
@@ -44,9 +46,19 @@ fn message(message: Message, packing: Packing) -> Wire {
             round: round.0,
             sent_at: sent_at.0,
         }),
-        Message::HeartbeatReply { round, sent_at } => {
-            Wire::HeartbeatReply(proto::HeartbeatReply { round: round.0, sent_at: sent_at.0 })
+        Message::HeartbeatReply { round, sent_at, promise_ms } => {
+            Wire::HeartbeatReply(proto::HeartbeatReply {
+                round: round.0,
+                sent_at: sent_at.0,
+                promise_ms,
+            })
         }
+        Message::Poll(purpose) => {
+            Wire::Poll(proto::Poll { is_for_succession: purpose == PollPurpose::Succession })
+        }
+        Message::RollCall => Wire::RollCall(proto::RollCall {}),
+        Message::PollReply { asked } => Wire::PollReply(proto::PollReply { asked: asked.0 }),
+        Message::DeclineTransfer => Wire::DeclineTransfer(proto::DeclineTransfer {}),
         Message::TimeoutNow => Wire::TimeoutNow(proto::TimeoutNow {}),
         Message::Commit { commit } => Wire::Commit(proto::Commit { commit: commit.0 }),
         Message::Read { read_id } => Wire::Read(proto::Read { read_id: read_id.0 }),

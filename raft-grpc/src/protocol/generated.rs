@@ -426,7 +426,7 @@ pub struct Envelope {
     pub term: u64,
     #[prost(
         oneof = "envelope::Message",
-        tags = "3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18"
+        tags = "3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22"
     )]
     pub message: ::core::option::Option<envelope::Message>,
 }
@@ -466,6 +466,14 @@ pub mod envelope {
         Admin(super::Admin),
         #[prost(message, tag = "18")]
         AdminReply(super::AdminReply),
+        #[prost(message, tag = "19")]
+        Poll(super::Poll),
+        #[prost(message, tag = "20")]
+        RollCall(super::RollCall),
+        #[prost(message, tag = "21")]
+        PollReply(super::PollReply),
+        #[prost(message, tag = "22")]
+        DeclineTransfer(super::DeclineTransfer),
     }
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -536,10 +544,32 @@ pub struct HeartbeatReply {
     pub round: u64,
     #[prost(uint64, tag = "2")]
     pub sent_at: u64,
+    /// The time for which the sender promises to elect no other leader.
+    #[prost(uint32, tag = "3")]
+    pub promise_ms: u32,
 }
 /// Tells the receiver to start an election immediately (Raft thesis §3.10).
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct TimeoutNow {}
+/// The leader asks a voter whether it could win an election.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Poll {
+    /// True if the leader would resign, and false if it would transfer its leadership.
+    #[prost(bool, tag = "1")]
+    pub is_for_succession: bool,
+}
+/// A polled voter asks another voter for a sign of life.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RollCall {}
+/// Says yes to a poll or a roll call of the term `asked`.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct PollReply {
+    #[prost(uint64, tag = "1")]
+    pub asked: u64,
+}
+/// The sender's state machine is behind, so it should not become the leader.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct DeclineTransfer {}
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Commit {
     #[prost(uint64, tag = "1")]

@@ -26,6 +26,10 @@ pub(crate) fn size_bytes(envelope: &Envelope) -> usize {
         | Message::Heartbeat { .. }
         | Message::HeartbeatReply { .. }
         | Message::TimeoutNow
+        | Message::Poll(_)
+        | Message::RollCall
+        | Message::PollReply { .. }
+        | Message::DeclineTransfer
         | Message::Commit { .. }
         | Message::Read { .. }
         | Message::ReadReply { .. }

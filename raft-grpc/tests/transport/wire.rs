@@ -7,7 +7,8 @@ use bytes::Bytes;
 use kontiki_core::{
     AdminOutcome, AdminRequest, Append, AppendReply, Change, ChangeError, ChangeSet, Entry,
     Envelope, GroupId, HostMessage, Incarnation, Index, Instant, LogPosition, Membership, Message,
-    NewMember, NodeId, Payload, Refusal, RequestId, Requests, Round, Term, TransferError,
+    NewMember, NodeId, Payload, PollPurpose, Refusal, RequestId, Requests, Round, Term,
+    TransferError,
 };
 use kontiki_grpc::DecodeError;
 use kontiki_grpc::internal::wire;
@@ -182,11 +183,17 @@ fn message() -> impl Strategy<Value = Message> {
                 sent_at: Instant(sent),
             }
         }),
-        any::<[u64; 2]>().prop_map(|[round, sent]| Message::HeartbeatReply {
+        any::<(u64, u64, u32)>().prop_map(|(round, sent, promise_ms)| Message::HeartbeatReply {
+            promise_ms,
             round: Round(round),
             sent_at: Instant(sent),
         }),
         Just(Message::TimeoutNow),
+        Just(Message::Poll(PollPurpose::Transfer)),
+        Just(Message::Poll(PollPurpose::Succession)),
+        Just(Message::RollCall),
+        number().prop_map(|asked| Message::PollReply { asked: Term(asked) }),
+        Just(Message::DeclineTransfer),
         number().prop_map(|commit| Message::Commit { commit: Index(commit) }),
         any::<u64>().prop_map(|read_id| Message::Read { read_id: Round(read_id) }),
         (any::<u64>(), number()).prop_map(|(read_id, index)| Message::ReadReply {

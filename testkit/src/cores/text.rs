@@ -7,7 +7,7 @@ use kontiki_core::{AppendReply, Envelope, Index, Message, RoleKind};
 use super::{Ballot, Cores};
 
 /// All results of [`kind`].
-pub(super) const KINDS: [&str; 16] = [
+pub(super) const KINDS: [&str; 20] = [
     "pre-vote",
     "pre-vote-reply",
     "vote",
@@ -18,6 +18,10 @@ pub(super) const KINDS: [&str; 16] = [
     "heartbeat-reply",
     "commit",
     "timeout-now",
+    "poll",
+    "roll-call",
+    "poll-reply",
+    "decline-transfer",
     "read",
     "read-reply",
     "propose",
@@ -103,7 +107,9 @@ pub fn describe(envelope: &Envelope) -> String {
         Message::Heartbeat { commit, round, .. } => format!("commit {commit}, {round:?}"),
         Message::HeartbeatReply { round, .. } => format!("{round:?}"),
         Message::Commit { commit } => format!("{commit}"),
-        Message::TimeoutNow => String::new(),
+        Message::TimeoutNow | Message::RollCall | Message::DeclineTransfer => String::new(),
+        Message::Poll(purpose) => format!("{purpose:?}"),
+        Message::PollReply { asked } => format!("for {asked:?}"),
         Message::Read { .. } => String::new(), // The request number is random.
         Message::ReadReply { index, .. } => format!("index {index}"),
         Message::Propose { requests, .. } => format!("{} entries", requests.count),
@@ -131,6 +137,10 @@ pub(super) fn kind(message: &Message) -> &'static str {
         Message::HeartbeatReply { .. } => "heartbeat-reply",
         Message::Commit { .. } => "commit",
         Message::TimeoutNow => "timeout-now",
+        Message::Poll(_) => "poll",
+        Message::RollCall => "roll-call",
+        Message::PollReply { .. } => "poll-reply",
+        Message::DeclineTransfer => "decline-transfer",
         Message::Read { .. } => "read",
         Message::ReadReply { .. } => "read-reply",
         Message::Propose { .. } => "propose",

@@ -104,6 +104,10 @@ fn group(what: &RecordKind) -> &'static str {
             | MessageSummary::PreVoteReply { .. }
             | MessageSummary::Vote { .. }
             | MessageSummary::VoteReply { .. }
+            | MessageSummary::Poll
+            | MessageSummary::RollCall
+            | MessageSummary::PollReply { .. }
+            | MessageSummary::DeclineTransfer
             | MessageSummary::TimeoutNow => "vote",
             MessageSummary::Append { .. }
             | MessageSummary::Accept { .. }

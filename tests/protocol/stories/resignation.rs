@@ -244,17 +244,16 @@ story! { a_voter_in_a_later_term_counts_for_a_successor, r#"
     > N1: x superseded
 "# }
 
-story! { a_voter_of_an_earlier_release_counts_as_a_successor, r#"
-    # Such a voter refuses the poll as a pre-vote.
+story! { a_reply_deposes_a_leader_only_while_it_polls, r#"
     nodes 3
     elect N1
     crash N3
     narrow N1
     propose N1 x
     run 30s
-    send N2>N1 t1 pre-vote-reply
+    send N2>N1 t1 poll-reply
     run 2s
-    send N2>N1 t1 pre-vote-reply
+    send N2>N1 t1 poll-reply
     > N1 is follower t1
 "# }
 
@@ -268,7 +267,7 @@ story! { a_late_reply_to_a_poll_deposes_no_leader_that_commits_again, r#"
     resume-disk N2
     deliver
     > N1: x committed at 2
-    send N2>N1 t1 pre-vote-reply
+    send N2>N1 t1 poll-reply
     status N1
     > N1 leader t1, commit 2, last 2:t1
 "# }

@@ -76,12 +76,12 @@ story! { a_voter_that_has_lost_its_leader_ignores_the_poll, r#"
     elect N1
     run 2050ms
     gone N1 N2
-    send N1>N2 t1 pre-vote
+    send N1>N2 t1 poll
     messages
     # It still answers the roll call of another voter.
-    send N3>N2 t1 pre-vote
+    send N3>N2 t1 roll-call
     messages
-    > N2>N3 t1 pre-vote-reply rejected
+    > N2>N3 t1 poll-reply for t1
 "# }
 
 story! { a_voter_that_has_just_restarted_ignores_the_poll, r#"
@@ -90,6 +90,6 @@ story! { a_voter_that_has_just_restarted_ignores_the_poll, r#"
     run 2050ms
     crash N2
     restart N2
-    send N1>N2 t1 pre-vote
+    send N1>N2 t1 poll
     messages
 "# }

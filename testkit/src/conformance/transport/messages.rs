@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use kontiki_core::{
     AdminOutcome, AdminRequest, Append, AppendReply, Change, ChangeSet, Entries, Entry, Envelope,
-    Index, Instant, Lane, Message, Payload, Refusal, RequestId, Requests, Round, Term,
+    Index, Instant, Lane, Message, Payload, PollPurpose, Refusal, RequestId, Requests, Round, Term,
 };
 
 use crate::conformance::writes::{at, command, founders, node};
@@ -67,8 +67,13 @@ pub(super) fn every_kind(from: u64, to: u64) -> Vec<Envelope> {
         Message::VoteReply { granted: true },
         Message::VoteReply { granted: false },
         Message::Heartbeat { commit: Index(3), round: Round(8), sent_at: Instant(u64::MAX) },
-        Message::HeartbeatReply { round: Round(8), sent_at: Instant(u64::MAX) },
+        Message::HeartbeatReply { round: Round(8), sent_at: Instant(u64::MAX), promise_ms: 1500 },
         Message::TimeoutNow,
+        Message::Poll(PollPurpose::Transfer),
+        Message::Poll(PollPurpose::Succession),
+        Message::RollCall,
+        Message::PollReply { asked: Term(4) },
+        Message::DeclineTransfer,
         Message::Commit { commit: Index(9) },
         Message::Read { read_id: Round(11) },
         Message::ReadReply { read_id: Round(11), index: Index(12) },
@@ -138,6 +143,10 @@ fn known(message: &Message) {
         | Message::Heartbeat { .. }
         | Message::HeartbeatReply { .. }
         | Message::TimeoutNow
+        | Message::Poll(_)
+        | Message::RollCall
+        | Message::PollReply { .. }
+        | Message::DeclineTransfer
         | Message::Commit { .. }
         | Message::Read { .. }
         | Message::ReadReply { .. }

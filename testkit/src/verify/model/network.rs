@@ -106,7 +106,9 @@ fn is_dead(packet: &Packet, durable: u64, settled: u32) -> bool {
     let term = envelope.term.0;
     let is_settled = settled >> (envelope.from.get() - 1) & 1 == 1;
     match envelope.message {
-        Message::PreVoteReply { asked, granted: true } => asked.0 < durable,
+        Message::PreVoteReply { asked, granted: true } | Message::PollReply { asked } => {
+            asked.0 < durable
+        }
         // Only the term of these replies matters.
         Message::PreVoteReply { granted: false, .. } | Message::VoteReply { granted: false } => {
             term <= durable
@@ -116,9 +118,11 @@ fn is_dead(packet: &Packet, durable: u64, settled: u32) -> bool {
         | Message::HeartbeatReply { .. }
         | Message::Commit { .. }
         | Message::TimeoutNow
+        | Message::Poll(_)
+        | Message::DeclineTransfer
         | Message::Read { .. }
         | Message::ReadReply { .. } => term < durable,
-        Message::PreVote { .. } => is_settled,
+        Message::PreVote { .. } | Message::RollCall => is_settled,
         Message::Vote { .. } => term < durable && is_settled,
         Message::Append(_)
         | Message::Heartbeat { .. }

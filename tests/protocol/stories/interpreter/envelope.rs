@@ -1,6 +1,6 @@
 //! Parses the messages that a story makes up.
 
-use kontiki_core::{Append, Envelope, Index, Instant, LogPosition, Message, Round};
+use kontiki_core::{Append, Envelope, Index, Instant, LogPosition, Message, PollPurpose, Round};
 
 use super::format::term_of;
 use super::{extend, id};
@@ -28,7 +28,9 @@ pub(super) fn envelope(words: &[&str]) -> Envelope {
         "vote" => Message::Vote { last: previous, transfer: false },
         "timeout-now" => Message::TimeoutNow,
         "pre-vote" => Message::PreVote { last: previous },
-        "pre-vote-reply" => Message::PreVoteReply { asked: term_of(words[1]), granted: false },
+        "poll" => Message::Poll(PollPurpose::Transfer),
+        "roll-call" => Message::RollCall,
+        "poll-reply" => Message::PollReply { asked: term_of(words[1]) },
         "vote-reply" => Message::VoteReply { granted: true },
         kind => panic!("cannot send `{kind}`"),
     };
