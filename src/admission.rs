@@ -22,7 +22,7 @@ use kontiki_driver::life::{
     Admission, Certificate, Claim, Liveness, Policy, Refusal, Request, admit, current_id, unused_id,
 };
 use kontiki_grpc::GrpcTransport;
-use kontiki_grpc::internal::{AdmissionRequest, Credentials};
+use kontiki_grpc::internal::{Credentials, JoinRequest};
 use tokio::time::{sleep, timeout};
 
 use crate::engine::link::Link;
@@ -49,7 +49,7 @@ pub(crate) fn serve<R: Send + 'static>(
         silences: Mutex::default(),
     });
     let answering = Arc::clone(&service);
-    transport.serve_admissions(Box::new(move |node, credentials, request| {
+    transport.serve_joins(Box::new(move |node, credentials, request| {
         let service = Arc::clone(&answering);
         Box::pin(async move { wire::response(service.answer(node, credentials, request).await) })
     }));
@@ -58,7 +58,7 @@ pub(crate) fn serve<R: Send + 'static>(
             let address = address.filter(|_| policy.rejoins)?;
             asking::keep_membership(&service.link, &service.transport, address).await
         };
-        tokio::join!(service.measure_silences(), service.watch_refused_disks(), keeping);
+        tokio::join!(service.measure_silences(), keeping);
     }
 }
 
@@ -75,19 +75,18 @@ impl<R: Send + 'static> Admissions<R> {
         &self,
         node: NodeId,
         credentials: Option<Credentials>,
-        request: AdmissionRequest,
+        request: JoinRequest,
     ) -> Result<(), Refusal> {
         let session = request.session;
         self.grant(&wire::read_request(node, request)?, node, session, credentials).await
     }
 
-    /// Grants the request of the process that identifies itself as `node`. Earlier releases send no
-    /// session.
+    /// Grants the request of the process that identifies itself as `node`.
     async fn grant(
         &self,
         request: &Request,
         node: NodeId,
-        session: Option<u64>,
+        session: u64,
         credentials: Option<Credentials>,
     ) -> Result<(), Refusal> {
         let Members { index, membership } = self.link.members.borrow().clone();
@@ -99,10 +98,9 @@ impl<R: Send + 'static> Admissions<R> {
             }
             (Some(_), _) => Certificate::OfOtherHost,
         };
-        let replaces_after = session.and(self.policy.replaces_after);
-        let policy = Policy { certificate, replaces_after, ..self.policy };
+        let policy = Policy { certificate, ..self.policy };
         let mut liveness = self.liveness(&membership)?;
-        if replaces_after.is_some()
+        if policy.replaces_after.is_some()
             && request.claim == Claim::NewVoter
             && liveness.silences.is_empty()
         {
@@ -122,14 +120,8 @@ impl<R: Send + 'static> Admissions<R> {
         }
         let is_at_old_address = old.is_some_and(|old| call_back.as_ref() == Some(&old.address));
         if let Some(address) = &call_back {
-            let is_there = match session {
-                Some(session) => {
-                    let calling = self.transport()?.call_back(node, session, address);
-                    calling.await
-                }
-                None => is_at_old_address && self.transport()?.is_absent(node),
-            };
-            if !is_there {
+            let calling = self.transport()?.call_back(node, session, address);
+            if !calling.await {
                 return Err(Refusal::NotCalledBack(address.clone()));
             }
         }
@@ -212,38 +204,6 @@ impl<R: Send + 'static> Admissions<R> {
     fn may_await_members(&self) -> bool {
         let status = lock(&self.link.status);
         status.app.as_ref().is_some_and(|app| app.has_open_skip || status.replay_target.is_some())
-    }
-
-    /// Handles the rejoin of nodes of earlier releases. They send no request, only a handshake with
-    /// another disk.
-    async fn watch_refused_disks(&self) -> Option<()> {
-        if !self.policy.rejoins {
-            return None;
-        }
-        // The refused disks of members that have since returned with the right disk.
-        let mut outdated = BTreeMap::new();
-        loop {
-            sleep(WATCH_PAUSE).await;
-            let peers = self.transport.upgrade()?.stats();
-            outdated.retain(|id, _| peers.contains_key(id));
-            for (id, peer) in peers {
-                let Some(refused) = peer.refused_incarnation else { continue };
-                if peer.connected {
-                    outdated.insert(id, refused);
-                }
-                let group = self.link.members.borrow().membership.clone();
-                let Some(member) = group.member(id) else { continue };
-                let is_lost = outdated.get(&id) != Some(&refused)
-                    && member.incarnation != Some(refused)
-                    && current_id(&group, id) == id;
-                let address = member.address.clone();
-                let request =
-                    Request { id, address, claim: Claim::LostDisk, metadata: String::new() };
-                if is_lost && let Err(refusal) = self.grant(&request, id, None, None).await {
-                    tracing::debug!(id = %id.display(), %refusal, "cannot replace a member yet");
-                }
-            }
-        }
     }
 
     fn transport(&self) -> Result<Arc<GrpcTransport>, Refusal> {

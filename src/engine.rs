@@ -70,8 +70,6 @@ pub(crate) struct Engine<R> {
     pub(crate) withheld: Option<Knowledge>,
     /// Set once a peer has refused this node, because another process runs as the same member.
     pub(crate) is_second_copy: bool,
-    /// Set once all members were seen to run this release.
-    pub(crate) is_upgraded: bool,
 }
 
 /// The groups of a host besides its root.

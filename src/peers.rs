@@ -23,8 +23,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use kontiki_core::{
-    Envelope, Incarnation, Index, LogPosition, Membership, NodeId, Revision, Snapshot,
-    SnapshotSource, Term, Transport,
+    Envelope, Incarnation, Index, LogPosition, Membership, NodeId, Snapshot, SnapshotSource, Term,
+    Transport,
 };
 use tokio::sync::mpsc;
 
@@ -50,20 +50,6 @@ pub trait Peers: Transport {
     /// members, and tells removed nodes of their removal.
     fn on_membership_committed(&self, index: Index, membership: &Arc<Membership>) {
         let _ = (index, membership);
-    }
-
-    /// Returns the revision in the last handshake of `peer`, if there was one.
-    #[doc(hidden)]
-    fn revision(&self, peer: NodeId) -> Option<Revision> {
-        let _ = peer;
-        None
-    }
-
-    /// Returns whether `peer` is known to run this release of Kontiki, or a later one. When all members
-    /// do, the log begins its newest format, and nodes can no longer be rolled back. `false` by default.
-    fn is_upgraded(&self, peer: NodeId) -> bool {
-        let _ = peer;
-        false
     }
 
     /// Sends a snapshot, and cancels any other transfer to the same peer. Must not block.

@@ -69,7 +69,6 @@ mod raft;
 mod reads;
 mod report;
 mod retention;
-mod revision;
 pub mod run;
 mod saved;
 mod straw_poll;
@@ -101,8 +100,6 @@ pub use ports::{
 };
 pub use raft::{Raft, RestoreError};
 pub use report::PeerReport;
-#[doc(hidden)]
-pub use revision::{Feature, Revision};
 pub use saved::{HardState, RepairTarget, Saved, Snapshot, SnapshotMark, TermRuns};
 #[doc(hidden)]
 pub use successor::{is_successor, successor_id};

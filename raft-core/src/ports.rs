@@ -65,11 +65,6 @@ pub trait LogStore: Send + 'static {
         Ok(true)
     }
 
-    /// Called at most once after each start, when every member runs this release of Kontiki or a
-    /// later one. The log may then write a format that earlier releases cannot read. Does nothing
-    /// by default.
-    fn on_members_upgraded(&mut self) {}
-
     /// Returns a reader of the durable entries.
     fn reader(&self) -> Self::Reader;
 

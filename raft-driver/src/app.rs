@@ -19,7 +19,7 @@
 //! | `any` | erases the type of the state, so that the layers above are compiled once |
 //! | `outside` | rewrites the entry of a caller that is not a member, before it is proposed |
 //! | `command` | encodes commands and responses; a command runs only if all of it is decoded |
-//! | `entry` | the layouts of entries; a group writes only what all of its members can read |
+//! | `entry` | the layouts of entries |
 //! | `contract` | the traits that an application and an engine implement, and queries |
 //!
 //! Digests and the round-trip checks of values are in `crate::values`, because tables use them too.
@@ -59,13 +59,11 @@ pub mod protocol {
     pub use super::entry::key::{KeyRefusal, is_valid_key};
     pub use super::entry::registration::{Directive, Registered, Registration};
     pub use super::entry::skip_vote::SkipVote;
-    pub use super::entry::{
-        Control, FirstPart, Roster, admit_key, has_key, ids_in, is_command, is_in_format_4,
-    };
+    pub use super::entry::{Control, FirstPart, Roster, admit_key, has_key, ids_in, is_command};
     pub use super::group::registry::{Directives, Registry};
     pub use super::group::{Founding, Phase};
     pub use super::listing::{CommandNames, Listed, StateSink, list_state};
-    pub use super::outside::{Stamp, rewrite_entry, rewrite_frame};
+    pub use super::outside::{Stamp, rewrite_frame};
     pub use super::replica::duties::{Activation, is_active};
     pub use super::replica::{AbortNote, Executed, Overview, Replica, Supervision};
     pub use super::snapshot::Image;
@@ -76,7 +74,7 @@ pub mod protocol {
     pub use super::supervisor::gate::{Claim, Closed, Held};
     pub use super::supervisor::standing::{Cause, Divergence, Remedy, Standing};
     pub use super::supervisor::veto::RejectReply;
-    pub use crate::format::{Format, FormatNumber, NEWEST_FORMAT_NUMBER};
+    pub use crate::format::Format;
     pub use crate::panics::without_panic;
     pub use crate::source_reader::SourceReader;
     pub use crate::tables::database::{

@@ -15,7 +15,6 @@
 //!     └─────────────────────────────────────────────────────────┘ known: the first response
 //! ```
 
-pub mod client;
 mod closing;
 mod commands;
 mod failure;
@@ -42,8 +41,6 @@ use kontiki_core::{Entry, Index, Payload, Term};
 use serde::{Deserialize, Serialize};
 
 pub(crate) use closing::Closing;
-#[doc(hidden)]
-pub use closing::needs_format_5;
 pub use frame::{Frame, Request};
 pub(crate) use frame::{Head, Order};
 use responses::Responses;
@@ -54,8 +51,8 @@ pub(crate) use secret::{SecretOpening, is_secret};
 
 /// The most responses that a session keeps. A caller must not have more commands in flight.
 pub const RESPONSES_MAX: u64 = 1024;
-/// The same limit for an `App` in format 4.
-const FORMAT_4_RESPONSES_MAX: u64 = 16_384;
+/// The same limit for the frames of an `App`.
+const APP_RESPONSES_MAX: u64 = 16_384;
 /// The most sessions. Opening another one ends the one that was not used for the longest time.
 const SESSIONS_MAX: Threshold = Threshold { usual: 65_536, shrunk: 10 };
 /// The interval at which expired sessions are removed. They are refused as soon as they expire.

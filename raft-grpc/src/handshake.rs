@@ -13,8 +13,8 @@
 //! | [`discovery`] | which group runs at an address? |
 //! | [`connect`] | when do we open, and reopen, our streams to a peer? |
 //!
-//! A response is accepted only from the expected node of this cluster, with the known disk and a
-//! supported protocol revision.
+//! A response is accepted only from the expected node of this cluster, with the known disk and
+//! this version of the protocol.
 
 mod admission;
 mod confirm;
@@ -24,10 +24,9 @@ mod foreign;
 mod moved;
 
 use std::sync::atomic::AtomicBool;
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, Mutex, PoisonError};
 
 use http::Uri;
-use kontiki_core::Revision;
 use tokio::sync::{Semaphore, mpsc};
 use tokio::time::Instant;
 use tonic::{Request, Response, Status};
@@ -54,8 +53,6 @@ pub(crate) struct Handshaker {
     pub(crate) foreign: ForeignClusters,
     pub(crate) own_address: OwnAddress,
     kind: NodeKind,
-    /// The lowest revision that a peer may have.
-    pub(crate) revision_min: OnceLock<Revision>,
     /// The parsed addresses of [`Config::seeds`].
     pub(crate) seeds: Vec<Uri>,
     /// True if no handshake is accepted before the node has peers. Otherwise the seeds confirm callers.
@@ -99,7 +96,6 @@ impl Handshaker {
             foreign: ForeignClusters::default(),
             own_address: OwnAddress::new(),
             kind,
-            revision_min: OnceLock::new(),
             waits_for_peers: AtomicBool::new(seeds.is_empty()),
             seeds,
             is_stopping: AtomicBool::new(false),
@@ -156,9 +152,7 @@ impl Handshaker {
         let theirs = Hello::read(response.metadata(), node)?;
         theirs.check(&self.identity)?;
         theirs.check_sender(peer.id, node)?;
-        self.check_revision(&theirs)?;
         peer.check_incarnation(theirs.from.incarnation, node, &self.events)?;
-        peer.set_revision(theirs.revision);
         Ok(theirs)
     }
 
@@ -166,16 +160,6 @@ impl Handshaker {
     pub(crate) fn should_log(&self, refusal: &str) -> bool {
         let mut refusals = self.refusals.lock().unwrap_or_else(PoisonError::into_inner);
         refusals.should_log(refusal, Instant::now())
-    }
-
-    fn check_revision(&self, theirs: &Hello) -> Result<(), HandshakeError> {
-        if self.revision_min.get().is_some_and(|min| theirs.revision < *min) {
-            return Err(HandshakeError::Outdated {
-                from: theirs.from.node,
-                node: self.identity.node,
-            });
-        }
-        Ok(())
     }
 
     fn hello(&self, peer: &Peer, stream: StreamKind) -> Hello {
@@ -188,7 +172,6 @@ impl Handshaker {
                 Kind::Member => ConnectReason::Peer,
                 Kind::Unknown => ConnectReason::CallBack,
             },
-            revision: Revision::CURRENT,
             is_host: self.is_host(),
             claim: Claim {
                 standing: self.foreign.standing(),

@@ -6,17 +6,15 @@
 //! handlers here. Each handler is set once: only the first call has an effect.
 
 mod download;
-mod former;
 pub mod wire;
 
 use std::io;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use kontiki_core::{Lane, NodeId, Revision};
+use kontiki_core::{Lane, NodeId};
 use kontiki_platform::Listener;
 
-pub use self::former::JoinRequest;
 #[cfg(feature = "tls")]
 pub use crate::config::oddity::{oddity, secret_oddity};
 pub use crate::handshake::discovery::{Found, find_groups, mark, survey};
@@ -24,11 +22,8 @@ pub use crate::net::address::{is_address, is_wildcard};
 pub use crate::net::checked::Checked;
 use crate::net::plaintext::Plaintext;
 pub use crate::net::sockets::listen_on_platform;
-pub use crate::protocol::proto::join_response::Reason as AdmissionReason;
-// The name `JoinRequest` stays with the fields that earlier engines know.
-pub use crate::protocol::proto::{
-    JoinRequest as AdmissionRequest, JoinResponse as AdmissionResponse, Standing,
-};
+pub use crate::protocol::proto::join_response::Reason as JoinReason;
+pub use crate::protocol::proto::{JoinRequest, JoinResponse, Standing};
 use crate::services::calls::{CallerFn, CountFn, QuestionError};
 pub use crate::services::discovery::Credentials;
 use crate::services::discovery::JoinFn;
@@ -36,7 +31,7 @@ use crate::transport::GrpcTransport;
 
 /// The calls of processes that are no members.
 pub mod calls {
-    pub use crate::peers::calls::{CallError, CallError as LineError};
+    pub use crate::peers::calls::CallError;
     pub use crate::services::calls::CallerLimits;
     pub use crate::transport::outside::CallerTransport;
 }
@@ -97,7 +92,7 @@ impl GrpcTransport {
     }
 
     /// Answers the requests of nodes to join. Only the first call has an effect.
-    pub fn serve_admissions(&self, on_join: Box<JoinFn>) {
+    pub fn serve_joins(&self, on_join: Box<JoinFn>) {
         self.routes.discovery.on_join.get_or_init(|| on_join);
     }
 
@@ -109,11 +104,6 @@ impl GrpcTransport {
             .iter()
             .filter_map(|peer| Some((peer.id, peer.refusal()?)))
             .collect()
-    }
-
-    /// Returns the revision in the last handshake of the peer, if there was one.
-    pub fn revision(&self, peer: NodeId) -> Option<Revision> {
-        self.handshaker.peers.get(peer)?.revision()
     }
 
     /// Lets only the settings allow plaintext: the seeds, and the addresses `own` at which this node accepts
@@ -131,11 +121,6 @@ impl GrpcTransport {
     /// Sets the standing of this node. Call this before it has peers.
     pub fn set_standing(&self, standing: Standing) {
         self.handshaker.foreign.set_standing(standing);
-    }
-
-    /// Refuses all later handshakes with peers of a lower revision. Only the first call has an effect.
-    pub fn require_revision(&self, revision: Revision) {
-        self.handshaker.revision_min.get_or_init(|| revision);
     }
 
     /// Tells the nodes that ask for the group that this node was started for an existing one.
@@ -177,15 +162,5 @@ impl GrpcTransport {
     ) -> impl Future<Output = Result<Bytes, QuestionError>> + Send + use<> {
         let calls = Arc::clone(&self.routes.calls);
         async move { calls.ask(peer, lane, question).await }
-    }
-
-    /// Asks on the bulk lane.
-    #[deprecated(note = "use `ask`")]
-    pub fn ask_on_line(
-        &self,
-        peer: NodeId,
-        question: Bytes,
-    ) -> impl Future<Output = Result<Bytes, QuestionError>> + Send + use<> {
-        self.ask_on_lane(peer, Lane::Bulk, question)
     }
 }

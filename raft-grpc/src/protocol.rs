@@ -26,3 +26,6 @@ pub(crate) const PACKAGE: &str = "kontiki.raft.v1.";
 
 /// The version of the protocol. Nodes of different versions refuse each other.
 pub(crate) const VERSION: u32 = 3;
+
+/// The revision within that version, by which a later release knows what this one can do. 0.2.0 has 7.
+pub(crate) const REVISION: u32 = 7;

@@ -13,7 +13,6 @@ mod routes;
 mod server;
 #[cfg(test)]
 mod tests {
-    mod calls;
     mod messages;
     mod snapshots;
 }
@@ -24,8 +23,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use kontiki_core::{
-    Envelope, Feature, Incarnation, Index, Lane, Membership, Message, NodeId, Refusal, Requests,
-    SnapshotSource, Term, Transport,
+    Envelope, Incarnation, Index, Lane, Membership, NodeId, SnapshotSource, Term, Transport,
 };
 use kontiki_platform::{JoinSet, Listener};
 #[cfg(feature = "tls")]
@@ -325,20 +323,6 @@ impl GrpcTransport {
         self.handshaker.peers.all().iter().map(|peer| (peer.id, peer.stats())).collect()
     }
 
-    /// Returns whether the peer is connected, and runs a release that reads the newest format of the log.
-    pub fn is_upgraded(&self, peer: NodeId) -> bool {
-        // A peer without a connection may have been rolled back.
-        self.handshaker
-            .peers
-            .get(peer)
-            .is_some_and(|peer| peer.is_connected() && !peer.lacks(Feature::Runs))
-    }
-
-    /// Returns whether the peer takes a snapshot as a stream, as far as its last handshake tells.
-    pub fn takes_streams(&self, peer: NodeId) -> bool {
-        self.handshaker.peers.get(peer).is_some_and(|peer| !peer.lacks(Feature::SnapshotStreams))
-    }
-
     /// Returns the validity of the certificates and revocation lists that are in use.
     #[cfg(feature = "tls")]
     pub fn expiries(&self) -> Vec<Expiry> {
@@ -366,36 +350,8 @@ impl GrpcTransport {
     }
 }
 
-impl GrpcTransport {
-    /// Refuses forwarded membership changes and leadership transfers to peers that do not support
-    /// them. Such a peer would close the stream.
-    ///
-    /// The caller learns the leader's id. Until all nodes are upgraded, it has to send these
-    /// requests to the leader.
-    fn refuse_for_older_peers(&self, envelopes: &mut Vec<Envelope>) {
-        let is_admin = |it: &Envelope| matches!(it.message, Message::Admin { .. });
-        if !envelopes.iter().any(is_admin) {
-            return;
-        }
-        let is_older =
-            |id| self.handshaker.peers.get(id).is_some_and(|it| it.lacks(Feature::ForwardedAdmin));
-        for envelope in envelopes.extract_if(.., |it| is_admin(it) && is_older(it.to)) {
-            let Envelope { from, to, term, message: Message::Admin { request, .. } } = envelope
-            else {
-                continue;
-            };
-            let outcome = Err(Refusal::NotLeader { leader: Some(to) });
-            let message = Message::ProposeReply { requests: Requests::one(request), outcome };
-            // If the queue is full, the request ends with an unknown outcome.
-            let reply = vec![Envelope { from: to, to: from, term, message }];
-            let _ = self.routes.messages.inbound.bulk.try_send(reply);
-        }
-    }
-}
-
 impl Transport for GrpcTransport {
     fn send(&self, envelopes: &mut Vec<Envelope>) {
-        self.refuse_for_older_peers(envelopes);
         let node = self.handshaker.identity.node;
         let route = |it: &Envelope| (it.from == node).then(|| (it.to, Route::of(&it.message)));
         self.handshaker.peers.queue(envelopes, route, |queue, envelope| queue.push(envelope));

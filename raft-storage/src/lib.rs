@@ -144,9 +144,7 @@
 //!   0        4         8         12     13     14      16      24     32
 //! ```
 //!
-//! One record can hold many consecutive commands, as a run: see [`kontiki_core::run`]. A log
-//! writes runs only after [`on_members_upgraded`](kontiki_core::LogStore::on_members_upgraded). Its
-//! meta files then have format 4, which Kontiki 0.1.2 and earlier refuse.
+//! One record can hold many consecutive commands, as a run: see [`kontiki_core::run`].
 //!
 //! The segment header is described in `files/segment.rs`, the meta file in `files/meta.rs`, and
 //! snapshots in `snapshots.rs`.

@@ -260,13 +260,6 @@ impl LogStore for Wal {
         knowledge
     }
 
-    /// The next write begins format 4, in which consecutive commands share one record.
-    fn on_members_upgraded(&mut self) {
-        if let Writer::Single(log) = &mut self.writer {
-            log.is_upgraded = true;
-        }
-    }
-
     fn check_presence(&mut self) -> Result<(), WalError> {
         let checked = self.store.check_presence().map_err(WalError::from);
         self.poison_on_error(checked)

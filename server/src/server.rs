@@ -125,8 +125,7 @@ async fn run_once(
     let trace = TraceFile::open(config.trace.as_deref())?;
     let audit_file = config.audit.as_ref().map(AuditFile::open).transpose()?;
     let audit = audit_file.as_ref().map(AuditFile::log);
-    let started =
-        Replica::start(config, &origin, restore, trace.as_ref(), damage, SERVICES, stop.as_mut());
+    let started = Replica::start(config, &origin, trace.as_ref(), damage, SERVICES, stop.as_mut());
     let started = manager.busy("opening the log and the store", started).await?;
     let Some(replica) = started else { return Ok(Ended::Requested) };
     let upkeep = replica.spawn_upkeep(restore);

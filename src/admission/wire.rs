@@ -1,5 +1,4 @@
-//! Converts join requests and their refusals to and from the protobuf messages of the transport, so
-//! that earlier and later releases understand each other.
+//! Converts join requests and their refusals to and from the protobuf messages of the transport.
 //!
 //! Every refusal travels both as a code and as text. A response without the text is a success, and
 //! an unknown or incomplete code falls back to the text. A request is refused unless its sender is
@@ -10,29 +9,27 @@ use std::time::Duration;
 use kontiki_core::{Incarnation, NodeId};
 use kontiki_driver::life::{Claim, ID_STEP, Refusal, Request};
 use kontiki_grpc::Identity;
-use kontiki_grpc::internal::{AdmissionReason as Reason, AdmissionRequest, AdmissionResponse};
+use kontiki_grpc::internal::{JoinReason as Reason, JoinRequest, JoinResponse};
 
-pub(super) fn request(sender: Identity, request: &Request) -> AdmissionRequest {
+pub(super) fn request(sender: Identity, request: &Request) -> JoinRequest {
     let Request { id, address, claim, metadata } = request.clone();
-    AdmissionRequest {
+    JoinRequest {
         cluster: sender.cluster.0,
         node: sender.node.get(),
         address,
         is_voter: claim == Claim::NewVoter,
         metadata,
-        // An earlier release changes nothing for such a request.
-        has_lost_disk: matches!(claim, Claim::LostDisk | Claim::KeptDisk(_)),
-        given_id: Some(id.get()),
+        has_lost_disk: claim == Claim::LostDisk,
+        given_id: id.get(),
         kept_disk: if let Claim::KeptDisk(disk) = claim { Some(disk.get()) } else { None },
-        session: None,
+        session: 0, // The transport adds it.
     }
 }
 
-pub(super) fn read_request(node: NodeId, request: AdmissionRequest) -> Result<Request, Refusal> {
-    let AdmissionRequest {
-        address, is_voter, metadata, has_lost_disk, given_id, kept_disk, ..
-    } = request;
-    let id = given_id.and_then(NodeId::new).unwrap_or(node);
+pub(super) fn read_request(node: NodeId, request: JoinRequest) -> Result<Request, Refusal> {
+    let JoinRequest { address, is_voter, metadata, has_lost_disk, given_id, kept_disk, .. } =
+        request;
+    let id = NodeId::new(given_id).unwrap_or(node);
     if !node.get().wrapping_sub(id.get()).is_multiple_of(ID_STEP) {
         return Err(Refusal::Failed(format!("node {node:#} is no generation of node {id:#}")));
     }
@@ -45,8 +42,8 @@ pub(super) fn read_request(node: NodeId, request: AdmissionRequest) -> Result<Re
     Ok(Request { id, address, claim, metadata })
 }
 
-pub(super) fn response(outcome: Result<(), Refusal>) -> AdmissionResponse {
-    let Err(refusal) = outcome else { return AdmissionResponse::default() };
+pub(super) fn response(outcome: Result<(), Refusal>) -> JoinResponse {
+    let Err(refusal) = outcome else { return JoinResponse::default() };
     let obstacle = Some(refusal.to_string());
     let remaining_ms = refusal.retry_after().as_millis().try_into().unwrap_or(u32::MAX);
     let (reason, member, address) = match refusal {
@@ -61,7 +58,7 @@ pub(super) fn response(outcome: Result<(), Refusal>) -> AdmissionResponse {
         Refusal::NotCalledBack(address) => (Reason::NotCalledBack, None, Some(address)),
         Refusal::Failed(_) => (Reason::Unspecified, None, None),
     };
-    AdmissionResponse {
+    JoinResponse {
         obstacle,
         reason: reason.into(),
         member: member.map(NodeId::get),
@@ -70,7 +67,7 @@ pub(super) fn response(outcome: Result<(), Refusal>) -> AdmissionResponse {
     }
 }
 
-pub(super) fn read_response(response: AdmissionResponse) -> Result<(), Refusal> {
+pub(super) fn read_response(response: JoinResponse) -> Result<(), Refusal> {
     let reason = response.reason();
     let Some(obstacle) = response.obstacle else { return Ok(()) };
     let remaining = Duration::from_millis(response.remaining_ms.into());

@@ -1,11 +1,7 @@
 //! The deployment of a replica: a node of its own, or one of many groups on a multi-Raft host.
 //!
-//! A hosted replica sleeps while it is idle, and takes its entry format and its version from the
-//! *root*, the group of all hosts. Its errors name the host and the group instead of a member id.
-//!
-//! A node compacts the entries up to its group's bootstrap at once, so that an old release stops at
-//! the snapshot instead of skipping entries that it does not know. It keeps them if its transport
-//! may be unable to send snapshots.
+//! A hosted replica sleeps while it is idle, and takes its version from the *root*, the group of all hosts.
+//! Its errors name the host and the group instead of a member id.
 
 use std::fmt::Display;
 
@@ -19,11 +15,15 @@ pub(crate) enum Deployment {
     /// The replica is a node, or the root of a host.
     Node(OldEntries),
     /// The replica shares a host. It sleeps while it is idle (quiescence), and follows the root's
-    /// format, and the root's version of its kind.
+    /// version of its kind.
     Hosted { group: GroupId, kind: Box<str>, root: RootRegistry },
 }
 
 impl Deployment {
+    pub(super) fn may_lack_snapshots(&self) -> bool {
+        matches!(self, Self::Node(OldEntries::Retained))
+    }
+
     /// Returns the id by which an operator knows the process of a member.
     pub(super) fn process_of(&self, member: NodeId) -> NodeId {
         match self {
@@ -42,13 +42,11 @@ impl Deployment {
     }
 }
 
-/// The treatment of the entries up to the founding (bootstrap) of a group, or its conversion from
-/// format 1.
+/// The treatment of the entries before an activation, a repair or a skip.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum OldEntries {
-    /// The entries are removed at once. Every node must then start from a snapshot, at which a release
-    /// of Kontiki without versions stops; it would skip the entries that it does not know.
-    /// The entries before a later change stay for a replay, but are not sent to other members.
+    /// The entries stay for a replay, but another member gets a snapshot instead, because its release may
+    /// execute them differently.
     Removed,
     /// The entries stay as usual, because the transport may not be able to send snapshots.
     Retained,

@@ -15,7 +15,6 @@ use tokio::time::{Instant, timeout_at};
 
 use super::Node;
 use super::calls::{self, Checking, Destination, Key};
-use super::deployment::Deployment;
 use super::service::{Service, Serving};
 use crate::error::{ExecuteError, NotExecuted};
 use crate::handle::sessions::Sender;
@@ -189,23 +188,7 @@ impl Destination for Service {
     }
 
     fn learn(&self, deadline: Instant) -> Boxed<'_, Result<Serving, NotExecuted>> {
-        Box::pin(async move {
-            let serving = self.serving(deadline).await?;
-            match &self.deployment {
-                Deployment::Hosted { root, .. } if !serving.format.has_order_and_keys() => {
-                    root.wait_for_format(deadline).await;
-                    self.serving(deadline).await
-                }
-                _ => Ok(serving),
-            }
-        })
-    }
-
-    fn knows_format(&self) -> bool {
-        match &self.deployment {
-            Deployment::Node(_) => true,
-            Deployment::Hosted { root, .. } => root.knows_format(),
-        }
+        Box::pin(self.serving(deadline))
     }
 
     #[inline]

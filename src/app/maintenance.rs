@@ -26,13 +26,12 @@ use bytes::Bytes;
 use kontiki_core::Index;
 use kontiki_driver::View;
 use kontiki_driver::codec::CodecError;
-use kontiki_driver::protocol::{Control, FormatNumber, Overview, Phase};
-use kontiki_driver::sessions::Outcome;
+use kontiki_driver::protocol::{Control, Overview, Phase};
 use kontiki_platform::JoinSet;
 use tokio::task::JoinError;
 use tokio::time::{sleep, timeout};
 
-use super::deployment::{Deployment, OldEntries};
+use super::deployment::Deployment;
 use super::service::{Facts, Service};
 use crate::engine::link::Request;
 use crate::engine::reads::Consistency;
@@ -106,11 +105,14 @@ impl Service {
     /// Lets a member that has missed a change get a snapshot, because its release may no longer execute the
     /// entries before that change.
     async fn withhold_old_entries(&self) {
-        let Deployment::Node(OldEntries::Removed) = self.deployment else { return };
+        if self.deployment.may_lack_snapshots() {
+            return;
+        }
         let mut withheld = Index::ZERO;
         loop {
+            let is_new = |it: &Overview| it.changed_at > withheld.max(it.founded_at);
             withheld = self
-                .until(|facts| Some(facts.overview.changed_at).filter(|at| *at > withheld))
+                .until(|facts| is_new(&facts.overview).then_some(facts.overview.changed_at))
                 .await;
             self.link.send(Request::WithholdLog(withheld)).await;
         }
@@ -142,6 +144,7 @@ impl Service {
         }
         // The check of a start lets the group compare this replica before it serves.
         let announce = async {
+            self.convert().await;
             while !has_joined && self.check(true).await.is_err() {
                 sleep(RETRY_AFTER).await;
             }
@@ -151,7 +154,6 @@ impl Service {
             self.session.keep_time(),
             self.supervise(),
             self.propose_checks(),
-            self.convert(),
             self.fire_timers(),
             self.compact(),
         );
@@ -187,6 +189,7 @@ impl Service {
         let is_misreported =
             it.phase != Phase::New && it.versions.get(&self.id.get()) != Some(&self.version());
         (!facts.has_joined && (facts.is_wanted || is_misreported))
+            || (facts.is_wanted && !it.format.is_newest())
             || it.needs_check
             || facts.has_supervisor_duties
             || it.undigested.is_some()
@@ -243,15 +246,11 @@ impl Service {
 
     /// Waits until this node leads, and `holds` returns true for the overview.
     async fn wait_as_leader(&self, holds: impl Fn(&Overview) -> bool) {
-        self.wait_for_facts_as_leader(|facts| holds(&facts.overview)).await;
-    }
-
-    async fn wait_for_facts_as_leader(&self, holds: impl Fn(&Facts) -> bool) {
         loop {
             if self.link.leadership().wait_for(|now| now.is_leader()).await.is_none() {
                 return std::future::pending().await;
             }
-            self.until(|facts| holds(facts).then_some(())).await;
+            self.wait(&holds).await;
             if self.link.fencing_token().is_some() {
                 return;
             }
@@ -287,57 +286,28 @@ impl Service {
     /// Proposes the state of this node as the initial state of the group.
     async fn found(&self) -> Result<(), NotFounded> {
         let version = Box::pin(self.first_version()).await.ok_or(NotFounded::Stopped)?;
-        let format = Box::pin(self.first_format()).await;
         let attempt = kontiki_platform::random();
-        let founding = self
-            .blocking(move |view| view.look(|it| it.founding(attempt, format.values())))
-            .await?;
+        let founding = self.blocking(move |view| view.look(|it| it.founding(attempt))).await?;
         let founding = founding?.with_version(version);
         let mut entries = founding.entries(self.link.entry_bytes_max);
         loop {
             let next;
             (next, entries) = self.blocking(move |_| (entries.next(), entries)).await?;
             let Some(entry) = next.transpose()? else { return Ok(()) };
-            let entry = entry.encode_in(format);
-            let is_accepted =
-                self.session.propose(entry, self.link.deadline()).await? == Outcome::Ticked;
+            let is_accepted = self.propose(&entry, self.link.deadline()).await?;
             if !is_accepted || self.link.fencing_token().is_none() {
                 return Ok(());
             }
         }
     }
 
-    /// Upgrades the group to the next format of entries once all members can read it.
+    /// Begins the newest format in a group with older data. It waits for no member, because a member that
+    /// cannot read this format cannot connect either.
     async fn convert(&self) {
-        loop {
-            self.wait_for_facts_as_leader(|facts| self.conversion(facts).is_some()).await;
-            let conversion = self.conversion(&self.facts.borrow());
-            if let Some((entry, format)) = conversion
-                && self.session.propose(entry, self.link.deadline()).await == Ok(Outcome::Ticked)
-            {
-                tracing::info!(format = format.0, "all members know a new format; using it");
-                // Ignore the error: the next command causes a check too.
-                let _ = self.check(false).await;
-            }
+        let is_old = || !self.facts.borrow().overview.format.is_newest();
+        while is_old() && self.propose(&Control::Convert, self.link.deadline()).await.is_err() {
             sleep(RETRY_AFTER).await;
         }
-    }
-
-    /// Returns the entry that begins the next format, if that is due. Any report shows that a member
-    /// knows format 2. A group of a host waits for its root, because other hosts may call it. From format 4
-    /// on, its first entry in the root's format begins that format.
-    fn conversion(&self, facts: &Facts) -> Option<(Bytes, FormatNumber)> {
-        let newest = self.root_format().map_or(FormatNumber::NEWEST, FormatNumber::from);
-        let known = facts.known_format?.min(newest);
-        let has_reported = |id| facts.overview.reporters.contains(&id);
-        if known <= facts.format || !self.roster().members().all(has_reported) {
-            return None;
-        }
-        Some(if facts.format.has_labels() {
-            (Control::BeginFormat3.encode_in(known), known)
-        } else {
-            (Control::Convert.encode(), FormatNumber::TWO)
-        })
     }
 
     /// Proposes an entry for each timer that is due, while this node leads.
@@ -391,15 +361,9 @@ impl Service {
         let status = self.link.status.lock().unwrap_or_else(PoisonError::into_inner);
         // A new member must not execute a skipped command. It gets the snapshot if the first entry is gone.
         let first = facts.last_skipped.min(Index(1));
-        let (covered, released) = match self.deployment {
-            Deployment::Node(OldEntries::Removed) => {
-                let unversioned = founded_at.max(facts.converted_at).max(changed_at.min(Index(1)));
-                (status.snapshot, unversioned.max(first))
-            }
-            Deployment::Node(OldEntries::Retained) => (status.snapshot, Index::ZERO),
-            // No release without versions can open a host, so a new group needs no file.
-            Deployment::Hosted { .. } => (status.snapshot.max(founded_at), first),
-        };
+        let released = if self.deployment.may_lack_snapshots() { Index::ZERO } else { first };
+        // Any release can execute the entries that found a group, so those need no snapshot.
+        let covered = status.snapshot.max(founded_at);
         (changed_at.max(facts.last_skipped) > covered || released > status.base).then_some(released)
     }
 }

@@ -7,11 +7,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use kontiki_driver::protocol::{Control, FormatNumber, Phase, Registration, Registry, Replica};
+use kontiki_driver::protocol::{Control, Registration, Registry, Replica};
 use kontiki_driver::sessions::Answer;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::sleep;
 
-use super::service::{Facts, Service};
+use super::service::Service;
 use crate::engine::link::Link;
 use crate::error::{ExecuteError, NotExecuted};
 
@@ -25,26 +25,6 @@ pub(crate) struct RootRegistry(Arc<Service>);
 impl RootRegistry {
     pub(crate) fn of(root: Arc<Service>) -> Self {
         Self(root)
-    }
-
-    /// Returns the format of the root, from format 2 on. All hosts can read it.
-    pub(crate) fn format(&self) -> FormatNumber {
-        self.0.facts.borrow().format.max(FormatNumber::TWO)
-    }
-
-    /// Returns false while the root may have a later format that changes how calls are made.
-    pub(crate) fn knows_format(&self) -> bool {
-        self.0.facts.borrow().format_for_calls().is_some()
-    }
-
-    /// Waits until the root knows its format after a start. The groups must serve while the root has no
-    /// majority, so it gets one election timeout, in which it also replays its own log.
-    pub(crate) async fn wait_for_format(&self, deadline: Instant) {
-        let root = &self.0;
-        let known = root.until(Facts::format_for_calls);
-        let max_wait = root.link.election_timeout.min((deadline - Instant::now()) / 2);
-        // Ignore the error: the format of its log counts then.
-        _ = timeout(max_wait, known).await;
     }
 
     /// Returns the number of starts of hosts that the root has seen.
@@ -85,20 +65,11 @@ impl RootRegistry {
         }
     }
 
-    pub(crate) fn is_founded(&self) -> bool {
-        self.0.facts.borrow().overview.phase == Phase::Founded
-    }
-
-    /// Returns true while members of the root may run a release that has no registry.
-    pub(crate) fn is_unconverted(&self) -> bool {
-        self.0.facts.borrow().overview.phase == Phase::Unconverted
-    }
-
     async fn propose(&self, registration: Registration) -> Result<bool, ExecuteError> {
         let root = &self.0;
         tokio::select! {
             biased;
-            () = root.until(|facts| (facts.overview.phase == Phase::Founded).then_some(())) => {}
+            () = root.until(|facts| facts.overview.format.is_newest().then_some(())) => {}
             _ = root.link.stopped() => return Err(NotExecuted::Stopped.into()),
         }
         root.propose(&Control::Register(registration), root.link.deadline()).await

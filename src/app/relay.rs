@@ -12,11 +12,9 @@ use std::any::{Any, TypeId};
 use bytes::Bytes;
 use futures_util::future::join_all;
 use kontiki_core::NodeId;
-use kontiki_driver::protocol::{
-    FormatNumber, Stamp, admit_key, has_key, is_command, is_in_format_4,
-};
+use kontiki_driver::protocol::{Stamp, admit_key, has_key, is_command};
 use kontiki_driver::sessions::queue::{ApplyTimes, NoAnswer, Proposal, Retry};
-use kontiki_driver::sessions::{Answer, Outcome, needs_format_5};
+use kontiki_driver::sessions::{Answer, Outcome};
 use kontiki_platform::Boxed;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
@@ -50,7 +48,7 @@ pub(crate) enum Attempt {
     Down(String),
     /// The entry of a caller that is no member is not taken, for this reason.
     Refused(String),
-    /// The entry would not have ended in time. Releases before format 4 lack this and the later variants.
+    /// The entry would not have ended in time.
     Overloaded,
     Behind {
         applied: u64,
@@ -58,17 +56,6 @@ pub(crate) enum Attempt {
     },
     /// The replica cannot connect to its group, for this reason.
     Unreachable(String),
-}
-
-impl Attempt {
-    /// Returns the closest result that a release before format 4 can read.
-    pub(crate) fn before_format_4(self) -> Self {
-        match self {
-            Self::Overloaded => Self::Failed(NoAnswer::Overloaded),
-            Self::Behind { .. } | Self::Unreachable(_) => Self::Failed(NoAnswer::NoLeader),
-            other => other,
-        }
-    }
 }
 
 impl From<NotExecuted> for Attempt {
@@ -113,7 +100,7 @@ impl From<Unanswered> for Attempt {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Sender {
     Host,
-    /// A process that is no member. Its entries are [rewritten](kontiki_driver::protocol::rewrite_entry).
+    /// A process that is no member. Its entries are [rewritten](kontiki_driver::protocol::Prepared::rewrite).
     Outside,
 }
 
@@ -159,13 +146,11 @@ pub(crate) trait Relay: Any + Send + Sync {
 }
 
 impl dyn Relay {
-    /// Proposes the entries that pass their checks, once. Returns a result for each entry. `format` is that
-    /// of the root, as far as this node knows it.
+    /// Proposes the entries that pass their checks, once. Returns a result for each entry.
     pub(crate) async fn propose(
         &self,
         sender: Sender,
         app: AppId,
-        format: FormatNumber,
         proposal: Proposal,
         deadline: Instant,
     ) -> (Vec<Attempt>, ApplyTimes) {
@@ -174,14 +159,9 @@ impl dyn Relay {
             return (vec![refusal; proposal.entries.len()], ApplyTimes::default());
         }
         let mut admitted = self.admit_all(sender, proposal.entries, deadline).await;
-        for entry in admitted.iter_mut().filter(|_| !format.closes_sessions()) {
-            if entry.as_ref().is_ok_and(|entry| needs_format_5(entry)) {
-                *entry = Err(NotExecuted::Unavailable); // The sender knows the format from another node.
-            }
-        }
         let entries: Vec<_> = admitted.iter_mut().flatten().map(std::mem::take).collect();
         let has_commands = entries.first().is_some_and(|entry| is_command(entry));
-        // Nothing limits the number of sessions in other processes, and some of their releases ignore `apply`.
+        // Nothing limits the number of sessions in other processes.
         // A read may wait twice as long as the backlog, whose estimate is rough when a load begins.
         let in_time = (deadline - Instant::now()) / 4;
         let backlog_max = Some(proposal.backlog_max.map_or(in_time, |max| max.min(in_time)));
@@ -259,28 +239,14 @@ impl Service {
         let group = self.serving(deadline).await?;
         let (entry, command) = match sender {
             Sender::Host => {
-                let command = self.app.prepare(&entry, group.format.values(), &self.shapes);
+                let command = self.app.prepare(&entry, &self.shapes);
                 match command.map_err(|error| self.deployment.unreadable(self.id, error))? {
                     Some((needed, own)) => (own.abbreviate(entry), Some((needed, own))),
                     None => (entry, None),
                 }
             }
-            Sender::Outside if !group.format.serves_callers() => {
-                let reason =
-                    "a member may run an earlier release of Kontiki; upgrade it, and retry";
-                return Err(NotExecuted::Refused(reason.to_owned()));
-            }
-            // The caller has learnt of the format from another node.
-            Sender::Outside if !group.format.has_order_and_keys() && is_in_format_4(&entry) => {
-                return Err(NotExecuted::Unavailable);
-            }
             Sender::Outside => {
-                let rewritten = self.app.rewrite(
-                    &entry,
-                    group.format.values(),
-                    stamp(&self.session),
-                    &self.shapes,
-                );
+                let rewritten = self.app.rewrite(&entry, stamp(&self.session), &self.shapes);
                 rewritten.map_err(|error| {
                     NotExecuted::Refused(format!(
                         "version {} of the App cannot read it ({error}); give the caller and the \

@@ -3,7 +3,7 @@
 
 use std::sync::Weak;
 
-use kontiki_driver::protocol::{Closed, FormatNumber, Held, REPLY_TIME, Response, Supervisor};
+use kontiki_driver::protocol::{Closed, Held, REPLY_TIME, Response, Supervisor};
 use kontiki_driver::sessions::queue::{Proposal, Terms};
 use kontiki_driver::sessions::{Answer, Outcome};
 use kontiki_platform::Boxed;
@@ -47,8 +47,7 @@ impl Route for ReplicaRoute {
     }
 
     fn terms(&self) -> Terms {
-        let format = self.service.upgrade().map(|service| service.facts.borrow().format);
-        Terms { can_close: format.is_some_and(FormatNumber::closes_sessions), ..self.link.terms() }
+        Terms { can_close: true, ..self.link.terms() }
     }
 
     fn explain(&self, reason: Option<NotExecuted>) -> NotExecuted {

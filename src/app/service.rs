@@ -12,8 +12,8 @@ use std::time::Duration;
 use kontiki_core::{Index, NodeId};
 use kontiki_driver::View;
 use kontiki_driver::protocol::{
-    AnyApp, Claim, Closed, Control, Format, FormatNumber, Overview, Phase, Replica, Roster,
-    ShapeLists, Supervision, Supervisor,
+    AnyApp, Claim, Closed, Control, Overview, Phase, Replica, Roster, ShapeLists, Supervision,
+    Supervisor,
 };
 use kontiki_driver::sessions::{Answer, Outcome};
 use kontiki_driver::threshold::Threshold;
@@ -63,16 +63,12 @@ pub(crate) struct Service {
 #[derive(Default)]
 pub(super) struct Facts {
     pub(super) overview: Overview,
-    pub(super) format: FormatNumber,
-    /// The newest format that each member has named in its report on the last check.
-    pub(super) known_format: Option<FormatNumber>,
     pub(super) has_background_work: bool,
     pub(super) usual_digest_time: Duration,
     /// The reason why no call may begin.
     closed: Option<Closed>,
     pub(super) has_supervisor_duties: bool,
     pub(super) last_skipped: Index,
-    pub(super) converted_at: Index,
     pub(super) last_check: Option<LastCheck>,
     pub(super) has_warned_of_keys: bool,
     /// True once the node has caught up after its start, and was compared with the group.
@@ -91,33 +87,17 @@ pub(super) struct LastCheck {
 }
 
 /// The facts that a command needs.
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, Default)]
 pub(crate) struct Serving {
-    pub(super) format: FormatNumber,
     pub(super) active_version: u32,
     pub(super) starts: u64,
-    /// True if the group may have a later format, and refuses what it cannot read.
-    pub(super) may_lag: bool,
-}
-
-impl Serving {
-    /// Returns the facts of a caller without a replica. The replica that it calls checks its commands.
-    #[cfg(all(feature = "wal", feature = "grpc-plaintext"))]
-    pub(crate) fn elsewhere(format: FormatNumber) -> Self {
-        Self { format, active_version: 0, starts: 0, may_lag: true }
-    }
 }
 
 impl Facts {
-    /// Returns the format, or `None` while the group may have a later one that changes how calls are made.
-    pub(super) fn format_for_calls(&self) -> Option<FormatNumber> {
-        (self.format.has_order_and_keys() || self.has_joined).then_some(self.format)
-    }
-
     /// Returns the facts for a call, or the reason why none may begin.
     pub(super) fn serving(&self) -> Result<Serving, &Closed> {
         let Overview { active_version, starts, .. } = self.overview;
-        let serving = Serving { format: self.format, active_version, starts, may_lag: false };
+        let serving = Serving { active_version, starts };
         self.closed.as_ref().map_or(Ok(serving), Err)
     }
 }
@@ -217,17 +197,17 @@ impl Service {
         self.look(|replica| {
             self.facts.send_modify(|facts| {
                 facts.overview = replica.overview();
-                facts.format = replica.format();
-                facts.known_format = replica.known_format();
                 facts.usual_digest_time = replica.usual_digest_time();
                 let (has_open_skip, doubted) = self.supervision.look(|supervisor| {
-                    facts.closed = supervisor.admits(Claim::Call).err();
+                    // Calls are written only in the newest format, which the maintenance task begins.
+                    let is_old = !facts.overview.format.is_newest();
+                    facts.closed =
+                        supervisor.admits(Claim::Call).err().or(is_old.then_some(Closed::Behind));
                     facts.has_joined = supervisor.has_joined();
                     facts.has_supervisor_duties = supervisor.has_duties();
                     (supervisor.has_open_skip(), supervisor.doubted())
                 });
                 facts.last_skipped = replica.last_skipped();
-                facts.converted_at = replica.converted_at();
                 *lock(&self.link.changed_at) = Some(facts.overview.changed_at);
                 self.link.is_unfounded.store(replica.phase() == Phase::New, Ordering::Release);
                 facts.has_background_work = replica.has_background_work();
@@ -281,23 +261,8 @@ impl Service {
         if let Deployment::Hosted { root, .. } = &self.deployment {
             // The replicas of a host announce their starts late, but its root does at once.
             serving.starts += root.starts();
-            serving.format = serving.format.max(root.format());
         }
         serving
-    }
-
-    /// Returns the format of the group, or `None` while this replica may not know.
-    #[cfg(all(feature = "wal", feature = "grpc-plaintext"))]
-    pub(crate) fn format_for_calls(&self) -> Option<FormatNumber> {
-        self.facts.borrow().format_for_calls()
-    }
-
-    /// Returns the format of the host's root, which all hosts can read.
-    pub(super) fn root_format(&self) -> Option<Format> {
-        match &self.deployment {
-            Deployment::Node(_) => None,
-            Deployment::Hosted { root, .. } => Some(root.format().values()),
-        }
     }
 
     fn wait_for_serving(&self, deadline: Instant) -> SyncBoxed<'_, Result<Serving, NotExecuted>> {
@@ -335,20 +300,12 @@ impl Service {
         let now = self.link.platform.unix_time();
         let unix_ms = u64::try_from(now.as_millis()).unwrap_or(u64::MAX);
         let check = Control::Check { roster: self.roster(), unix_ms, is_start };
-        let format = self.format_number();
-        let origin = self.link.origin.get().filter(|_| format.names_origin());
-        let entry = origin
-            .map_or_else(|| check.encode(), |origin| check.encode_with_origin_in(*origin, format));
+        let entry = self
+            .link
+            .origin
+            .get()
+            .map_or_else(|| check.encode(), |origin| check.encode_with_origin(*origin));
         Ok(self.session.propose(entry, self.link.deadline()).await? == Outcome::Ticked)
-    }
-
-    /// Returns the newest format in which this replica may propose.
-    pub(super) fn format_number(&self) -> FormatNumber {
-        let own = self.facts.borrow().format;
-        match &self.deployment {
-            Deployment::Node(_) => own,
-            Deployment::Hosted { root, .. } => own.max(root.format()),
-        }
     }
 
     /// See [`Node::force_state`](super::Node::force_state).

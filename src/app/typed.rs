@@ -11,7 +11,7 @@ use bytes::Bytes;
 use kontiki_driver::App;
 use kontiki_driver::codec::CodecError;
 use kontiki_driver::protocol::{
-    AnyApp, AppType, Format, Prepared, ShapeLists, Stamp, command_of, decode_command,
+    AnyApp, AppType, Prepared, ShapeLists, Stamp, command_of, decode_command,
 };
 
 use super::identity::AppId;
@@ -35,18 +35,12 @@ pub(crate) trait Typed: Sync {
     fn sample(&self, command: &Prepared) -> Option<Prepared>;
 
     /// Returns the command in the entry of another host, if it has one.
-    fn prepare(
-        &self,
-        entry: &Bytes,
-        format: Format,
-        shapes: &ShapeLists,
-    ) -> Result<Option<Command>, CodecError>;
+    fn prepare(&self, entry: &Bytes, shapes: &ShapeLists) -> Result<Option<Command>, CodecError>;
 
     /// Calls [`Prepared::rewrite`].
     fn rewrite(
         &self,
         entry: &Bytes,
-        format: Format,
         stamp: Stamp,
         shapes: &ShapeLists,
     ) -> Result<(Bytes, Option<Command>), CodecError>;
@@ -94,26 +88,20 @@ impl<A: App> Typed for TypeOf<A> {
         command.sample::<A>()
     }
 
-    fn prepare(
-        &self,
-        entry: &Bytes,
-        format: Format,
-        shapes: &ShapeLists,
-    ) -> Result<Option<Command>, CodecError> {
+    fn prepare(&self, entry: &Bytes, shapes: &ShapeLists) -> Result<Option<Command>, CodecError> {
         let Some(command) = command_of::<A>(entry)? else { return Ok(None) };
         let mut prepared = shapes.prepare();
-        prepared.encode::<A>(&command, format)??;
+        prepared.encode::<A>(&command)??;
         Ok(Some((A::version_of(&command), prepared)))
     }
 
     fn rewrite(
         &self,
         entry: &Bytes,
-        format: Format,
         stamp: Stamp,
         shapes: &ShapeLists,
     ) -> Result<(Bytes, Option<Command>), CodecError> {
-        shapes.prepare().rewrite::<A>(entry, format, stamp)
+        shapes.prepare().rewrite::<A>(entry, stamp)
     }
 
     fn export(&self, response: &[u8], shapes: &ShapeLists) -> Option<Bytes> {

@@ -1,11 +1,9 @@
-//! Version negotiation for rolling upgrades: chooses the version and the format with which a group
+//! Version negotiation for rolling upgrades: chooses the version with which a group
 //! is founded (bootstrapped), and activates a later version once all members run it.
 //!
-//! A group is founded in the oldest format that its members report. A group of a host takes the
-//! format of the root (the group of all hosts) instead. Hosts also create groups during a rolling
-//! upgrade, so such a group begins with the lowest of these versions: the leader's, that of each
-//! member that replies, and the one that the root has registered for its kind. Any other group
-//! begins with the version of its leader.
+//! Hosts create groups also during a rolling upgrade, so a group of a host begins with the lowest of these
+//! versions: the leader's, that of each member that replies, and the one that the root (the group of all
+//! hosts) has registered for its kind. Any other group begins with the version of its leader.
 //!
 //! An activation cannot be undone. It is refused unless every member has reported that version or a
 //! later one.
@@ -15,9 +13,7 @@ use std::time::Duration;
 use bytes::{Buf, Bytes};
 use kontiki_core::NodeId;
 use kontiki_driver::App;
-use kontiki_driver::protocol::{
-    Activation, Control, FormatNumber, Overview, Phase, Registration, Registry, is_active,
-};
+use kontiki_driver::protocol::{Activation, Control, Overview, Registration, Registry, is_active};
 use kontiki_platform::{Boxed, JoinSet};
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
@@ -54,7 +50,7 @@ impl<A: App> Node<A> {
 impl Service {
     /// Answers [`ReplicaRpc::Version`].
     pub(super) fn answer_version(&self) -> Bytes {
-        [&self.version().to_le_bytes()[..], &[FormatNumber::NEWEST.0]].concat().into()
+        Bytes::copy_from_slice(&self.version().to_le_bytes())
     }
 
     pub(super) fn activate_version(&self, version: u32) -> Boxed<'_, Result<(), ActivateError>> {
@@ -67,11 +63,8 @@ impl Service {
         // This brings the node up to date, and lets the running members report.
         self.check(false).await?;
         self.publish().await;
-        let is_decided = |it: &Overview| match self.activation(version, it) {
-            Activation::Done | Activation::Superseded => true,
-            Activation::Behind(_) => false,
-            Activation::Due => it.phase == Phase::Founded,
-        };
+        let is_decided =
+            |it: &Overview| !matches!(self.activation(version, it), Activation::Behind(_));
         let digest_time = self.facts.borrow().overview.digest_time;
         let reports_deadline = deadline.min(Instant::now() + REPORTS_MAX + 2 * digest_time);
         // Either outcome ends the wait for reports.
@@ -86,10 +79,7 @@ impl Service {
             Activation::Behind(members) => return Err(ActivateError::Behind { version, members }),
             Activation::Due => {}
         }
-        if !self.propose(&Control::Activate { version }, deadline).await? {
-            // The group is still being converted from bincode.
-            return Err(ExecuteError::from(NotExecuted::Unavailable).into());
-        }
+        self.propose(&Control::Activate { version }, deadline).await?;
         self.publish().await;
         self.raise_kind(version, deadline).await
     }
@@ -101,7 +91,7 @@ impl Service {
         let Deployment::Hosted { kind: name, root: registry, .. } = &self.deployment else {
             return Some(self.version());
         };
-        let version = if self.version() == 1 { 1 } else { self.oldest_release().await.0 };
+        let version = if self.version() == 1 { 1 } else { self.lowest_version().await };
         let of_kind = |registry: &Registry| registry.version(name);
         if registry.look(of_kind).await.is_some_and(|known| known < version) {
             // An activation on another host may have just returned. Without a majority of the root,
@@ -112,20 +102,9 @@ impl Service {
         Some(version.min(registry.register(first, of_kind).await?))
     }
 
-    /// Returns the format in which this leader founds its group. A hosted group needs no
-    /// entry of format 4 before its first command.
-    pub(super) async fn first_format(&self) -> FormatNumber {
-        match self.root_format() {
-            Some(format) => format.into(),
-            None => self.oldest_release().await.1,
-        }
-    }
-
-    /// Returns the lowest version and the oldest format among the members that answer in time.
-    ///
-    /// A minority that is unreachable has not elected this leader. If such a founder runs an earlier release,
-    /// it stops at the first entry, and asks for an upgrade.
-    async fn oldest_release(&self) -> (u32, FormatNumber) {
+    /// Returns the lowest version among the members that answer in time. If another founder runs an earlier
+    /// one, it stops at the first entry, and asks for an upgrade.
+    async fn lowest_version(&self) -> u32 {
         let ask = |peer| {
             let link = self.link.clone();
             timeout(REPORTS_MAX, async move {
@@ -140,23 +119,14 @@ impl Service {
                 }
             })
         };
-        let peers = self.peers();
-        let mut may_miss = peers.len() / 2;
-        let mut answers: JoinSet<_> = peers.into_iter().map(ask).collect();
+        let mut answers: JoinSet<_> = self.peers().into_iter().map(ask).collect();
         let mut version = self.version();
-        let mut format = FormatNumber::NEWEST;
         while let Some(answer) = answers.join_next().await {
-            match answer {
-                Ok(Ok(Ok(mut answer))) => {
-                    version = version.min(answer.try_get_u32_le().unwrap_or(1));
-                    format =
-                        format.min(answer.try_get_u8().map_or(FormatNumber::TWO, FormatNumber));
-                }
-                Ok(Ok(Err(AskError::Unreachable { .. }))) if may_miss > 0 => may_miss -= 1,
-                _ => format = format.min(FormatNumber::THREE),
+            if let Ok(Ok(Ok(mut answer))) = answer {
+                version = version.min(answer.try_get_u32_le().unwrap_or(1));
             }
         }
-        (version, format)
+        version
     }
 
     fn activation(&self, version: u32, overview: &Overview) -> Activation {

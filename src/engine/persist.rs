@@ -49,8 +49,6 @@ pub(crate) enum Job {
     Purge,
     /// Marks the log as restored from a copy. At the next start, the mark covers all groups of a host.
     MarkRestored,
-    /// Lets the log begin its newest format.
-    MembersUpgraded,
     /// Calls the function once these writes are durable, unless later ones are by then.
     Groups(Vec<GroupWrite>, Box<dyn FnOnce() + Send>),
 }
@@ -148,7 +146,6 @@ impl<S: LogStore, A: Send + 'static> Log for Writer<S, A> {
                     presence = presence.and_then(|()| self.look_after(&mut store))
                 }
                 Job::Purge => self.is_purging.store(true, Relaxed),
-                Job::MembersUpgraded => store.on_members_upgraded(),
                 Job::Groups(more, tell) => {
                     groups.extend(more);
                     tell_groups = Some(tell);

@@ -8,7 +8,7 @@
 
 use std::sync::Arc;
 
-use kontiki_core::{Instant, Raft};
+use kontiki_core::Instant;
 use kontiki_driver::Questions;
 use tokio::time::timeout;
 
@@ -16,7 +16,7 @@ use super::{Drained, Engine};
 use crate::engine::completion::Completion;
 use crate::engine::persist::Job;
 use crate::error::StopReason;
-use crate::peers::{Notice, Peers, ask_for_report};
+use crate::peers::{Notice, ask_for_report};
 
 impl<R: Send + 'static> Engine<R> {
     /// Passes the inputs to the root. Returns the reason if it must stop.
@@ -65,10 +65,6 @@ impl<R: Send + 'static> Engine<R> {
             root.transport.send(&mut root.work.sends);
         }
         if !root.work.writes.is_empty() {
-            if !self.is_upgraded && is_upgraded(root.driver.raft(), &*root.transport) {
-                self.is_upgraded = true;
-                self.writes.send(Job::MembersUpgraded);
-            }
             self.writes.send(Job::Write(std::mem::take(&mut root.work.writes)));
         }
         let is_restoring = self.groups.as_ref().is_some_and(|groups| groups.is_restoring());
@@ -105,11 +101,4 @@ impl<R: Send + 'static> Engine<R> {
             });
         }
     }
-}
-
-/// Returns whether all members run this release. A node that catches up may not know all of them yet.
-fn is_upgraded(raft: &Raft, transport: &dyn Peers) -> bool {
-    let members = raft.membership().members();
-    let mut peers = members.iter().map(|member| member.id).filter(|id| *id != raft.id());
-    raft.membership().member(raft.id()).is_some() && peers.all(|peer| transport.is_upgraded(peer))
 }

@@ -168,16 +168,8 @@ impl<R: Send + 'static> Launch<R> {
             root.driver.observe(Box::new(recorder));
         }
         let (running, handles) = oneshot::channel();
-        let engine = Engine {
-            root,
-            groups,
-            handles,
-            inbox,
-            writes,
-            withheld: None,
-            is_second_copy: false,
-            is_upgraded: false,
-        };
+        let engine =
+            Engine { root, groups, handles, inbox, writes, withheld: None, is_second_copy: false };
         kontiki_platform::spawn(async move {
             let reason = engine.run([apply_threads, storage_thread]).await;
             if let Some(recorder) = recorder {

@@ -90,7 +90,7 @@ pub(super) async fn to_send(
 }
 
 pub(super) async fn save(cluster: &Arc<Cluster>, path: PathBuf) -> Result<Backup, HostError> {
-    cluster.in_time(GroupId::ROOT, cluster.wait_for_upgrade()).await?;
+    cluster.in_time(GroupId::ROOT, cluster.catch_up()).await?;
     let backup = Coordinator { cluster, id: kontiki_platform::random() };
     let _attending = backup.keep_asking(BackupStep::Attend);
     let mut attempts = 1;

@@ -8,7 +8,7 @@
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
-use kontiki_core::{AfterLeaving, Feature, GroupId, MemberState, Membership, NodeId};
+use kontiki_core::{AfterLeaving, GroupId, MemberState, Membership, NodeId};
 use kontiki_driver::codec::{CodecError, decode, encode};
 use kontiki_driver::life::current_id;
 use kontiki_driver::protocol::{Directive, Registered, Registration, Registry};
@@ -118,20 +118,9 @@ impl Cluster {
         self.registry().look(|it| it.is_restored(self.id, group.0)).await
     }
 
-    /// Waits until this host has all registrations, and all hosts run a release with placement and
-    /// backups of all groups.
-    pub(super) async fn wait_for_upgrade(&self) -> Result<(), HostError> {
-        let deadline = Instant::now() + self.root().link().call_timeout / 2;
-        loop {
-            self.newest_record(GroupId::ROOT).await?;
-            if self.registry().format().has_placement() {
-                return Ok(());
-            }
-            if Instant::now() >= deadline && self.registry().is_founded() {
-                return Err(HostError::NotUpgraded);
-            }
-            self.pause().await;
-        }
+    /// Waits until this host has all registrations.
+    pub(super) async fn catch_up(&self) -> Result<(), HostError> {
+        self.newest_record(GroupId::ROOT).await.map(drop)
     }
 
     /// Returns the id of a member of the root.
@@ -179,7 +168,7 @@ impl Cluster {
 
     /// Records a directive for placement in the root.
     pub(super) async fn record(&self, directive: Directive) -> Result<(), HostError> {
-        self.wait_for_upgrade().await?;
+        self.catch_up().await?;
         match directive {
             Directive::Drain(host) | Directive::Undrain(host) => _ = self.known_host(host)?,
             Directive::Pin(group) | Directive::Unpin(group) => {
@@ -206,22 +195,13 @@ impl Cluster {
         group: GroupId,
         call: impl Future<Output = Result<T, HostError>>,
     ) -> Result<T, HostError> {
-        let late = |_| match self.registry().is_unconverted() {
-            true => HostError::EarlierRelease,
-            false => HostError::TimedOut(group),
-        };
+        let late = |_| HostError::TimedOut(group);
         let result = timeout_at(self.root().link().deadline(), call).await.map_err(late)?;
         result.map_err(|error| error.with_hosts(|host| self.given_id(host).id))
     }
 
     pub(super) async fn pause(&self) {
         sleep(self.election_timeout / 50).await;
-    }
-
-    /// Returns whether the last handshake of a host has shown a release without the feature.
-    pub(super) fn lacks(&self, host: NodeId, feature: Feature) -> bool {
-        let revision = self.transport.upgrade().and_then(|transport| transport.revision(host));
-        revision.is_some_and(|revision| !revision.has(feature))
     }
 
     pub(super) fn is_reachable(&self, host: NodeId) -> bool {

@@ -101,12 +101,6 @@ pub enum HostError {
         max = Registry::IDS_MAX
     )]
     TooManyIds(GroupId),
-    /// A member of the root may run a release of Kontiki without groups. Nothing was changed.
-    #[error(
-        "the root was founded by a release of Kontiki without groups, and some of its members may \
-         still run such a release; upgrade or remove them, and repeat the call"
-    )]
-    EarlierRelease,
     /// A host has removed its replica of this group, so the id cannot be created again.
     #[error(
         "host {host} has removed group {group}; use another id for a new group, and another host for a move"
@@ -245,7 +239,6 @@ impl HostError {
             | Self::Unsalvageable { .. }
             | Self::Lost(_)
             | Self::TooManyIds(_)
-            | Self::EarlierRelease
             | Self::Removed { .. }
             | Self::TooManyGroups { .. }
             | Self::NoReplica { .. }

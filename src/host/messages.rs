@@ -40,20 +40,10 @@ pub(super) enum Rpc {
         group: GroupId,
         founding: Vec<u8>,
     },
-    /// Asks the host's replica to propose an entry of a session.
-    Propose {
-        group: GroupId,
-        app: AppId,
-        entry: Bytes,
-    },
     /// Relays an RPC from one replica to another.
     ForReplica {
         address: Address,
         request: Bytes,
-    },
-    Offer {
-        address: Address,
-        offer: Offer,
     },
     Chunk {
         transfer: u64,
@@ -62,8 +52,8 @@ pub(super) enum Rpc {
     },
     /// Asks for the replicas of the host.
     Replicas,
-    /// An indirect probe: asks the host to ask another host for the replicas that it keeps.
-    ReplicasOn(NodeId),
+    /// An indirect probe: asks the host to ask another host for the replicas that it keeps, within this time.
+    ReplicasOn(NodeId, Duration),
     /// Asks which of these groups have no replica on the host.
     Lacking(Vec<GroupId>),
     /// Asks for the id of the host's member of a group.
@@ -72,7 +62,7 @@ pub(super) enum Rpc {
     HasBanned(GroupId),
     /// A snapshot offer whose chunks do not wait for each other's replies, and may arrive in any
     /// order.
-    PipelinedOffer {
+    Offer {
         address: Address,
         offer: Offer,
     },
@@ -103,8 +93,6 @@ pub(super) enum Rpc {
     },
     /// Asks for the state of the host's replica of one group.
     Locate(GroupId),
-    /// Works like `ReplicasOn`, with the sender's timeout. All hosts support it from format 5 on.
-    ReplicasOnWithin(NodeId, Duration),
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -112,8 +100,6 @@ pub(super) enum Reply {
     /// The request had no effect, for this reason.
     Refused(String),
     Found(Presence),
-    /// The result of the proposal, and the leader that the replica knows.
-    Proposed(Attempt, Option<NodeId>),
     OfReplica(Bytes),
     /// The request had no effect, and may succeed later.
     Busy,
@@ -137,16 +123,13 @@ pub(super) enum Reply {
     Placement(Option<Bytes>),
     Marks(Vec<(GroupId, Mark)>),
     Piece(Piece),
-    /// The results of the first entries of a run, and the leader that the replica knows. The other
-    /// entries were proposed too, but their results are too large for one reply.
-    ProposedRun(Vec<Attempt>, Option<NodeId>),
     Located(Option<ReplicaReport>),
-    /// True if the root has format 4. `None` if the node may not know yet.
-    Format(Option<bool>),
-    /// Works like `ProposedRun`, with the time for which the entries have waited for `apply`.
-    ProposedTimed(Vec<Attempt>, Option<NodeId>, ApplyTimes),
-    /// The format of the root. `None` if the node may not know yet.
-    FormatNumber(Option<u8>),
+    /// The results of the first entries of a run, the leader that the replica knows, and the time for which
+    /// the entries have waited for `apply`. The other entries were proposed too, but their results are too
+    /// large for one reply.
+    Proposed(Vec<Attempt>, Option<NodeId>, ApplyTimes),
+    /// No entry of a run was proposed, and each has this result.
+    NotProposed(Attempt),
 }
 
 /// The requests that an external caller, which is not a member, can send. They are encoded in
@@ -156,7 +139,11 @@ pub(super) enum Request {
     Propose {
         group: GroupId,
         app: AppId,
-        entry: Bytes,
+        run: PackedRun,
+        /// The sender's timeout.
+        time_left_ms: u32,
+        /// The work for `apply` at which the replica sheds the run.
+        backlog_max: Option<Duration>,
     },
     Query {
         group: GroupId,
@@ -164,31 +151,6 @@ pub(super) enum Request {
         call: QueryCall,
     },
     Absence(GroupId),
-    ProposeRun {
-        group: GroupId,
-        app: AppId,
-        run: PackedRun,
-    },
-    /// A run of commands with the sender's timeout, in milliseconds. Only for a root in format 4.
-    ProposeWithin {
-        group: GroupId,
-        app: AppId,
-        run: PackedRun,
-        time_left_ms: u32,
-    },
-    /// Asks whether the root has format 4.
-    Format,
-    /// Works like `ProposeWithin`, and asks for [`Reply::ProposedTimed`]. Only for a root in format 5.
-    ProposeTimed {
-        group: GroupId,
-        app: AppId,
-        run: PackedRun,
-        time_left_ms: u32,
-        /// The work for `apply` at which the replica sheds the run.
-        backlog_max: Option<Duration>,
-    },
-    /// Asks for the format of the root. Releases before format 5 reply [`Reply::Invalid`].
-    FormatNumber,
 }
 
 /// The reason why no host that a caller reaches has a replica of a group.
@@ -241,7 +203,7 @@ impl Rpc {
     /// lane, so that they cause no head-of-line blocking for the others.
     pub(super) fn lane(&self) -> Lane {
         match self {
-            Self::Propose { .. } | Self::Remote(_) | Self::Backup(..) => Lane::Bulk,
+            Self::Remote(_) | Self::Backup(..) => Lane::Bulk,
             _ => Lane::Control,
         }
     }
@@ -258,49 +220,22 @@ impl Request {
     }
 
     pub(super) fn calls(&self) -> usize {
-        self.run().map_or(1, |run| run.len().max(1))
+        if let Self::Propose { run, .. } = self { run.len().max(1) } else { 1 }
     }
 
     pub(super) fn group(&self) -> GroupId {
-        match self {
-            Self::Propose { group, .. }
-            | Self::Query { group, .. }
-            | Self::Absence(group)
-            | Self::ProposeRun { group, .. }
-            | Self::ProposeWithin { group, .. }
-            | Self::ProposeTimed { group, .. } => *group,
-            Self::Format | Self::FormatNumber => GroupId::ROOT,
-        }
-    }
-
-    pub(super) fn is_proposal(&self) -> bool {
-        matches!(self, Self::Propose { .. }) || self.run().is_some()
+        let (Self::Propose { group, .. } | Self::Query { group, .. } | Self::Absence(group)) = self;
+        *group
     }
 
     /// Returns the size of the entries that the request proposes.
     pub(super) fn entry_bytes(&self) -> usize {
-        match self {
-            Self::Propose { entry, .. } => entry.len(),
-            _ => self.run().map_or(0, PackedRun::size_bytes),
-        }
-    }
-
-    pub(super) fn backlog_max(&self) -> Option<Duration> {
-        if let Self::ProposeTimed { backlog_max, .. } = self { *backlog_max } else { None }
-    }
-
-    fn run(&self) -> Option<&PackedRun> {
-        match self {
-            Self::ProposeRun { run, .. }
-            | Self::ProposeWithin { run, .. }
-            | Self::ProposeTimed { run, .. } => Some(run),
-            _ => None,
-        }
+        if let Self::Propose { run, .. } = self { run.size_bytes() } else { 0 }
     }
 
     pub(super) fn reply_if_down(&self, reason: String) -> Reply {
-        if self.is_proposal() {
-            return Reply::Proposed(Attempt::Down(reason), None);
+        if let Self::Propose { .. } = self {
+            return Reply::NotProposed(Attempt::Down(reason));
         }
         Reply::Queried(Queried::Failed(format!("the replica is down: {reason}")), None)
     }
@@ -318,27 +253,25 @@ mod tests {
 
     #[test]
     fn no_byte_in_a_question_or_a_reply_makes_its_decoder_panic() {
-        let questions: [&[u8]; 9] = [
+        let questions: [&[u8]; 8] = [
             &[0, 7],
             &[1, 7, 1, 8],
-            &[2, 7, 1, 2, 3, 1, 8],
-            &[3, 7, 9, 1, 2, 1, 8],
-            &[4, 7, 9, 1, 2, 3, 4, 4, 5, 1, 8, 0, 6, 7],
-            &[5, 3, 0, 1, 8],
-            &[7, 4],
-            &[8, 2, 7, 9],
-            &[9, 7],
+            &[2, 7, 9, 1, 2, 1, 8],
+            &[3, 3, 0, 1, 8],
+            &[5, 4, 1, 2],
+            &[6, 2, 7, 9],
+            &[7, 7],
+            &[9, 7, 9, 1, 2, 3, 4, 4, 5, 1, 8, 0, 6, 7],
         ];
-        let replies: [&[u8]; 9] = [
+        let replies: [&[u8]; 8] = [
             &[0, 1, b'x'],
             &[1, 1, 0, 1],
-            &[2, 0, 5, 1, 1, 8, 1, 2],
-            &[3, 1, 8],
-            &[4],
-            &[5, 6],
-            &[6, 1, 2, 7],
-            &[7, 1, 9],
-            &[8, 1, 2],
+            &[2, 1, 8],
+            &[3],
+            &[4, 6],
+            &[5, 1, 2, 7],
+            &[6, 1, 9],
+            &[7, 1, 2],
         ];
         for (question, reply) in questions.into_iter().zip(replies) {
             mutate::<Rpc>(question);

@@ -12,6 +12,7 @@ mod serving;
 mod shares;
 
 use std::fmt;
+use std::future::ready;
 use std::marker::PhantomData;
 use std::sync::{Arc, Mutex};
 
@@ -19,8 +20,6 @@ use bytes::Bytes;
 use futures_util::Stream;
 use kontiki_core::{GroupId, Index, NodeId};
 use kontiki_driver::life::current_id;
-use kontiki_driver::protocol::Control;
-use kontiki_driver::sessions::Outcome;
 use kontiki_driver::sessions::linger::Linger;
 use kontiki_driver::{App, Rejected};
 use kontiki_platform::Boxed;
@@ -176,30 +175,18 @@ impl<A> Destination for Remote<A> {
     }
 
     fn known(&self) -> Option<Serving> {
-        Some(Serving::elsewhere(self.caller.origin.format()))
+        // The replica that takes a command checks it.
+        Some(Serving::default())
     }
 
-    fn learn(&self, deadline: Instant) -> Boxed<'_, Result<Serving, NotExecuted>> {
-        let origin = &self.caller.origin;
-        Box::pin(async move {
-            origin.wait_for_format(deadline).await.map(|()| Serving::elsewhere(origin.format()))
-        })
-    }
-
-    fn knows_format(&self) -> bool {
-        self.caller.origin.host().is_none_or(|host| host.registry().knows_format())
+    fn learn(&self, _: Instant) -> Boxed<'_, Result<Serving, NotExecuted>> {
+        Box::pin(ready(Ok(Serving::default())))
     }
 
     fn reject(&self, index: Index, deadline: Instant) -> Boxed<'_, ExecuteError> {
-        let Self { caller, sender, .. } = self;
+        let caller = &self.caller;
+        // The replica has made the rejection final.
         Box::pin(async move {
-            let rejection = Control::Reject { index: index.0 }.encode();
-            // A replica of 0.1.4 or earlier makes the rejection final only for a caller that is no member.
-            let is_final = caller.origin.host().is_none()
-                || sender.propose(rejection, deadline).await == Ok(Outcome::Ticked);
-            if !is_final {
-                return ExecuteError::Unknown;
-            }
             let cause = caller.cause_of_panic(index, deadline).await;
             NotExecuted::Rejected(cause.unwrap_or(Rejected::Panicked)).into()
         })

@@ -25,7 +25,7 @@ use super::groups::everywhere::Everywhere;
 use super::groups::recovery::{self, Recovery};
 use super::groups::status::{self, GroupStatus};
 use super::groups::{arranging, creating, health, locating, lost, reclaiming, remnants, restored};
-use super::messages::{Address, Freshness, Refusal, Reply, Request, Rpc};
+use super::messages::{Address, Freshness, Refusal, Reply, Rpc};
 use super::placement::{self, Controller, Placement};
 use super::remote::{Origin, answer_on_host};
 use super::replicas::factory::Factory;
@@ -157,9 +157,6 @@ impl HostService {
                 let founding = Founding::decode(&founding).ok_or(Refusal::InvalidFounding)?;
                 Reply::Found(creating::create_here(local, group, founding).await?)
             }
-            Rpc::Propose { group, app, entry } => {
-                answer_on_host(local, Sender::Host, Request::Propose { group, app, entry }).await
-            }
             Rpc::Remote(request) => answer_on_host(local, Sender::Host, request).await,
             Rpc::Arrange(group, arrangement) => {
                 Box::pin(arranging::answer(local, group, arrangement)).await
@@ -177,7 +174,7 @@ impl HostService {
                 let answerer = self.receiver(from, address)?.answerer().clone();
                 Reply::OfReplica(answerer.answer(address.from, request).await)
             }
-            Rpc::Offer { address, offer } | Rpc::PipelinedOffer { address, offer } => {
+            Rpc::Offer { address, offer } => {
                 let replica = self.receiver(from, address)?;
                 receiving.on_offer(replica, address.from, offer, Extent::File).await?
             }
@@ -193,12 +190,7 @@ impl HostService {
                 receiving.on_chunk(from, transfer, offset, bytes).await?
             }
             Rpc::Replicas => departure::own_replicas(local).await?,
-            Rpc::ReplicasOn(host) => {
-                departure::lasting_replicas(cluster, host, Duration::MAX).await
-            }
-            Rpc::ReplicasOnWithin(host, limit) => {
-                departure::lasting_replicas(cluster, host, limit).await
-            }
+            Rpc::ReplicasOn(host, limit) => departure::lasting_replicas(cluster, host, limit).await,
             Rpc::HasBanned(group) => {
                 Reply::HasBanned(local.call(move |groups| groups.host.has_banned(group)).await?)
             }

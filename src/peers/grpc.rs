@@ -7,7 +7,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use kontiki_core::{Index, Lane, Membership, NodeId, Revision};
+use kontiki_core::{Index, Lane, Membership, NodeId};
 use kontiki_grpc::{Identity, QuestionError, SnapshotSendError};
 use kontiki_platform::Boxed;
 
@@ -36,14 +36,6 @@ impl Peers for kontiki_grpc::GrpcTransport {
         self.publish_membership(index, Arc::clone(membership));
     }
 
-    fn revision(&self, peer: NodeId) -> Option<Revision> {
-        Self::revision(self, peer)
-    }
-
-    fn is_upgraded(&self, peer: NodeId) -> bool {
-        Self::is_upgraded(self, peer)
-    }
-
     fn send_snapshot(&self, outgoing: OutgoingSnapshot) {
         let (peer, source) = (outgoing.peer, Arc::clone(&outgoing.source));
         let sending = Self::send_snapshot(self, peer, outgoing.term, source);
@@ -59,8 +51,8 @@ impl Peers for kontiki_grpc::GrpcTransport {
         });
     }
 
-    fn takes_streams(&self, peer: NodeId) -> bool {
-        Self::takes_streams(self, peer)
+    fn takes_streams(&self, _: NodeId) -> bool {
+        true
     }
 
     fn pace_snapshot(&self, bytes: usize) -> Boxed<'static, ()> {

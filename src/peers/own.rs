@@ -9,7 +9,7 @@ use std::io;
 use std::sync::{Arc, Once};
 
 use bytes::Bytes;
-use kontiki_core::{Envelope, Index, Membership, NodeId, Revision, SnapshotStore, Transport};
+use kontiki_core::{Envelope, Index, Membership, NodeId, SnapshotStore, Transport};
 use kontiki_platform::Boxed;
 
 use super::{Answerer, AskError, Asking, Endpoint, Inbox, OutgoingSnapshot, Peers, Records};
@@ -68,14 +68,6 @@ impl Peers for OwnTransport {
     fn on_membership_committed(&self, index: Index, membership: &Arc<Membership>) {
         self.endpoint.change_records(|records| records.on_committed(membership));
         self.peers.on_membership_committed(index, membership);
-    }
-
-    fn revision(&self, peer: NodeId) -> Option<Revision> {
-        self.peers.revision(peer)
-    }
-
-    fn is_upgraded(&self, peer: NodeId) -> bool {
-        self.peers.is_upgraded(peer)
     }
 
     fn send_snapshot(&self, outgoing: OutgoingSnapshot) {

@@ -1,7 +1,7 @@
 //! The wire format of the RPCs between members, and of their replies.
 //!
 //! The first byte names the variant, and numbers are little-endian. Add variants, and never change
-//! one: members of earlier releases refuse a request that they do not know.
+//! one: in a rolling upgrade, members refuse a request that they do not know.
 
 use bytes::{Buf, Bytes};
 use kontiki_core::Index;
@@ -29,19 +29,13 @@ pub(crate) enum ReplicaRpc {
     /// error.
     DecodeTest(Bytes),
     /// Begins a snapshot that has reached this index, for a diverged replica. The reply is its
-    /// index, and the number of concurrent `FetchChunk`s as a `u8` if the replica knows those, and
-    /// then a further byte if it knows `FetchCheckedChunk`.
+    /// index.
     BeginFetch(Index),
-    /// Asks for the part of that snapshot at this offset. An empty part is the end.
-    FetchPart(u64),
-    /// Asks for the version that the replica runs. The reply is a `u32`, and from format 3 on the
-    /// number of the newest format that the replica knows.
+    /// Asks for the version that the replica runs. The reply is a `u32`.
     Version,
-    /// Asks for this many bytes of the snapshot of `BeginFetch`. A shorter chunk is the last.
+    /// Asks for this many bytes of the snapshot of `BeginFetch`, followed by their CRC-32C. A shorter chunk
+    /// is the last. The request may be repeated, and a request for no bytes ends the transfer.
     FetchChunk { offset: u64, bytes: u32 },
-    /// Works like `FetchChunk`, but may be repeated, and the chunk is followed by its CRC-32C. A
-    /// request for no bytes ends the transfer.
-    FetchCheckedChunk { offset: u64, bytes: u32 },
     /// Asks whether the commands at these ascending indexes may be rejected. The reply is an
     /// `Option<RejectReply>` in bincode.
     MayReject(Vec<Index>),
@@ -91,12 +85,8 @@ impl ReplicaRpc {
         match self {
             Self::DecodeTest(command) => tagged(0, command),
             Self::BeginFetch(index) => tagged(1, &index.0.to_le_bytes()),
-            Self::FetchPart(offset) => tagged(2, &offset.to_le_bytes()),
             Self::Version => tagged(3, &[]),
             Self::FetchChunk { offset, bytes } => {
-                tagged(4, &[&offset.to_le_bytes()[..], &bytes.to_le_bytes()].concat())
-            }
-            Self::FetchCheckedChunk { offset, bytes } => {
                 tagged(5, &[&offset.to_le_bytes()[..], &bytes.to_le_bytes()].concat())
             }
             Self::MayReject(commands) => {
@@ -110,13 +100,8 @@ impl ReplicaRpc {
         Some(match bytes.try_get_u8().ok()? {
             0 => Self::DecodeTest(bytes),
             1 => Self::BeginFetch(Index(number(&bytes)?)),
-            2 => Self::FetchPart(number(&bytes)?),
             3 => Self::Version,
-            4 => Self::FetchChunk {
-                offset: bytes.try_get_u64_le().ok()?,
-                bytes: bytes.try_get_u32_le().ok()?,
-            },
-            5 => Self::FetchCheckedChunk {
+            5 => Self::FetchChunk {
                 offset: bytes.try_get_u64_le().ok()?,
                 bytes: bytes.try_get_u32_le().ok()?,
             },
@@ -163,7 +148,7 @@ mod tests {
     }
 
     #[test]
-    fn the_bytes_are_those_of_earlier_releases() {
+    fn the_bytes_stay_for_the_next_release() {
         assert_bytes!(Rpc::ForLeader("x".into()), "\0x");
         assert_bytes!(Rpc::LogSummary("x".into()), "\x01x");
         assert_bytes!(Rpc::ForReplica("x".into()), "\x02x");
@@ -171,7 +156,6 @@ mod tests {
         assert_bytes!(Rpc::Time, "\x04");
         assert_bytes!(ReplicaRpc::DecodeTest("x".into()), "\0x");
         assert_bytes!(ReplicaRpc::BeginFetch(Index(7)), "\x01\x07\0\0\0\0\0\0\0");
-        assert_bytes!(ReplicaRpc::FetchPart(256), "\x02\0\x01\0\0\0\0\0\0");
         assert_bytes!(ReplicaRpc::Version, "\x03");
         assert_bytes!(ReplicaRpc::MayReject(vec![Index(7)]), "\x06\x07\0\0\0\0\0\0\0");
         assert_bytes!(Reply::Given("x".into()), "\0x");

@@ -6,7 +6,7 @@
 
 use std::collections::BTreeMap;
 
-use kontiki_core::{NodeId, Revision};
+use kontiki_core::NodeId;
 use kontiki_grpc::internal::Standing;
 use kontiki_grpc::{
     Config, GrpcTransport, HostInbound, Identity, Inbound, PeerEvent, PeerPort, Refused,
@@ -32,8 +32,6 @@ pub(super) struct Network {
     pub(super) moved_to: Option<String>,
     /// True if the node listens both on `moved_to` and on the stored address.
     pub(super) has_both: bool,
-    /// The lowest revision that a peer may have.
-    pub(super) revision_min: Option<Revision>,
     pub(super) standing: Standing,
     /// True if the settings say that the group exists.
     pub(super) expects_history: bool,
@@ -59,7 +57,6 @@ impl Network {
         let transport = transport.map_err(transport_error)?;
         let open = self.listeners.iter().filter(|listener| !listener.is_encrypted);
         transport.limit_plaintext(open.map(|listener| listener.address.clone()).collect());
-        self.revision_min.into_iter().for_each(|revision| transport.require_revision(revision));
         transport.set_standing(self.standing);
         if self.expects_history {
             transport.expect_history();

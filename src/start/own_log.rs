@@ -205,10 +205,6 @@ impl LogStore for OwnLog {
         self.log().erase_dead_entries()
     }
 
-    fn on_members_upgraded(&mut self) {
-        self.log().on_members_upgraded();
-    }
-
     fn reader(&self) -> AnyReader {
         lock(&self.0).reader()
     }
@@ -227,7 +223,6 @@ trait ErasedLog: Send {
     fn knowledge(&self) -> Knowledge;
     fn check_presence(&mut self) -> Result<(), Described>;
     fn erase_dead_entries(&mut self) -> Result<bool, Described>;
-    fn on_members_upgraded(&mut self);
     fn reader(&self) -> AnyReader;
     fn close(self: Box<Self>) -> Result<(), Described>;
 }
@@ -263,10 +258,6 @@ impl<L: RecoverableLog> ErasedLog for L {
 
     fn erase_dead_entries(&mut self) -> Result<bool, Described> {
         LogStore::erase_dead_entries(self).map_err(describe)
-    }
-
-    fn on_members_upgraded(&mut self) {
-        LogStore::on_members_upgraded(self);
     }
 
     fn reader(&self) -> AnyReader {

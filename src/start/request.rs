@@ -9,13 +9,13 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use kontiki_core::{Feature, Incarnation, NodeId};
+use kontiki_core::{Incarnation, NodeId};
 use kontiki_driver::life::{Claim, Need, Refusal, Request, unused_id};
 use kontiki_grpc::internal::Found;
 use kontiki_grpc::{Discovered, GrpcTransport, Identity, Inbound};
 use tokio::sync::mpsc;
 
-use super::listen::{address_in, addresses, bind_as};
+use super::listen::{address_in, bind_as};
 use super::plan::{Plan, check_reachable};
 use super::servers::Servers;
 use super::settings::JoinAs;
@@ -210,31 +210,11 @@ impl Applicant {
     /// refused.
     async fn ask(&self, found: &Found, request: &Request) -> Result<(), (NodeId, Refusal)> {
         let mut member = found.group.node;
-        let mut revision = found.revision;
         let mut outcome = ask(&self.transport, &found.address(), request).await;
         if let Err(Refusal::NotLeader { leader, address }) = outcome {
             member = leader;
-            revision = self
-                .transport
-                .revision_at(&address)
-                .await
-                .map_err(|error| (leader, Refusal::Failed(error)))?;
             outcome = ask(&self.transport, &address, request).await;
         }
-        if request.claim == Claim::LostDisk
-            && !revision.is_some_and(|revision| revision.has(Feature::Admission))
-        {
-            self.show_disk(&found.group);
-        }
         outcome.map_err(|refusal| (member, refusal))
-    }
-
-    /// Connects to all members. The leader of an earlier release replaces a member whose disk it refuses.
-    fn show_disk(&self, group: &Discovered) {
-        for (id, address) in addresses(&group.membership) {
-            if let Err(error) = self.transport.set_peer(id, &address) {
-                tracing::warn!(%error, "a member has an invalid address; correct it");
-            }
-        }
     }
 }

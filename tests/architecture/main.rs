@@ -165,7 +165,7 @@ fn crates_do_not_use_forbidden_apis() {
 fn no_other_file_compares_a_format_with_a_constant() {
     let compares = |line: &str| {
         let operators = [" < ", " <= ", " > ", " >= ", " == ", " != "];
-        let constants = ["Format::", "FormatNumber::", "Some(FormatNumber::"];
+        let constants = ["Format::", "Some(Format::"];
         let has = |operator| {
             constants.iter().any(|constant| line.contains(&format!("{operator}{constant}")))
         };

@@ -166,22 +166,6 @@ fn a_node_rejoins_on_another_host_only_if_its_certificate_names_the_stored_one()
 }
 
 #[test]
-fn the_transport_keeps_the_method_with_which_earlier_engines_compare_disks() {
-    simulate(async {
-        let site = Site::new(3);
-        let nodes = site.establish("a", open).await;
-        let group = nodes[0].node.status().members.membership;
-        let disk = group.members()[0].incarnation.expect("recorded");
-        let address = site.addresses[0].clone();
-        let finding = async move {
-            kontiki_grpc::internal::find_groups(&address, &kontiki_grpc::Config::default()).await
-        };
-        let found = world().machine(4).spawn(finding).await.expect("it runs").expect("found");
-        assert_eq!([1, 2].map(|number| found[0].knows_other_disk(id(number), disk)), [false, true]);
-    });
-}
-
-#[test]
 fn a_survivor_of_a_later_generation_rejoins_the_recovered_group() {
     simulate(async {
         let site = Site::new(3);

@@ -4,7 +4,7 @@ const PROTO: &str = "../../raft-grpc/proto";
 
 fn main() -> Result<(), Box<dyn std::error::Error>> {
     println!("cargo:rerun-if-changed={PROTO}");
-    let files = ["raft.proto", "questions.proto", "operator.proto", "lines.proto"];
+    let files = ["raft.proto", "operator.proto", "lines.proto"];
     tonic_prost_build::configure()
         .bytes(".")
         .codec_path("crate::protocol::codec::StreamCodec")

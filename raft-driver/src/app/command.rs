@@ -1,12 +1,12 @@
 //! Encodes and decodes commands, with a round-trip check that no data is lost. A command that would lose data
 //! is refused before it is proposed.
 //!
-//! From format 2 on, a *label* precedes each command: its encoding, the version of its proposer,
+//! A *label* precedes each command: its encoding, the version of its proposer,
 //! and its *usage*, a hash of the fields that hold data. Serde ignores unknown fields, so a replica
 //! checks that it has decoded all data of a MessagePack command, unless the command comes from an
 //! earlier version.
 //!
-//! From format 6 on, a replica writes its commands with [shapes](crate::codec::shapes). A command names the
+//! A replica writes its commands with [shapes](crate::codec::shapes). A command names the
 //! shapes that the group has not listed yet, and so adds them to the list. No call waits for that.
 //!
 //! | module | job |
@@ -33,14 +33,12 @@ use super::entry::{Command, Contents, Label, admit_key, key_prefix};
 use crate::codec::packer::Packer;
 use crate::codec::shapes::{Shapes, Table};
 use crate::codec::{CodecError, Encoding};
-use crate::format::Format;
 use crate::sessions::Head;
 use crate::sessions::queue::Commands;
 use crate::values::completeness::{check_kept, check_numbers};
 use crate::values::fidelity::Original;
 use crate::values::lean::Hashes;
 use lists::Lists;
-use response::Response;
 use usage::Usage;
 
 /// The size from which a command has shapes only if they shorten it, so that they never push it over a limit.
@@ -57,7 +55,6 @@ pub(super) const NEW_FIELD_ADVICE: &str = "if a new field has a default that is 
 pub struct Prepared {
     encoded: Commands,
     usage: Option<Arc<Usage>>,
-    pub(super) format: Format,
     /// The bytes that precede the label. Empty unless the command has a key.
     key: Vec<u8>,
     /// The shapes of the replica that proposes the command. Without one, the command is written with names.
@@ -75,22 +72,13 @@ impl Default for Prepared {
 impl Prepared {
     #[inline]
     fn with_lists(lists: Option<Arc<Lists>>) -> Self {
-        Self {
-            encoded: Commands::default(),
-            usage: None,
-            format: Format::NEWEST,
-            key: Vec::new(),
-            lists,
-        }
+        Self { encoded: Commands::default(), usage: None, key: Vec::new(), lists }
     }
 
     /// Encodes a command; see [`encode`](Self::encode).
-    pub fn new<A: App>(
-        value: &A::Command,
-        format: Format,
-    ) -> Result<Result<Self, CodecError>, CodecError> {
+    pub fn new<A: App>(value: &A::Command) -> Result<Result<Self, CodecError>, CodecError> {
         let mut prepared = Self::default();
-        Ok(prepared.encode::<A>(value, format)?.map(|()| prepared))
+        Ok(prepared.encode::<A>(value)?.map(|()| prepared))
     }
 
     /// Encodes a command in place of the previous one, and decodes it once. The inner error is that of
@@ -102,16 +90,14 @@ impl Prepared {
     pub fn encode<A: App>(
         &mut self,
         value: &A::Command,
-        format: Format,
     ) -> Result<Result<(), CodecError>, CodecError> {
-        self.format = format;
         let Self { encoded, lists, .. } = self;
-        let is_packed = format.always_packs(A::ENCODING);
+        let encoding = A::ENCODING;
+        let is_packed = encoding == Encoding::MessagePack;
         let mut listed =
             lists.as_ref().and_then(|lists| lists.commands.as_ref()).filter(|_| is_packed);
-        let label = if format.has_labels() { &[0; Label::BYTES][..] } else { &[] };
-        let (hashes, usage, encoding) =
-            encoded.replace(label, usual_bytes::<A::Command>(), |bytes| {
+        let (hashes, usage) =
+            encoded.replace(&[0; Label::BYTES], usual_bytes::<A::Command>(), |bytes| {
                 let start = bytes.len();
                 let hashes = match listed {
                     Some(list) => Table::borrow(|table| {
@@ -121,7 +107,6 @@ impl Prepared {
                     None => Hashes::pack(value, is_packed.then(|| Packer::new(bytes)))?,
                 };
                 let usage = Usage::remembered(value, &hashes)?;
-                let encoding = format.encoding(A::ENCODING, hashes.has_some_nothing);
                 if !is_packed {
                     encoding.append(value, bytes)?;
                 } else if let Some(list) = listed.filter(|_| bytes.len() - start > LARGE_BYTES)
@@ -129,28 +114,22 @@ impl Prepared {
                 {
                     listed = None;
                 }
-                Ok::<_, CodecError>((hashes, usage, encoding))
+                Ok::<_, CodecError>((hashes, usage))
             })?;
-        if format.has_labels() {
-            let has_shapes = listed.is_some();
-            let label = Label { encoding, version: A::VERSION, usage: usage.hash, has_shapes };
-            encoded.relabel(&label.encode());
-        }
+        let has_shapes = listed.is_some();
+        let label = Label { encoding, version: A::VERSION, usage: usage.hash, has_shapes };
+        encoded.relabel(&label.encode());
         self.usage = Some(usage);
         let bytes = encoded.first().1;
         let original = Original { value, encoding };
         let named = || listed.map_or(Ok(bytes.into()), |list| list.named(bytes));
         match listed.map_or_else(|| encoding.decode(bytes), |list| list.decode(encoding, bytes)) {
             Ok(decoded) => original.check(&hashes, named, &decoded, A::ENCODING).map(|_| Ok(())),
-            // The format of the group is at fault, and not the command.
-            Err(error) if format.is_detour(encoding, A::ENCODING) => {
-                Err(original.refusal(error, A::ENCODING))
-            }
             Err(error) => Ok(Err(error)),
         }
     }
 
-    /// Gives the command a [valid](super::entry::key::is_valid_key) key. Its group must have format 4.
+    /// Gives the command a [valid](super::entry::key::is_valid_key) key.
     ///
     /// # Errors
     /// Serde cannot serialize the command.
@@ -180,7 +159,7 @@ impl Prepared {
         [&self.key, self.label(), &head.encode(), self.command()].concat().into()
     }
 
-    /// Returns the bytes that precede the frame of the session in the entry. Format 1 has none.
+    /// Returns the bytes that precede the frame of the session in the entry.
     pub fn label(&self) -> &[u8] {
         self.encoded.first().0
     }
@@ -226,11 +205,10 @@ impl Prepared {
         [key, &label, &entry[head_at..][..Head::BYTES], self.command()].concat().into()
     }
 
-    /// Returns the ids of the fields and variants of the command, with or without data. Format 1 names none.
+    /// Returns the ids of the fields and variants of the command, with or without data.
     #[inline]
     pub fn fields(&self) -> impl Iterator<Item = u64> {
-        let usage = self.usage.as_ref().filter(|_| self.format.has_labels());
-        usage.map_or(&[][..], |usage| &usage.fields).iter().copied()
+        self.usage.as_ref().map_or(&[][..], |usage| &usage.fields).iter().copied()
     }
 
     /// Returns the command, for its session to take.
@@ -240,17 +218,6 @@ impl Prepared {
             self.encoded.prepend(&std::mem::take(&mut self.key));
         }
         &mut self.encoded
-    }
-
-    /// Returns the format of the command, in which its response is decoded.
-    #[inline]
-    pub fn format(&self) -> Format {
-        self.format
-    }
-
-    /// Decodes the response to this command; see [`Response::decode`].
-    pub fn response<A: App>(&self, bytes: &[u8]) -> Result<Response<A::Response>, CodecError> {
-        Response::decode::<A>(self.format, bytes)
     }
 }
 

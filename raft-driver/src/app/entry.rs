@@ -16,9 +16,8 @@
 //!   f5 4b │ 8 │ origin u64 │ a `Control` in bincode                                   from format 6 on
 //!   Numbers are little-endian.
 //! ```
-//! In format 1 an entry is a bare frame of the sessions, with a command in bincode. Releases that
-//! know only format 1 ignore the entries above, so those have no effect on the state until the
-//! group is [converted](Control::Convert). Releases that know format 2 stop at a later entry.
+//! The kinds 2 and 4 to 6 are only read. In format 1 an entry is a bare frame of the sessions, with a command in
+//! bincode, and the entries above have no effect on the state until the group is [converted](Control::Convert).
 //! From format 4 on, any entry of a format begins that format.
 
 pub(super) mod key;
@@ -30,7 +29,7 @@ use kontiki_core::{Entry, Index, Membership, Payload};
 use serde::{Deserialize, Serialize};
 
 use crate::codec::{CodecError, Encoding, decode, encode};
-use crate::format::FormatNumber;
+use crate::format::Format;
 use crate::sessions::queue::CommandId;
 use crate::sessions::{Closing, Frame, Head, Order, SecretOpening};
 use crate::values::digest::Digest;
@@ -91,9 +90,9 @@ pub(super) struct Label {
 #[allow(missing_docs)]
 #[doc(alias("control entry", "internal command"))]
 pub enum Control {
-    /// Founds (bootstraps) a group in format 2.
+    /// Founds (bootstraps) a group in format 2. It is only read.
     Found(FirstPart),
-    /// Ends format 1.
+    /// Ends format 1. In any later format it only begins the format of its entry.
     Convert,
     /// Raises the active version.
     Activate { version: u32 },
@@ -110,9 +109,9 @@ pub enum Control {
     Force { node: u64 },
     /// Changes the registry of a root of hosts.
     Register(Registration),
-    /// Founds a group in format 3.
+    /// Founds a group in format 3, or in the later format of its entry.
     FoundInFormat3(FirstPart),
-    /// Ends format 2.
+    /// Ends format 2. It is only read.
     BeginFormat3,
 }
 
@@ -167,24 +166,19 @@ pub fn is_command(entry: &[u8]) -> bool {
 
 /// Returns the id of the command in an entry of format 4, and the id of the command that it must follow.
 pub fn ids_in(entry: &[u8]) -> Option<(CommandId, Option<CommandId>)> {
-    let (_, head) = head_in(entry).filter(|(_, head)| head.order != Order::BeforeFormat4)?;
+    let (_, head) = head_in(entry).filter(|(_, head)| head.order != Order::Untracked)?;
     let id = |number| CommandId { session: head.session, number };
     Some((id(head.number), head.predecessor().map(id)))
 }
 
-/// Returns whether a release before format 4 would stop at this entry.
-pub fn is_in_format_4(entry: &[u8]) -> bool {
-    format_begun_by(entry).is_some()
-}
-
 /// Returns the format to which this entry upgrades its group. Only entries from format 4 on do
 /// that.
-pub(super) fn format_begun_by(entry: &[u8]) -> Option<FormatNumber> {
+pub(super) fn format_begun_by(entry: &[u8]) -> Option<Format> {
     match entry.strip_prefix(&MAGIC)? {
-        [CONTROL_IN_FORMAT_4, ..] => Some(FormatNumber::FOUR),
-        [CONTROL_IN_FORMAT_5 | CONTROL_WITH_ORIGIN, ..] => Some(FormatNumber::FIVE),
-        [CONTROL_IN_FORMAT_6 | CONTROL_WITH_ORIGIN_IN_FORMAT_6, ..] => Some(FormatNumber::SIX),
-        _ => (head_in(entry)?.1.order != Order::BeforeFormat4).then_some(FormatNumber::FOUR),
+        [CONTROL_IN_FORMAT_4, ..] => Some(Format::Four),
+        [CONTROL_IN_FORMAT_5 | CONTROL_WITH_ORIGIN, ..] => Some(Format::Five),
+        [CONTROL_IN_FORMAT_6 | CONTROL_WITH_ORIGIN_IN_FORMAT_6, ..] => Some(Format::Six),
+        _ => (head_in(entry)?.1.order != Order::Untracked).then_some(Format::Four),
     }
 }
 
@@ -252,44 +246,15 @@ impl Roster {
 }
 
 impl Control {
-    /// Returns the entry.
+    /// Returns the entry. It begins the newest format.
     pub fn encode(&self) -> Bytes {
-        self.encode_in(FormatNumber::TWO)
+        self.encode_after(&[CONTROL_IN_FORMAT_6])
     }
 
-    /// Returns an entry that also begins format 4.
-    pub fn encode_in_format_4(&self) -> Bytes {
-        self.encode_in(FormatNumber::FOUR)
-    }
-
-    /// Returns an entry that also begins this format, if that is format 4 or a later one.
-    #[doc(hidden)]
-    pub fn encode_in(&self, format: FormatNumber) -> Bytes {
-        let kind = match format.0 {
-            ..=3 => CONTROL,
-            4 => CONTROL_IN_FORMAT_4,
-            5 => CONTROL_IN_FORMAT_5,
-            6.. => CONTROL_IN_FORMAT_6,
-        };
-        self.encode_after(&[kind])
-    }
-
-    /// Returns an entry of format 5 that names the *origin* of the group: a number on which all members
-    /// agree, and which each restore or recovery changes.
-    #[doc(hidden)]
+    /// Returns an entry that also names the *origin* of the group: a number on which all members agree, and
+    /// which each restore or recovery changes.
     pub fn encode_with_origin(&self, origin: u64) -> Bytes {
-        self.encode_with_origin_in(origin, FormatNumber::FIVE)
-    }
-
-    /// Returns an entry that names the origin, and begins this format, which is format 5 or a later one. The
-    /// groups of a host follow the format of their root by their checks.
-    #[doc(hidden)]
-    pub fn encode_with_origin_in(&self, origin: u64, format: FormatNumber) -> Bytes {
-        let kind = match format.0 {
-            ..=5 => CONTROL_WITH_ORIGIN,
-            6.. => CONTROL_WITH_ORIGIN_IN_FORMAT_6,
-        };
-        self.encode_after(&[&[kind][..], &origin.to_le_bytes()].concat())
+        self.encode_after(&[&[CONTROL_WITH_ORIGIN_IN_FORMAT_6][..], &origin.to_le_bytes()].concat())
     }
 
     fn encode_after(&self, head: &[u8]) -> Bytes {
@@ -299,7 +264,7 @@ impl Control {
 }
 
 impl Label {
-    pub(super) const BYTES: usize = crate::sessions::client::LABEL_BYTES;
+    pub(super) const BYTES: usize = 12;
 
     #[inline]
     pub(super) fn encode(self) -> [u8; Self::BYTES] {
@@ -360,7 +325,7 @@ impl<'a> Command<'a> {
             Some(_) => Head::decode_of_app(&entry[Label::BYTES..])?,
             None => Head::decode(entry)?,
         };
-        let is_valid = key.is_none() || head.order != Order::BeforeFormat4;
+        let is_valid = key.is_none() || head.order != Order::Untracked;
         is_valid.then_some(Self { key, label, head, bytes })
     }
 }

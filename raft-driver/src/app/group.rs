@@ -5,7 +5,7 @@
 //!              Found
 //!    New ─────────────────────────────────────────────▶ Founded
 //!     └──▶ Unconverted ────────────────────────────────────▲
-//!       an entry of format 1      Convert, once all members have reported
+//!       an entry of format 1      Convert
 //! ```
 //! A founded (bootstrapped) group has [format](crate::format) 2 or a later one.
 //!
@@ -37,7 +37,7 @@ use serde::{Deserialize, Serialize};
 use super::entry::{Command, Control, FirstPart, Label, origin_in};
 use super::supervisor::Rejections;
 use crate::codec::shapes::Shapes;
-use crate::format::{Format, FormatNumber};
+use crate::format::Format;
 use keys::Keys;
 use registry::Registry;
 
@@ -69,7 +69,7 @@ pub(super) struct Group {
     pub(super) phase: Phase,
     /// The format. A snapshot stores it in its first bytes.
     #[serde(skip)]
-    pub(super) format: FormatNumber,
+    pub(super) format: Format,
     pub(super) active_version: u32,
     /// The index of the last entry that a later release may not be able to execute: a change of the
     /// phase or of the active version, or a command in format 1 after the conversion.
@@ -113,7 +113,7 @@ impl Group {
     pub(super) fn new(format: Format, active_version: u32, changed_at: u64) -> Self {
         Self {
             phase: if format.has_labels() { Phase::Founded } else { Phase::Unconverted },
-            format: format.into(),
+            format,
             active_version,
             changed_at,
             versions: BTreeMap::new(),
@@ -128,7 +128,7 @@ impl Group {
     }
 
     /// Begins a format, unless the group has a later one.
-    pub(super) fn begin_format(&mut self, format: FormatNumber) {
+    pub(super) fn begin_format(&mut self, format: Format) {
         if self.phase == Phase::Founded {
             self.format = self.format.max(format);
         }
@@ -187,7 +187,6 @@ impl Group {
 #[doc(alias = "bootstrap")]
 pub struct Founding {
     pub(super) image: Box<dyn Read + Send>,
-    pub(super) format: Format,
     pub(super) attempt: u64,
     pub(super) version: u32,
     pub(super) state: u64,
@@ -212,8 +211,6 @@ impl Founding {
         let is_last = part.len() < bytes_max;
         self.offset += part.len() as u64;
         let part = FirstPart { attempt, offset, is_last, version, state, part: part.into() };
-        let found =
-            if self.format.compares_wholes() { Control::FoundInFormat3 } else { Control::Found };
-        Ok((found(part), is_last))
+        Ok((Control::FoundInFormat3(part), is_last))
     }
 }

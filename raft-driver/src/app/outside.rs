@@ -13,7 +13,6 @@ use super::command::Prepared;
 use super::entry::key::CommandKey;
 use super::entry::{Command, Label};
 use crate::codec::{CodecError, Encoding};
-use crate::format::Format;
 use crate::panics::without_panic;
 use crate::sessions::{Closing, Frame, Head, Request, SecretOpening, is_secret};
 use crate::values::completeness::{check_kept, check_numbers};
@@ -27,30 +26,19 @@ pub struct Stamp {
     pub random: fn() -> u64,
 }
 
-/// Returns the entry to propose to an `App`, whose group must have format 3. If it has a command, also
-/// returns that, and the version that it needs.
-pub fn rewrite_entry<A: App>(
-    entry: &Bytes,
-    format: Format,
-    stamp: Stamp,
-) -> Result<(Bytes, Option<(u32, Prepared)>), CodecError> {
-    Prepared::default().rewrite::<A>(entry, format, stamp)
-}
-
 impl Prepared {
-    /// Works like [`rewrite_entry`], and encodes the command into this buffer.
-    #[doc(hidden)]
+    /// Returns the entry to propose to an `App`. If it has a command, also returns the version that the command
+    /// needs, and this buffer with the command.
     pub fn rewrite<A: App>(
         mut self,
         entry: &Bytes,
-        format: Format,
         stamp: Stamp,
     ) -> Result<(Bytes, Option<(u32, Self)>), CodecError> {
         let Some(Command { key, label: Some(label), head, bytes }) = Command::decode(entry) else {
             return Ok((stamp.request(entry).ok_or_else(unknown_format)?, None));
         };
         let head = stamp.head(head)?;
-        let needed = without_panic(|| prepare::<A>(&mut self, key, label, bytes, format))?;
+        let needed = without_panic(|| prepare::<A>(&mut self, key, label, bytes))?;
         Ok((self.entry(head), Some((needed, self))))
     }
 }
@@ -88,10 +76,9 @@ fn prepare<A: App>(
     key: Option<CommandKey<'_>>,
     label: Label,
     sent: &[u8],
-    format: Format,
 ) -> Result<u32, CodecError> {
     let command = label.encoding.decode(sent)?;
-    prepared.encode::<A>(&command, format)??;
+    prepared.encode::<A>(&command)??;
     let own = Label::decode(prepared.label()).ok_or_else(unknown_format)?;
     if label.encoding == Encoding::MessagePack && own.usage != label.usage {
         check_numbers(sent, &command)?;

@@ -53,7 +53,7 @@ use super::group::{Group, Phase};
 use super::supervisor::Supervisor;
 use super::supervisor::standing::Standing;
 use crate::codec::CodecError;
-use crate::format::{Format, FormatNumber};
+use crate::format::Format;
 use crate::sessions::{Admission, Answer, Outcome, Sessions, stopwatch};
 use crate::threshold::Threshold;
 use crate::values::digest::Rules;
@@ -94,8 +94,6 @@ pub struct Replica<A: ?Sized> {
     fetched: Index,
     /// The entry that has founded the group, if it was applied since the start.
     founded_at: Index,
-    /// The entry that has converted the group from format 1, if it was applied since the start.
-    converted_at: Index,
     /// The lock around this replica, which a standby needs.
     view: Option<WeakView>,
     storage: Option<Box<saving::Storage>>,
@@ -138,25 +136,8 @@ impl<A: ?Sized> Replica<A> {
 
     /// Returns the format in which the group writes.
     #[doc(hidden)]
-    pub fn format(&self) -> FormatNumber {
+    pub fn format(&self) -> Format {
         self.group.format
-    }
-
-    /// Returns the newest format that each member has named in its report on the last check.
-    #[doc(hidden)]
-    pub fn known_format(&self) -> Option<FormatNumber> {
-        let known = self.supervision().look(Supervisor::known_format);
-        known.map(|number| FormatNumber(number).min(FormatNumber::NEWEST))
-    }
-
-    /// Returns whether the group has begun format 4.
-    pub fn has_format_4(&self) -> bool {
-        self.format().has_order_and_keys()
-    }
-
-    /// Returns whether each member has named format 4 in its report on the last check.
-    pub fn members_know_format_4(&self) -> bool {
-        self.known_format().is_some_and(FormatNumber::has_order_and_keys)
     }
 
     /// Returns the size of the keys, as [`KEY_MEMORY_BYTES`](super::App::KEY_MEMORY_BYTES) counts it.
@@ -174,11 +155,6 @@ impl<A: ?Sized> Replica<A> {
     /// Returns the registry, if the group is the root of hosts.
     pub fn registry(&self) -> &Registry {
         &self.group.registry
-    }
-
-    /// Returns the first command that has panicked here and waits for a decision.
-    pub fn first_undecided(&self) -> Option<Index> {
-        self.supervision().look(|supervisor| supervisor.undecided().next())
     }
 
     /// Returns the shapes with which the callers of this replica encode commands and decode responses.
@@ -264,7 +240,6 @@ impl<A: AnyApp> Replica<A> {
             copies: VecDeque::new(),
             fetched: Index::ZERO,
             founded_at: Index::ZERO,
-            converted_at: Index::ZERO,
             view: None,
             storage: None,
             checked: Index::ZERO,

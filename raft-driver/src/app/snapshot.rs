@@ -32,7 +32,7 @@ use super::command::NEW_FIELD_ADVICE;
 use super::group::Group;
 use crate::codec::shapes::Shapes;
 use crate::codec::{CodecError, Encoding, OWN_VALUE_ADVICE, decode_first};
-use crate::format::{Format, FormatNumber};
+use crate::format::Format;
 use crate::sessions::Sessions;
 use crate::tables::Tables;
 use crate::tables::rows::Contents;
@@ -92,7 +92,7 @@ impl Header {
         if start.first() != Some(&MAGIC[0]) {
             return Ok(None);
         }
-        let known = |tag: &[u8]| FormatNumber::of_snapshot_tag(*tag.first()?);
+        let known = |tag: &[u8]| Format::of_snapshot_tag(*tag.first()?);
         let Some(format) = start.strip_prefix(&MAGIC).and_then(known) else {
             let reason = "the snapshot has a format that this release of Kontiki does not know";
             return Err(CodecError::new(format!("{reason}; upgrade it")));

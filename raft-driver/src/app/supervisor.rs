@@ -383,11 +383,6 @@ impl Supervisor {
         self.comparison.reporters()
     }
 
-    /// Returns the number of the newest format that all members have named at the newest check.
-    pub(super) fn known_format(&self) -> Option<u8> {
-        self.comparison.known_format()
-    }
-
     /// Returns the last check for which the unapplied log has a report of this node.
     pub(super) fn last_report_ahead(&self, node: u64) -> Index {
         self.replay.last_report_ahead(node)

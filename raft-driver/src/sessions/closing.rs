@@ -6,8 +6,8 @@
 
 use bytes::Bytes;
 
+use super::Sessions;
 use super::version::VERSION_SESSION;
-use super::{SecretOpening, Sessions};
 
 const CLOSE: &[u8] = b"\xf5Kclose";
 
@@ -15,12 +15,6 @@ const CLOSE: &[u8] = b"\xf5Kclose";
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Closing {
     pub(crate) session: u64,
-}
-
-/// Returns whether an entry opens or closes a session in a way that releases before format 5 cannot read.
-pub fn needs_format_5(entry: &[u8]) -> bool {
-    Closing::decode(entry).is_some()
-        || SecretOpening::decode(entry).is_some_and(|opening| opening.lifetime_ms.is_some())
 }
 
 impl Closing {

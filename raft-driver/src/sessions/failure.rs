@@ -7,6 +7,9 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use kontiki_core::Refusal;
+
+use crate::outcome::RequestResult;
 
 /// The pause before entries are proposed again. It is short against an election, and long against a refusal.
 pub const RETRY_AFTER: Duration = Duration::from_millis(20);
@@ -30,6 +33,23 @@ pub enum NoAnswer {
     TooLarge,
     /// The node has stopped.
     Stopped,
+}
+
+impl From<&RequestResult> for NoAnswer {
+    fn from(result: &RequestResult) -> Self {
+        match result {
+            RequestResult::Refused(Refusal::NotLeader { .. }) => Self::NoLeader,
+            RequestResult::Refused(Refusal::Transferring) | RequestResult::Superseded => {
+                Self::LeaderChanged
+            }
+            RequestResult::Refused(Refusal::TooLarge) => Self::TooLarge,
+            RequestResult::Refused(Refusal::StorageFailed) | RequestResult::Stopped => {
+                Self::Stopped
+            }
+            RequestResult::Refused(_) => Self::Overloaded,
+            _ => Self::Unknown,
+        }
+    }
 }
 
 /// The reason why an attempt has no answer: a [`NoAnswer`], or a more exact reason of the engine.

@@ -19,12 +19,12 @@ use std::num::NonZeroU32;
 
 use bytes::{Buf, Bytes};
 
-use super::{FORMAT_4_RESPONSES_MAX, RESPONSES_MAX};
+use super::{APP_RESPONSES_MAX, RESPONSES_MAX};
 
 const OPEN: u8 = 1;
 const TICK: u8 = 2;
 const EXECUTE: u8 = 3;
-const EXECUTE_IN_FORMAT_4: u8 = 4;
+const EXECUTE_IN_ORDER: u8 = 4;
 
 /// One command of a state machine with sessions.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -78,8 +78,8 @@ pub struct CommandId {
 /// The place of a command among the others of its session.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Order {
-    /// Any place, in a frame that every release reads.
-    BeforeFormat4,
+    /// Any place, in a frame of kind 3, which has no field for the order.
+    Untracked,
     Any,
     /// After the command whose number is lower by this distance.
     After(NonZeroU32),
@@ -97,7 +97,7 @@ impl Order {
     /// Returns the most responses that a session keeps for commands in this frame.
     #[inline]
     pub(crate) fn responses_max(self) -> u64 {
-        if self == Self::BeforeFormat4 { RESPONSES_MAX } else { FORMAT_4_RESPONSES_MAX }
+        if self == Self::Untracked { RESPONSES_MAX } else { APP_RESPONSES_MAX }
     }
 }
 
@@ -115,10 +115,10 @@ impl Head {
     pub(crate) fn encode(self) -> [u8; Self::BYTES] {
         let low_half = u64::from(self.answered as u32);
         let (kind, last) = match self.order {
-            Order::BeforeFormat4 => (EXECUTE, self.answered),
-            Order::Any => (EXECUTE_IN_FORMAT_4, low_half),
+            Order::Untracked => (EXECUTE, self.answered),
+            Order::Any => (EXECUTE_IN_ORDER, low_half),
             Order::After(distance) => {
-                (EXECUTE_IN_FORMAT_4, low_half | u64::from(distance.get()) << 32)
+                (EXECUTE_IN_ORDER, low_half | u64::from(distance.get()) << 32)
             }
         };
         let numbers = [self.clock_ms, self.session, self.number, last];
@@ -130,7 +130,7 @@ impl Head {
     /// Decodes an `Execute` frame of any state machine into its head and its command.
     #[inline]
     pub(crate) fn decode(frame: &[u8]) -> Option<(Self, &[u8])> {
-        Self::decode_of_app(frame).filter(|(head, _)| head.order == Order::BeforeFormat4)
+        Self::decode_of_app(frame).filter(|(head, _)| head.order == Order::Untracked)
     }
 
     /// Decodes the frame that follows the label of an `App`.
@@ -141,8 +141,8 @@ impl Head {
         let [clock_ms, session, number, last] =
             std::array::from_fn(|at| u64::from_le_bytes(numbers[at]));
         let (answered, order) = match *kind {
-            EXECUTE => (last, Order::BeforeFormat4),
-            EXECUTE_IN_FORMAT_4 => (
+            EXECUTE => (last, Order::Untracked),
+            EXECUTE_IN_ORDER => (
                 number.wrapping_sub((number as u32).wrapping_sub(last as u32).into()),
                 NonZeroU32::new((last >> 32) as u32).map_or(Order::Any, Order::After),
             ),
@@ -168,8 +168,7 @@ impl Frame {
             }
             Request::Tick => [prefix, &[TICK], &clock].concat(),
             Request::Execute { session, number, answered, ref command } => {
-                let head =
-                    Head { clock_ms, session, number, answered, order: Order::BeforeFormat4 };
+                let head = Head { clock_ms, session, number, answered, order: Order::Untracked };
                 [prefix, &head.encode(), command].concat()
             }
         };

@@ -16,7 +16,7 @@
 //!    together are one source, and each list or stream is another (`sequences`).
 //! 3. **Attempts.** A `batch` takes a range of numbers from the `session`, which it opens if there is none.
 //!    It keeps them until that session expires, so the session table executes each command once. In a list or a
-//!    stream, each command names the one before it, and from format 4 on the table enforces that order.
+//!    stream, each command names the one before it, and the table of an `App` enforces that order.
 //! 4. **Retries.** An attempt can fail, as when the leader changes or a replica sheds load. The batch then sends
 //!    its open commands again while any of them has a caller, and a list or a stream resumes at its first gap.
 //!    While all attempts fail, only one batch retries in each pause of 20 ms. A final failure ends its command,
@@ -83,9 +83,17 @@ pub struct Queue<F, C> {
 /// Commands of one caller that have no numbers yet.
 pub struct Submission {
     pub commands: Commands,
-    /// The `App` format of the commands. A batch has only one.
-    pub format: u8,
+    pub frames: Frames,
     pub deadline: Instant,
+}
+
+/// The kind of frames that the state machine of a session reads.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Frames {
+    /// Frames without an order, for a state machine with sessions.
+    OfMachine,
+    /// Frames that name the command before them, and of which more may be in flight.
+    OfApp,
 }
 
 /// The owner's handle of a single call, or of a list or a stream.
@@ -397,7 +405,7 @@ impl<F: Failure, C: Caller> Queue<F, C> {
             let submission = sequence.take(room, limit)?;
             Some((*source, sequence.kind, Piece { submission, callers: VecDeque::new() }))
         })?;
-        let Submission { commands, format, deadline } = submission;
+        let Submission { commands, frames, deadline } = submission;
         let size = (commands.len(), commands.size_bytes());
         self.window.used += size.0;
         self.window.used_bytes += size.1;
@@ -408,7 +416,7 @@ impl<F: Failure, C: Caller> Queue<F, C> {
         self.window.budget.on_admitted(source, size.0);
         self.last_id += 1;
         let id = self.last_id;
-        let batch = Batch::new(commands, format, kind);
+        let batch = Batch::new(commands, frames, kind);
         let linger = if source == CALLS { linger } else { LINGER_MAX };
         Some(Admitted { id, source, batch, callers, size, linger, deadline, state: State::Due })
     }

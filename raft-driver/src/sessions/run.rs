@@ -91,7 +91,7 @@ impl Run<'_> {
         let offset = offset as u64;
         let is_in_order = match head.order {
             Order::After(_) if offset > 0 => {
-                head.order == Order::NEXT && self.first.order != Order::BeforeFormat4
+                head.order == Order::NEXT && self.first.order != Order::Untracked
             }
             order => order == self.first.order,
         };

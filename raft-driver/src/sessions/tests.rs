@@ -189,8 +189,6 @@ fn the_recorded_entries_of_format_5_end_a_session_early() {
         b"\xf5Kopen\x07\0\0\0\0\0\0\0\x10\x32\x54\x76\0\0\0\0\x60\xea\0\0\0\0\0\0",
     );
     let closing = Bytes::from_static(b"\xf5Kclose\x11\x32\x54\x76\0\0\0\x80");
-    assert!(needs_format_5(&opening) && needs_format_5(&closing));
-    assert!(!needs_format_5(&opening[..opening.len() - 8]));
     let session = 0x8000_0000_7654_3211;
     for (clock_ms, is_closed, outcome) in [
         (60_007, false, executed(5)),

@@ -35,7 +35,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::codec::CodecError;
 use crate::codec::packer::Packer;
-use crate::format::FormatNumber;
+use crate::format::Format;
 pub use fingerprint::Fingerprint;
 use hints::Hints;
 pub(crate) use location::mix;
@@ -87,10 +87,10 @@ impl Rules {
     }
 }
 
-impl FormatNumber {
+impl Format {
     /// Returns the rules by which replicas of this version are compared.
     pub(crate) fn comparison(self, version: u32) -> Rules {
-        if !self.values().compares_wholes() {
+        if !self.compares_wholes() {
             return Rules::Format2;
         }
         Rules::Comparison { version, has_plain_numbers: self.has_plain_numbers() }
@@ -98,7 +98,7 @@ impl FormatNumber {
 
     /// Returns the rules by which a snapshot names its fields.
     pub(crate) fn fields(self) -> Rules {
-        if !self.values().compares_wholes() {
+        if !self.compares_wholes() {
             return Rules::Format2;
         }
         if self.has_plain_numbers() { Rules::Fields } else { Rules::Format3 }
@@ -154,11 +154,6 @@ impl Digest {
     /// Returns the index that [`name_format`](Self::name_format) has added, or zero.
     pub(crate) fn named_repair(&self) -> u64 {
         self.fields.first().filter(|(id, _)| *id < FORMAT_IDS).map_or(0, |(_, sum)| *sum)
-    }
-
-    /// Returns the number that [`name_format`](Self::name_format) has added.
-    pub(crate) fn named_format(&self) -> Option<u8> {
-        self.ids().next().and_then(|id| id.try_into().ok())
     }
 
     fn position(&self, id: u64) -> Result<usize, usize> {

@@ -23,7 +23,7 @@ use super::digest::{Digester, Fingerprint, Rules, Suspects};
 use super::fidelity::{Fidelity, check_row};
 use super::subject::Subject;
 use crate::codec::{CodecError, Encoding};
-use crate::format::FormatNumber;
+use crate::format::Format;
 use crate::panics::without_panic;
 
 /// The round trips that test a value. A map with two entries keeps its order in about half of them.
@@ -209,7 +209,7 @@ impl RowStability {
     /// Tells the rows the format of their group. Returns whether that has changed the
     /// [rules](Rules::Format3) for their hashes.
     #[inline]
-    pub(crate) fn set_format(&self, format: FormatNumber) -> bool {
+    pub(crate) fn set_format(&self, format: Format) -> bool {
         let is_changed = self.has_plain_numbers.load(Relaxed) != format.has_plain_numbers();
         self.has_plain_numbers.store(format.has_plain_numbers(), Relaxed);
         self.is_strict.store(!format.names_unstable_fields(), Relaxed);

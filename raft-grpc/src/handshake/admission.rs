@@ -84,7 +84,6 @@ impl Handshaker {
         if self.peers.is_removed(from) {
             return Err(HandshakeError::Removed { from, node: ours.node });
         }
-        self.check_revision(&hello)?;
         Ok(hello)
     }
 

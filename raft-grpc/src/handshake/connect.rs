@@ -23,7 +23,7 @@ use std::sync::atomic::Ordering::SeqCst;
 use std::time::Duration;
 
 use http::Uri;
-use kontiki_core::{Feature, Lane};
+use kontiki_core::Lane;
 use tokio::task::AbortHandle;
 use tokio::time::{Instant, interval, sleep, timeout};
 use tonic::Streaming;
@@ -220,9 +220,6 @@ async fn open(
     let hello = handshaker.check_response(peer, &response)?;
     if hello.is_host {
         peer.queues.of(lane).on_host_reached(session);
-    }
-    if hello.revision.has(Feature::Runs) {
-        peer.queues.of(lane).on_upgraded_reached(session);
     }
     Ok((response.into_inner(), channel))
 }

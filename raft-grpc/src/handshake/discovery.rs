@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use http::Uri;
 pub use kontiki_core::handshake::mark;
-use kontiki_core::{Index, Membership, MembershipDecodeError, NodeId, Revision};
+use kontiki_core::{Index, Membership, MembershipDecodeError, NodeId};
 use kontiki_platform::JoinSet;
 use tokio::time::timeout;
 use tonic::{Request, Status};
@@ -121,9 +121,7 @@ pub async fn find_groups(addresses: &str, config: &Config) -> Result<Vec<Found>,
 pub struct Found {
     /// The member's description of its group.
     pub group: Discovered,
-    /// The revision of the member. Those before 5 state it only in a handshake.
-    pub revision: Option<Revision>,
-    /// The [marks](mark) of the members' disks. Empty in a new group, and in earlier releases.
+    /// The [marks](mark) of the members' disks. Empty in a new group.
     pub marks: BTreeSet<(NodeId, u32)>,
     /// True if the member was started for an existing group.
     pub expects_history: bool,
@@ -162,7 +160,7 @@ pub(crate) fn prepare(
     Ok((Arc::new(dialer), parsed))
 }
 
-pub(crate) async fn ask_from_outside(dialer: Arc<Dialer>, address: Uri) -> Result<Found, String> {
+async fn ask_from_outside(dialer: Arc<Dialer>, address: Uri) -> Result<Found, String> {
     let found = ask(&dialer, Expected::Host, &address, TIMEOUT_FACTOR).await;
     found.map_err(|failure| format!("{address}: {}", failure.message))
 }
@@ -199,7 +197,6 @@ pub(crate) fn read(answer: proto::Introduction) -> Result<Found, Failure> {
     let marks = joined.clone().zip(answer.marks).collect();
     Ok(Found {
         group: Discovered { cluster, node, index, membership, joined: joined.collect() },
-        revision: answer.revision.map(Revision),
         marks,
         expects_history: answer.expects_history,
         has_majority: answer.has_majority,
@@ -223,7 +220,6 @@ impl Handshaker {
             joined: joined.map(|member| member.id.get()).collect(),
             membership: Membership::clone(&membership).without_incarnations().encode().into(),
             membership_index: index.0,
-            revision: Some(Revision::CURRENT.0),
             expects_history: self.foreign.expects_history(),
             has_majority: self.has_majority(),
         })

@@ -13,8 +13,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use http::Uri;
+use kontiki_core::NodeId;
 use kontiki_core::handshake::{Claim, DiskMatch, Facts, Known, Verdict, decide};
-use kontiki_core::{Feature, NodeId};
 use tokio::time::Instant;
 
 use super::Handshaker;
@@ -188,13 +188,12 @@ impl Handshaker {
             return true;
         }
         is_named_disk.unwrap_or_else(|| {
-            // The peer cannot show its disk, or this node has never seen it.
+            // This node has never seen the peer's disk.
             let members = self.peers.members();
-            let was_met_as_old = peer.lacks(Feature::DiskProof);
             let unproven = &mut self.foreign.lock().unproven;
             unproven.insert(peer.id);
             unproven.retain(|id| members.iter().any(|member| member.id == *id));
-            was_met_as_old || 2 * unproven.len() > members.len()
+            2 * unproven.len() > members.len()
         })
     }
 

@@ -10,14 +10,13 @@ use kontiki_core::{Envelope, HostMessage, NodeId};
 use prost::Message as _;
 
 use crate::protocol::checksum::{Checksum, PIECE_BYTES_MAX};
-use crate::protocol::entries::Packing;
 use crate::protocol::fields::DecodeError;
 use crate::protocol::hello::Hello;
 use crate::protocol::{decode, encode, hosts, offer, proto, split};
 
 /// Encodes `envelopes` as one gRPC message. The sender and the receiver are not included.
 pub fn encode(envelopes: &[Envelope]) -> Bytes {
-    encode::batch(envelopes.iter().cloned(), Packing::SmallCommands).encode_to_vec().into()
+    encode::batch(envelopes.iter().cloned()).encode_to_vec().into()
 }
 
 /// Decodes one gRPC message that was sent by `from` to `to`.
@@ -36,7 +35,7 @@ pub fn size_bytes(envelope: &Envelope) -> usize {
 
 /// Does the same as [`encode()`] for the messages of a host.
 pub fn encode_for_host(messages: &[HostMessage]) -> Bytes {
-    hosts::encode(messages.iter().cloned(), Packing::SmallCommands).encode_to_vec().into()
+    hosts::encode(messages.iter().cloned()).encode_to_vec().into()
 }
 
 /// Does the same as [`decode()`] for the messages of a host. Returns the notes first.

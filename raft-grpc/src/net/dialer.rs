@@ -174,11 +174,7 @@ impl Dialer {
     }
 }
 
-impl Channel {
-    pub(crate) fn is_closed(&self) -> bool {
-        self.channel.requests.is_closed()
-    }
-}
+impl Channel {}
 
 impl Service<Request<Body>> for Connection {
     type Response = Response<Incoming>;

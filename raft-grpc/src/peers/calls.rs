@@ -56,23 +56,11 @@ pub enum CallError {
 /// The connection for calls to a peer, and the number of the control stream that was open when it was made.
 pub(crate) type CallSlot = tokio::sync::Mutex<Option<(u64, CallConnection)>>;
 
-/// The way in which calls reach a peer.
+/// A stream to a peer, with a permit for each byte of calls that the peer still takes.
 #[derive(Clone, Debug)]
-pub(crate) enum CallConnection {
-    /// A stream, with a permit for each byte of calls that the peer still takes.
-    Stream(CallStream, Arc<Semaphore>),
-    /// One request for each call, to a peer before
-    /// `Feature::CallStreams`.
-    Unary(Channel),
-}
-
-impl CallConnection {
-    pub(crate) fn is_open(&self) -> bool {
-        match self {
-            Self::Stream(stream, _) => stream.is_open(),
-            Self::Unary(channel) => !channel.is_closed(),
-        }
-    }
+pub(crate) struct CallConnection {
+    pub(crate) stream: CallStream,
+    pub(crate) free_bytes: Arc<Semaphore>,
 }
 
 /// The sending half of a stream. The stream ends when the last clone is dropped.

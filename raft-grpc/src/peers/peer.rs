@@ -14,7 +14,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use http::Uri;
 use kontiki_core::handshake::{DiskMatch, Known, Standing};
-use kontiki_core::{Feature, Incarnation, Lane, NodeId, Revision};
+use kontiki_core::{Incarnation, Lane, NodeId};
 use tokio::sync::{Notify, Semaphore, mpsc};
 use tokio::task::AbortHandle;
 use tokio::time::Instant;
@@ -85,8 +85,6 @@ struct State {
     /// True if `incarnation` is from a membership, and not just the first one seen.
     is_recorded: bool,
     refused_incarnation: Option<Incarnation>,
-    /// The protocol revision in the last response of the peer.
-    revision: Option<Revision>,
     /// Whether the engine knows `incarnation`.
     identified: bool,
     /// The peer's last rejection of this node that was reported to the engine.
@@ -121,7 +119,6 @@ impl Peer {
             incarnation: None,
             is_recorded: false,
             refused_incarnation: None,
-            revision: None,
             identified: false,
             refused_us: None,
             lanes: PerLane::default(),
@@ -306,19 +303,6 @@ impl Peer {
         !state.is_connected() && state.refused_incarnation.is_some()
     }
 
-    pub(crate) fn set_revision(&self, revision: Revision) {
-        self.lock().revision = Some(revision);
-    }
-
-    pub(crate) fn revision(&self) -> Option<Revision> {
-        self.lock().revision
-    }
-
-    /// Returns whether the last handshake has shown a release without the feature.
-    pub(crate) fn lacks(&self, feature: Feature) -> bool {
-        self.revision().is_some_and(|revision| !revision.has(feature))
-    }
-
     /// Sets the incarnation that [`check_incarnation`](Self::check_incarnation) accepts. If another
     /// one was recorded, closes all streams and has `link` spawn tasks that open new ones.
     pub(crate) fn expect_incarnation(
@@ -367,9 +351,8 @@ impl Peer {
         self.queues.of(lane).close();
         let mut state = self.lock();
         let was_connected = state.is_connected();
-        let takes_detour = state.revision.is_some_and(|revision| revision.has(Feature::Detour));
         match lane {
-            Lane::Bulk if was_connected && takes_detour => self.detour.begin(),
+            Lane::Bulk if was_connected => self.detour.begin(),
             Lane::Bulk => {}
             Lane::Control => self.detour.end(),
         }

@@ -32,7 +32,6 @@ use tokio_stream::Stream;
 pub(crate) use self::groups::HostQueue;
 pub(crate) use self::limits::Limits;
 use self::limits::{Counts, Waiting};
-use crate::protocol::entries::Packing;
 use crate::protocol::split::{self, size_bytes};
 use crate::protocol::{encode, hosts, proto};
 
@@ -60,8 +59,6 @@ pub(crate) struct State {
     is_handover: bool,
     /// The last connection on which the peer has said that it is a host.
     host_session: Option<u64>,
-    /// The newest connection to a node that reads runs of commands.
-    upgraded_session: Option<u64>,
     /// The last time at which stale messages were dropped.
     swept_at: Option<Instant>,
     /// The peer's last probe, until the stream of `session` replies to it.
@@ -113,12 +110,6 @@ impl Queue {
     pub(crate) fn on_host_reached(&self, session: u64) {
         let mut state = self.lock();
         state.host_session = state.host_session.max(Some(session));
-    }
-
-    /// Records that the handshake of the connection `session` has found a node that reads runs.
-    pub(crate) fn on_upgraded_reached(&self, session: u64) {
-        let mut state = self.lock();
-        state.upgraded_session = state.upgraded_session.max(Some(session));
     }
 
     /// Lets the stream send messages, after the handshake.
@@ -317,12 +308,10 @@ impl Stream for Outgoing {
             }
             return Poll::Pending;
         }
-        let is_upgraded = state.upgraded_session == Some(this.session);
-        let packing = if is_upgraded { Packing::SmallCommands } else { Packing::Never };
         drop(state);
         let batch = match for_host.is_empty() {
-            true => encode::batch(this.taken.drain(..), packing),
-            false => hosts::encode(for_host, packing),
+            true => encode::batch(this.taken.drain(..)),
+            false => hosts::encode(for_host),
         };
         Poll::Ready(Some(proto::Batch { probe_reply: probe.unwrap_or(0), ..batch }))
     }
@@ -330,9 +319,7 @@ impl Stream for Outgoing {
 
 #[cfg(test)]
 mod tests {
-    use kontiki_core::{
-        Entries, GroupId, Lane, LogPosition, Message, NodeId, RequestId, Requests, Term,
-    };
+    use kontiki_core::{GroupId, Lane, LogPosition, Message, NodeId, Term};
 
     use super::*;
     use crate::config::Config;
@@ -345,31 +332,6 @@ mod tests {
 
     fn of(group: u64, term: u64) -> HostMessage {
         HostMessage::Raft { group: GroupId(group), fingerprint: 0, envelope: pre_vote(term) }
-    }
-
-    /// The peer may have been rolled back between two connections.
-    #[test]
-    fn only_the_connection_that_has_reached_an_upgraded_peer_packs_commands() {
-        let queue = Arc::new(Queue::new(Limits::new(&Config::default(), Lane::Bulk)));
-        for (is_upgraded, payloads) in [(false, 20), (true, 1), (false, 20)] {
-            let mut outgoing = queue.begin();
-            if is_upgraded {
-                queue.on_upgraded_reached(outgoing.session());
-            }
-            queue.open();
-            let entries = Entries::proposal(vec!["small".into(); 20]);
-            let requests = Requests { first: RequestId(1), count: 20 };
-            let message = Message::Propose { session: 1, requests, entries };
-            queue.pusher().push(Envelope { message, ..pre_vote(1) });
-
-            let sent = Pin::new(&mut outgoing).poll_next(&mut Context::from_waker(Waker::noop()));
-            let Poll::Ready(Some(batch)) = sent else { panic!("nothing is sent") };
-            let Some(proto::envelope::Message::Propose(propose)) = &batch.envelopes[0].message
-            else {
-                panic!("{batch:?}");
-            };
-            assert_eq!(propose.payloads.len(), payloads);
-        }
     }
 
     /// A node that has failed to reach a peer must not lose its request of a moment ago, which it

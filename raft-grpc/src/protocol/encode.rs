@@ -8,25 +8,22 @@ use kontiki_core::{
     Append, AppendReply, Envelope, Index, LogPosition, Message, PollPurpose, Refusal,
 };
 
-use super::entries::{self, Packing};
+use super::entries::{self};
 use super::proto::envelope::Message as Wire;
 use super::{admin, proto, reason};
 
 /// Encodes a batch of messages. The sender and the receiver are properties of the stream.
-pub(crate) fn batch(
-    envelopes: impl ExactSizeIterator<Item = Envelope>,
-    packing: Packing,
-) -> proto::Batch {
-    let envelopes = envelopes.map(|each| envelope(each, packing)).collect();
+pub(crate) fn batch(envelopes: impl ExactSizeIterator<Item = Envelope>) -> proto::Batch {
+    let envelopes = envelopes.map(envelope).collect();
     proto::Batch { envelopes, ..Default::default() }
 }
 
-pub(crate) fn envelope(envelope: Envelope, packing: Packing) -> proto::Envelope {
-    let message = message(envelope.message, packing);
+pub(crate) fn envelope(envelope: Envelope) -> proto::Envelope {
+    let message = message(envelope.message);
     proto::Envelope { group: 0, term: envelope.term.0, message: Some(message) }
 }
 
-fn message(message: Message, packing: Packing) -> Wire {
+fn message(message: Message) -> Wire {
     match message {
         Message::PreVote { last } => {
             Wire::PreVote(proto::PreVote { last_term: last.term.0, last_index: last.index.0 })
@@ -39,7 +36,7 @@ fn message(message: Message, packing: Packing) -> Wire {
             Wire::Vote(proto::Vote { last_term, last_index, transfer })
         }
         Message::VoteReply { granted } => Wire::VoteReply(proto::VoteReply { granted }),
-        Message::Append(it) => Wire::Append(append(it, packing)),
+        Message::Append(it) => Wire::Append(append(it)),
         Message::AppendReply(it) => Wire::AppendReply(append_reply(it)),
         Message::Heartbeat { commit, round, sent_at } => Wire::Heartbeat(proto::Heartbeat {
             commit: commit.0,
@@ -66,7 +63,7 @@ fn message(message: Message, packing: Packing) -> Wire {
             Wire::ReadReply(proto::ReadReply { read_id: read_id.0, index: index.0 })
         }
         Message::Propose { session, requests, entries } => {
-            let (runs, payloads) = entries::encode(&entries, packing);
+            let (runs, payloads) = entries::encode(&entries);
             Wire::Propose(proto::Propose {
                 session,
                 first_request: requests.first.0,
@@ -88,9 +85,9 @@ fn message(message: Message, packing: Packing) -> Wire {
     }
 }
 
-fn append(Append { previous, entries, commit }: Append, packing: Packing) -> proto::Append {
+fn append(Append { previous, entries, commit }: Append) -> proto::Append {
     let LogPosition { term, index } = previous;
-    let (runs, payloads) = entries::encode(&entries, packing);
+    let (runs, payloads) = entries::encode(&entries);
     proto::Append {
         previous_term: term.0,
         previous_index: index.0,

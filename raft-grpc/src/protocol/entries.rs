@@ -2,7 +2,7 @@
 //! run-length encoding.
 //!
 //! Eight or more consecutive commands of one term, of up to 256 bytes each, are
-//! [packed](kontiki_core::run) into one payload, unless the peer's release cannot read that.
+//! [packed](kontiki_core::run) into one payload.
 //! Decoding fails at an unknown kind, or if the counts of the runs do not add up to the payloads.
 
 use std::sync::Arc;
@@ -17,14 +17,6 @@ use super::proto::{self, Kind};
 const PACKED_BYTES_MAX: usize = 256;
 /// The number of commands from which packing saves more than its buffers cost.
 const PACKED_COUNT_MIN: usize = 8;
-
-/// The commands that share a payload.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Packing {
-    /// For a peer without `Feature::Runs`.
-    Never,
-    SmallCommands,
-}
 
 /// The field names for errors in a list of entries.
 pub(crate) struct Names {
@@ -49,11 +41,11 @@ pub(crate) const PROPOSE: Names = Names {
 };
 
 /// Returns the runs and the payloads of a message.
-pub(crate) fn encode(mut entries: &[Entry], packing: Packing) -> (Vec<proto::Run>, Vec<Bytes>) {
+pub(crate) fn encode(mut entries: &[Entry]) -> (Vec<proto::Run>, Vec<Bytes>) {
     let mut runs: Vec<proto::Run> = Vec::new();
     let mut payloads = Vec::new();
     while let Some(first) = entries.first() {
-        let (kind, payload, count) = match (pack(entries, packing), &first.payload) {
+        let (kind, payload, count) = match (pack(entries), &first.payload) {
             (Some((packed, count)), _) => (Kind::Packed, packed, count),
             (None, Payload::Command(command)) => (Kind::Command, command.clone(), 1),
             (None, Payload::Empty) => (Kind::Empty, Bytes::new(), 1),
@@ -115,13 +107,13 @@ pub(crate) fn decode(
 
 /// Returns the small commands of one term with which `entries` begin as one payload, and their number.
 /// `None` if they are few.
-fn pack(entries: &[Entry], packing: Packing) -> Option<(Bytes, usize)> {
+fn pack(entries: &[Entry]) -> Option<(Bytes, usize)> {
     let commands = entries.iter().map_while(|entry| match &entry.payload {
         Payload::Command(command) if entry.term == entries[0].term => Some(&**command),
         Payload::Command(_) | Payload::Empty | Payload::Membership(_) => None,
     });
     let small = commands.take_while(|command| command.len() <= PACKED_BYTES_MAX);
-    if packing == Packing::Never || small.clone().nth(PACKED_COUNT_MIN - 1).is_none() {
+    if small.clone().nth(PACKED_COUNT_MIN - 1).is_none() {
         return None;
     }
     let mut packed = Vec::with_capacity(PACKED_COUNT_MIN * PACKED_BYTES_MAX);
@@ -153,8 +145,8 @@ mod tests {
     }
 
     /// Returns the kinds and counts of the runs. The entries must come back.
-    fn runs_of(entries: &[Entry], packing: Packing) -> Vec<(Kind, u64)> {
-        let (runs, payloads) = encode(entries, packing);
+    fn runs_of(entries: &[Entry]) -> Vec<(Kind, u64)> {
+        let (runs, payloads) = encode(entries);
         let kinds = runs.iter().map(|run| (run.kind(), run.count)).collect();
         let decoded = decode(runs, payloads, (1..).map(Index), APPEND).expect("decodes");
         assert!(*decoded == *entries);
@@ -162,17 +154,16 @@ mod tests {
     }
 
     #[test]
-    fn many_small_commands_of_one_term_are_packed_unless_the_peer_is_older() {
+    fn many_small_commands_of_one_term_are_packed() {
         let small = |term, count| vec![(term, PACKED_BYTES_MAX); count];
         let large = vec![(1, PACKED_BYTES_MAX + 1)];
         let entries = commands([small(1, 8), large, small(1, 7), small(2, 300)].concat());
         let packed = [(Kind::Packed, 1), (Kind::Command, 8), (Kind::Packed, 2)];
-        assert_eq!(runs_of(&entries, Packing::SmallCommands), packed);
-        assert_eq!(runs_of(&entries, Packing::Never), [(Kind::Command, 16), (Kind::Command, 300)]);
+        assert_eq!(runs_of(&entries), packed);
     }
 
     #[test]
-    fn reads_a_packed_payload_of_revision_4_and_refuses_a_part_of_it() {
+    fn reads_a_packed_payload_and_refuses_a_part_of_it() {
         const PACKED: &[u8] = b"\x04\0\0\0\0no 1\x01\0\x04\x032!";
         let read = |payload| {
             let run = proto::Run { term: 1, count: 1, kind: 3 };

@@ -5,13 +5,13 @@
 //! receives it. `handshake/admission.rs` checks the sender.
 
 use bytes::Bytes;
-use kontiki_core::{Incarnation, Lane, NodeId, Revision, handshake};
+use kontiki_core::{Incarnation, Lane, NodeId, handshake};
 use prost::Message as _;
 use tonic::metadata::{MetadataMap, MetadataValue};
 
-use super::VERSION;
 use super::proto::{self, Standing};
 use super::refusal::HandshakeError;
+use super::{REVISION, VERSION};
 use crate::config::{ClusterId, Identity};
 
 const KEY: &str = "kontiki-hello-bin";
@@ -25,8 +25,6 @@ pub(crate) struct Hello {
     /// A random number that identifies the sender's process. Known only to sender and receiver.
     pub(crate) session: u64,
     pub(crate) reason: ConnectReason,
-    /// The protocol revision of the sender.
-    pub(crate) revision: Revision,
     /// True if the sender takes the messages of other groups than the root.
     pub(crate) is_host: bool,
     pub(crate) claim: Claim,
@@ -90,7 +88,7 @@ impl Hello {
             lane: lane.into(),
             session: self.session,
             calls_back: self.reason == ConnectReason::CallBack,
-            revision: self.revision.0,
+            revision: REVISION,
             is_host: self.is_host,
             standing: self.claim.standing.into(),
             to_incarnation: self.claim.your_disk.map_or(0, Incarnation::get),
@@ -134,13 +132,12 @@ impl Hello {
             false => ConnectReason::Peer,
         };
         let session = wire.session;
-        let revision = Revision(wire.revision);
         let claim = Claim {
             standing: wire.standing(),
             your_disk: Incarnation::new(wire.to_incarnation),
             has_majority: wire.has_majority,
         };
-        Ok(Self { from, to, stream, session, reason, revision, is_host: wire.is_host, claim })
+        Ok(Self { from, to, stream, session, reason, is_host: wire.is_host, claim })
     }
 
     /// Checks that this `Hello` was sent to `ours`, by a node of the same cluster.
@@ -189,7 +186,6 @@ mod tests {
             stream: StreamKind::Messages(Lane::Bulk),
             session: 11,
             reason: ConnectReason::CallBack,
-            revision: Revision::CURRENT,
             is_host: true,
             claim: Claim {
                 standing: Standing::Recorded,
@@ -229,7 +225,7 @@ mod tests {
             lane: proto::Lane::Bulk.into(),
             session: 11,
             calls_back: true,
-            revision: Revision::CURRENT.0,
+            revision: REVISION,
             is_host: true,
             standing: Standing::Recorded.into(),
             to_incarnation: 5,

@@ -6,7 +6,6 @@
 use bytes::Bytes;
 use kontiki_core::{GroupId, HostMessage, NodeId};
 
-use super::entries::Packing;
 use super::fields::{DecodeError, invalid};
 use super::proto::envelope::Message as Wire;
 use super::{decode, encode, proto, split};
@@ -27,10 +26,7 @@ pub(crate) fn size_bytes(message: &HostMessage) -> usize {
 }
 
 /// Encodes a batch of messages.
-pub(crate) fn encode(
-    messages: impl IntoIterator<Item = HostMessage>,
-    packing: Packing,
-) -> proto::Batch {
+pub(crate) fn encode(messages: impl IntoIterator<Item = HostMessage>) -> proto::Batch {
     let mut batch = proto::Batch::default();
     for message in messages {
         match message {
@@ -40,7 +36,7 @@ pub(crate) fn encode(
                     fingerprint,
                     from_generation: envelope.from.generation().into(),
                     to_generation: envelope.to.generation().into(),
-                    envelope: Some(encode::envelope(envelope, packing)),
+                    envelope: Some(encode::envelope(envelope)),
                 });
             }
             HostMessage::Note { bytes, .. } => batch.notes.push(bytes),

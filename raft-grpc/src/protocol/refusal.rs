@@ -55,7 +55,7 @@ pub enum Refused {
 pub(crate) struct Rejection {
     pub(crate) reason: Refused,
     /// True if the server has the disk that the caller has named. `None` if the caller has named
-    /// none, or if the sender runs an earlier release.
+    /// none.
     pub(crate) is_named_disk: Option<bool>,
 }
 
@@ -71,10 +71,6 @@ pub(crate) enum HandshakeError {
          {VERSION}; run releases with the same version"
     )]
     Version { theirs: u32, node: NodeId },
-    #[error(
-        "the release of node {from:#} would skip entries in the log of node {node:#}; upgrade node {from:#}"
-    )]
-    Outdated { from: NodeId, node: NodeId },
     #[error(
         "node {from:#} belongs to cluster {theirs}, node {node:#} to cluster {ours}; one of them has \
          the peer address or the data directory of another cluster, or began with another backup"

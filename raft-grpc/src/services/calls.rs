@@ -8,18 +8,15 @@
 //! connection without Raft messages, so a call never delays a heartbeat or an entry. It follows the
 //! control stream, which has found the right address, and which is reopened when the peer restarts
 //! or moves.
-//!
-//! Peers of earlier releases have no call streams, and get [one request for each call](unary).
 
 mod serving;
-mod unary;
 
 use std::fmt;
 use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
 use http::Uri;
-use kontiki_core::{Feature, Lane, NodeId};
+use kontiki_core::{Lane, NodeId};
 use kontiki_platform::Boxed;
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
@@ -45,9 +42,9 @@ const STREAM: StreamKind = StreamKind::Messages(Lane::Control);
 #[non_exhaustive]
 #[doc(alias = "RpcError")]
 pub enum QuestionError {
-    /// The peer takes no questions: it runs an older release, or has not called
+    /// The peer takes no questions: it has not called
     /// [`answer_with`](crate::GrpcTransport::answer_with). The question was not delivered.
-    #[error("the peer takes no questions; upgrade it")]
+    #[error("the peer takes no questions")]
     Unsupported,
     /// The connection or the handshake failed, for this reason. The question may have been
     /// delivered.
@@ -89,27 +86,17 @@ impl Calls {
         let Some(peer) = self.handshaker.peers.get(to) else {
             return Err(QuestionError::Failed(format!("node {to:#} is not a peer")));
         };
-        match self.connection_to(&peer, lane).await? {
-            CallConnection::Stream(stream, free_bytes) => {
-                let bytes = request.len().clamp(CALL_BYTES_MIN, PENDING_BYTES_MAX);
-                let _in_flight = free_bytes.acquire_many(bytes as u32).await;
-                stream.call(request).await.map_err(|error| {
-                    if let CallError::TooLarge(limit) = error {
-                        return QuestionError::TooLarge(limit);
-                    }
-                    let has_ended = matches!(error, CallError::NotSent | CallError::Lost);
-                    let failure = stream.failure().filter(|_| has_ended);
-                    QuestionError::Failed(failure.unwrap_or_else(|| error.to_string()))
-                })
+        let CallConnection { stream, free_bytes } = self.connection_to(&peer, lane).await?;
+        let bytes = request.len().clamp(CALL_BYTES_MIN, PENDING_BYTES_MAX);
+        let _in_flight = free_bytes.acquire_many(bytes as u32).await;
+        stream.call(request).await.map_err(|error| {
+            if let CallError::TooLarge(limit) = error {
+                return QuestionError::TooLarge(limit);
             }
-            CallConnection::Unary(channel) => {
-                let answer = unary::call(&self.handshaker, &peer, channel, Some(request)).await;
-                if answer.is_err() {
-                    *peer.calls.of(lane).lock().await = None;
-                }
-                answer
-            }
-        }
+            let has_ended = matches!(error, CallError::NotSent | CallError::Lost);
+            let failure = stream.failure().filter(|_| has_ended);
+            QuestionError::Failed(failure.unwrap_or_else(|| error.to_string()))
+        })
     }
 
     async fn connection_to(
@@ -121,7 +108,7 @@ impl Calls {
         let (control, address) = peer.control_stream().map_err(QuestionError::Failed)?;
         if let Some((made_in, connection)) = &*slot
             && *made_in == control
-            && connection.is_open()
+            && connection.stream.is_open()
         {
             return Ok(connection.clone());
         }
@@ -132,14 +119,7 @@ impl Calls {
 
     async fn open(&self, peer: &Arc<Peer>, address: &Uri) -> Result<CallConnection, QuestionError> {
         let handshaker = &self.handshaker;
-        if peer.lacks(Feature::Questions) {
-            return Err(QuestionError::Unsupported);
-        }
         let channel = handshaker.dial(peer, address).await?;
-        if peer.lacks(Feature::CallStreams) {
-            unary::call(handshaker, peer, channel.clone(), None).await?;
-            return Ok(CallConnection::Unary(channel));
-        }
         let bytes_max = handshaker.config().message_bytes_max.saturating_sub(OVERHEAD_BYTES);
         let (mut stream, calls) = CallStream::new(bytes_max);
         let request = handshaker.request(peer, STREAM, calls);
@@ -147,17 +127,15 @@ impl Calls {
         handshaker.check_response(peer, &response).map_err(Failure::from)?;
 
         let mut replies = stream.replies(response.into_inner(), channel);
-        if !peer.lacks(Feature::CallLimit) {
-            // A larger call would end the stream, with all other calls on it.
-            let greeting =
-                timeout(handshaker.config().handshake_timeout, replies.next_greeting()).await;
-            let silent = || QuestionError::Failed("the peer has not named its limit".to_owned());
-            let limit = greeting.ok().flatten().ok_or_else(silent)?.call_bytes_max;
-            stream.call_bytes_max = bytes_max.min(limit.try_into().unwrap_or(usize::MAX));
-        }
+        // A larger call would end the stream, with all other calls on it.
+        let greeting =
+            timeout(handshaker.config().handshake_timeout, replies.next_greeting()).await;
+        let silent = || QuestionError::Failed("the peer has not named its limit".to_owned());
+        let limit = greeting.ok().flatten().ok_or_else(silent)?.call_bytes_max;
+        stream.call_bytes_max = bytes_max.min(limit.try_into().unwrap_or(usize::MAX));
         let reading = async move { while replies.next_greeting().await.is_some() {} };
         handshaker.dialer.runtime.spawn(reading);
-        Ok(CallConnection::Stream(stream, Arc::new(Semaphore::new(PENDING_BYTES_MAX))))
+        Ok(CallConnection { stream, free_bytes: Arc::new(Semaphore::new(PENDING_BYTES_MAX)) })
     }
 
     fn peer_function(&self) -> Result<&Arc<PeerFn>, Status> {

@@ -9,12 +9,11 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
-use kontiki_core::{NodeId, Revision};
+use kontiki_core::NodeId;
 use tokio::time::timeout;
 use tonic::Code;
 
 use super::GrpcTransport;
-use crate::handshake::discovery;
 use crate::net::Expected;
 use crate::net::dialer::{Channel, Dialer};
 use crate::net::failure::Failure;
@@ -44,21 +43,8 @@ impl GrpcTransport {
     ) -> impl Future<Output = Result<JoinResponse, String>> + Send + use<> {
         let dialer = Arc::clone(&self.handshaker.dialer);
         let addresses = addresses.to_owned();
-        let request = JoinRequest { session: Some(self.handshaker.own_address.session), ..request };
+        let request = JoinRequest { session: self.handshaker.own_address.session, ..request };
         async move { ask(&dialer, &addresses, request).await }
-    }
-
-    /// Asks the member at `addresses` for its revision, which earlier releases do not state.
-    pub async fn revision_at(&self, addresses: &str) -> Result<Option<Revision>, String> {
-        let dialer = &self.handshaker.dialer;
-        let mut failures = Vec::new();
-        for address in dialer.parse(addresses)? {
-            match discovery::ask_from_outside(Arc::clone(dialer), address).await {
-                Ok(found) => return Ok(found.revision),
-                Err(failure) => failures.push(failure),
-            }
-        }
-        Err(failures.join("; "))
     }
 
     /// Accepts no handshake until this transport has a peer. A node without a log must not be taken for a
@@ -88,7 +74,7 @@ impl GrpcTransport {
     }
 }
 
-pub(crate) async fn ask(
+async fn ask(
     dialer: &Dialer,
     addresses: &str,
     request: JoinRequest,
@@ -115,7 +101,7 @@ async fn join(channel: Channel, request: JoinRequest) -> Result<JoinResponse, St
     match client.join(request).await {
         Ok(response) => Ok(response.into_inner()),
         Err(status) if status.code() == Code::Unimplemented => {
-            Err("its release of Kontiki takes no such request; upgrade it".to_owned())
+            Err("it takes no requests to join".to_owned())
         }
         Err(status) => Err(Failure::from(status).message),
     }

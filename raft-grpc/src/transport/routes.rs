@@ -22,7 +22,6 @@ use crate::protocol::proto::discovery_server::{self, DiscoveryServer};
 use crate::protocol::proto::lines_server::{self, LinesServer};
 use crate::protocol::proto::operator_server::{self, OperatorServer};
 use crate::protocol::proto::peer_server::PeerServer;
-use crate::protocol::proto::questions_server::{self, QuestionsServer};
 use crate::services::admin::{self, AdminService};
 use crate::services::calls::Calls;
 use crate::services::discovery::DiscoveryService;
@@ -110,11 +109,6 @@ impl Routes {
                     } else {
                         OPEN_REQUEST_BYTES_MAX
                     })
-                    .call(request)
-            }
-            (questions_server::SERVICE_NAME, _) => {
-                QuestionsServer::from_arc(Arc::clone(&self.calls))
-                    .max_decoding_message_size(bytes_max)
                     .call(request)
             }
             (lines_server::SERVICE_NAME, _) => LinesServer::from_arc(Arc::clone(&self.calls))

@@ -1,7 +1,6 @@
 //! Tests handshakes between nodes that do not belong together.
 
 use crate::common::{Node, identity, incarnation, listen, listen_at};
-use kontiki_core::Revision;
 use kontiki_grpc::{ClusterId, Config, Identity};
 
 /// Connects `caller` to node 2, which has node 1 as a peer. Returns the error that the caller gets.
@@ -124,21 +123,4 @@ async fn the_caller_checks_the_incarnation_of_the_server() {
         |error: &Option<String>| error.as_ref().is_some_and(|it| it.contains("data directory"));
     caller.until(2, "refusal", |peer| refused(&peer.bulk.last_error)).await;
     assert_eq!(caller.stats(2).refused_incarnation, Some(incarnation(1002)));
-}
-
-#[tokio::test]
-async fn a_release_that_is_too_old_gets_no_stream_in_either_direction() {
-    let (listener, address) = listen().await;
-    let (own, own_address) = listen().await;
-    let old = Node::start(identity(2), Config::default(), &[(1, own_address)]);
-    let new = Node::start(identity(1), Config::default(), &[(2, address)]);
-    new.transport.require_revision(Revision(Revision::CURRENT.0 + 1));
-    old.serve(listener);
-    new.serve(own);
-    let refused =
-        |error: &Option<String>| error.as_ref().is_some_and(|text| text.contains("upgrade node 2"));
-    for (node, other) in [(&new, 2), (&old, 1)] {
-        node.until(other, "refusal", |peer| refused(&peer.bulk.last_error)).await;
-        assert_eq!(node.stats(other).bulk.connects, 0);
-    }
 }

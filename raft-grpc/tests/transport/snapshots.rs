@@ -81,7 +81,6 @@ async fn an_empty_snapshot_is_delivered() {
 async fn a_store_without_streams_asks_for_a_file() {
     let store = Store::default();
     let (leader, _follower) = nodes(Config::default(), &store).await;
-    assert!(leader.transport.takes_streams(id(2)), "only its store knows better");
     let stream = Source { is_stream: true, ..Source::new(90, CHUNK) };
     assert_eq!(end(send(&leader, stream)).await, Err(Failed::NeedsFile));
     assert_eq!(end(send(&leader, Source::new(90, CHUNK))).await, Ok(snapshot(90).last));

@@ -19,7 +19,7 @@
 //!         zeros up to a multiple of 512; the last four bytes are a CRC-32C of all preceding bytes
 //! ```
 //!
-//! The formats 1 to 4 have this layout. The number tells older releases to refuse the directory.
+//! The formats 1 to 4 have this layout. A single log is written as 4, and a shared one as 3.
 //!
 //! The *first cluster id* is the cluster id with which the log was created. Segments and snapshots
 //! contain it. It differs from the cluster id after
@@ -54,8 +54,7 @@ use crate::format::sector::SECTOR_BYTES;
 use crate::options::Identity;
 
 pub(crate) const MAGIC: [u8; 8] = *b"KONTMETA";
-/// A format of the meta file. It has the layout of format 1, and is written only while the
-/// node must not take part in its group. Releases that would ignore that refuse the directory.
+/// A format of the meta file that is only read. It marked a node that must not take part in its group.
 const FORMAT_HELD_BACK: u32 = 2;
 /// The format of a log that may have [runs](kontiki_core::run). It is the newest format of the meta file.
 const FORMAT_RUNS: u32 = 4;
@@ -90,7 +89,7 @@ pub(crate) struct Meta {
     pub(crate) repair_target: Option<RepairTarget>,
     /// An unfinished repair. It must complete before the log is used.
     pub(crate) repair: Option<Repair>,
-    /// The knowledge of the node, without its repair target. Releases without it drop it.
+    /// The knowledge of the node, without its repair target.
     pub(crate) knowledge: Box<Knowledge>,
     pub(crate) records: Records,
 }
@@ -98,7 +97,7 @@ pub(crate) struct Meta {
 /// The records that the segments may contain. They decide the format of the meta file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Records {
-    /// One record for each entry of a single group.
+    /// One record for each entry of a single group, in a log of format 1 or 2.
     Entries,
     /// Entries and runs of commands of a single group.
     Runs,
@@ -286,11 +285,7 @@ impl Meta {
         let used = MEMBERS_OFFSET + parts.len() + 4;
         let length = used.next_multiple_of(SECTOR_BYTES);
         let mut bytes = vec![0; length];
-        let is_held_back = self.knowledge.is_restored || self.knowledge.contradiction.is_some();
-        let format = match self.records {
-            Records::Entries if is_held_back => FORMAT_HELD_BACK,
-            records => records.format(),
-        };
+        let format = if self.has_groups() { FORMAT_SHARED } else { FORMAT_RUNS };
         preamble::put_format(&mut bytes, MAGIC, format);
         let repair_target =
             self.repair_target.map_or(LogPosition::ZERO, |repair_target| repair_target.last);
@@ -438,7 +433,7 @@ mod tests {
             repair_target: None,
             repair: None,
             knowledge: Box::default(),
-            records: Records::Entries,
+            records: Records::Runs,
         }
     }
 

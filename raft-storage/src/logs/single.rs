@@ -32,29 +32,21 @@ pub(crate) struct SingleLog {
     next_state: State,
     pub(crate) map: Arc<Mutex<Map>>,
     batch: Batch,
-    /// Set if all members can read [runs](kontiki_core::run).
-    pub(crate) is_upgraded: bool,
 }
 
 impl SingleLog {
     pub(crate) fn new(state: State, map: Map) -> Self {
         let map = Arc::new(Mutex::new(map));
-        Self { next_state: state.clone(), state, map, batch: Batch::default(), is_upgraded: false }
+        Self { next_state: state.clone(), state, map, batch: Batch::default() }
     }
 
     /// Writes one batch.
     pub(crate) fn persist(&mut self, store: &mut Store, writes: &[Write]) -> Result<(), WalError> {
-        // Raise the format before the first run is written. An earlier release would take a run for
-        // a torn write while it repairs the log.
-        if self.is_upgraded && store.meta.records == Records::Entries {
+        // Raise the format of an old log before its first run, which 0.1.2 would take for a torn write.
+        if store.meta.records == Records::Entries {
             store.meta.records = Records::Runs;
             store.write_meta()?;
-            tracing::info!(
-                format = 4,
-                "the log has begun a new format, which earlier releases refuse"
-            );
         }
-        self.batch.may_have_runs = store.meta.records == Records::Runs;
         self.batch.encode(writes, &mut self.next_state);
         if self.batch.is_empty() { Ok(()) } else { self.append(store) }
     }

@@ -178,7 +178,7 @@ impl<'a> EmptyDir<'a> {
             repair_target: None,
             repair: None,
             knowledge: Box::new(knowledge),
-            records: Records::Entries,
+            records: Records::Runs,
         };
         meta.write(&**disk, dir)?;
         tracing::info!(dir = %dir.display(), %identity, "created a log");

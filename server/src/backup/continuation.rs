@@ -17,7 +17,6 @@ use std::io::{self, ErrorKind, Write};
 use std::path::Path;
 use std::time::Duration;
 
-use kontiki::kontiki_core::{Index, Revision};
 use serde::{Deserialize, Serialize};
 
 use crate::proto::kontiki::SkipRevisions;
@@ -35,9 +34,6 @@ const EPOCH_US: i64 = 1_735_689_600_000_000;
 const TICK_US: i64 = 20;
 /// The shortest skip. Leases that expire before it take fewer revisions and entries.
 const SKIP_MIN: i64 = 100_000;
-
-/// The peer protocol of 0.1.4. Earlier releases ignore the skip, so their revisions would differ.
-const PROTOCOL_WITH_SKIP: Revision = Revision(5);
 
 /// The next step of a restored cluster.
 #[derive(Debug, PartialEq)]
@@ -100,13 +96,6 @@ impl Continuation {
             Some(clock) if clock < below => Step::Wait,
             Some(clock) => Step::SkipToClock(skip(clock)),
         }
-    }
-
-    /// Returns the protocol that peers need, while the skip is due or may be in a log that begins after `base`.
-    /// Every release takes a raised revision from a snapshot.
-    pub(crate) fn protocol_min(self, revision: i64, base: Index) -> Option<Revision> {
-        let is_due = revision < self.revision.saturating_add(SKIP_MIN);
-        (is_due || base.0 < SKIP_MIN.cast_unsigned()).then_some(PROTOCOL_WITH_SKIP)
     }
 
     /// Returns the clock, if it is plausible.

@@ -8,14 +8,13 @@ use std::pin::Pin;
 
 use futures_util::{FutureExt, Stream, StreamExt, stream};
 use kontiki_driver::App;
-use kontiki_driver::protocol::FormatNumber;
 use kontiki_driver::sessions::linger::FULL_BYTES;
 use kontiki_driver::sessions::queue::{Commands, Sequence};
 use kontiki_driver::threshold::Threshold;
 use tokio::task::coop::{consume_budget, unconstrained};
 use tokio::time::Instant;
 
-use super::{Destination, Outcome, buffer, certain_facts, decode, encode, execute};
+use super::{Destination, Outcome, buffer, decode, encode, execute, facts};
 use crate::error::{ExecuteError, NotExecuted};
 use crate::handle::sessions::Ticket;
 
@@ -37,8 +36,6 @@ struct Feed<'a, S> {
     /// The deadline of all commands of a list. `None` for a stream.
     list_deadline: Option<Instant>,
     ticket: Ticket<'a>,
-    /// `None` before the first piece, which alone waits until the format is certain.
-    format: Option<FormatNumber>,
     /// The commands that have no outcome yet. An error stands for one command that has failed its checks.
     pieces: VecDeque<Result<Piece, NotExecuted>>,
     /// The number of commands that have an outcome.
@@ -49,7 +46,6 @@ struct Feed<'a, S> {
 struct Piece {
     len: usize,
     size_bytes: usize,
-    format: FormatNumber,
     deadline: Instant,
 }
 
@@ -90,7 +86,7 @@ impl<'a, S: Stream> Feed<'a, S> {
         let sequence = if list_deadline.is_some() { Sequence::List } else { Sequence::Stream };
         let ticket = to.sender().open_sequence(sequence);
         let input = Some(Box::pin(input));
-        Self { to, input, list_deadline, ticket, format: None, pieces: VecDeque::new(), ended: 0 }
+        Self { to, input, list_deadline, ticket, pieces: VecDeque::new(), ended: 0 }
     }
 
     /// Takes commands until the oldest one has ended, and appends the new outcomes. Returns false at the end.
@@ -124,14 +120,13 @@ impl<'a, S: Stream> Feed<'a, S> {
             let (Some(Ok(piece)), Some(result)) = (self.pieces.front_mut(), results.next()) else {
                 return true;
             };
-            let format = piece.format.values();
             piece.len -= 1;
             if piece.len == 0 {
                 self.pieces.pop_front();
             }
             let is_lost = result.is_err();
             let outcome = match result {
-                Ok(response) => decode::<A>(self.to, format, &response),
+                Ok(response) => decode::<A>(self.to, &response),
                 Err(failure) => Ok(Err(failure.explain(&*self.to.sender().route))),
             };
             if let Err(panicked) = outcome.map(|outcome| outcomes.push(outcome)) {
@@ -149,8 +144,6 @@ impl<'a, S: Stream> Feed<'a, S> {
         let commands_max = match self.list_deadline {
             _ if self.pieces.len() >= PIECES_MAX || size_bytes >= BYTES_MAX.get() => 0,
             Some(_) => usize::MAX,
-            // Before format 4, the table would execute a command although an earlier one is lost.
-            None if !self.format.is_some_and(FormatNumber::has_order_and_keys) => 1,
             None => self.ticket.share().min(SLOW_START * self.ended).max(1),
         };
         commands_max.min(COMMANDS_MAX.get()).saturating_sub(len).min(PIECE_COMMANDS_MAX.get())
@@ -165,11 +158,7 @@ impl<'a, S: Stream> Feed<'a, S> {
         consume_budget().await;
         let to = self.to;
         let deadline = self.deadline();
-        let facts = match self.format.and(to.known()) {
-            Some(group) => Ok(group),
-            None => certain_facts(to, deadline).await,
-        };
-        let group = match facts {
+        let group = match facts(to, deadline).await {
             Ok(group) if Instant::now() < deadline => group,
             late => {
                 self.input = None;
@@ -177,13 +166,12 @@ impl<'a, S: Stream> Feed<'a, S> {
                 return self.pieces.push_back(Err(reason));
             }
         };
-        self.format = Some(group.format);
         let mut commands = Commands::default();
         let mut prepared = buffer(to);
         let mut next = Some(first);
         for taken in 1..=room {
             let Some(command) = next.take() else { break };
-            let checked = match encode::<A>(None, command, &mut prepared, group) {
+            let checked = match encode::<A>(None, command, &mut prepared) {
                 Ok(needed) => match to.check(needed, &prepared, group, deadline) {
                     Some(checking) => checking.await.map_err(Box::new),
                     None => Ok(()),
@@ -193,7 +181,7 @@ impl<'a, S: Stream> Feed<'a, S> {
             let command = prepared.encoded();
             // A large command is not copied, and does not make a request too large for others.
             if checked.is_err() || command.size_bytes() >= FULL_BYTES {
-                self.queue(mem::take(&mut commands), group.format, deadline);
+                self.queue(mem::take(&mut commands), deadline);
             }
             if let Err(reason) = checked {
                 self.pieces.push_back(Err(*reason));
@@ -211,7 +199,7 @@ impl<'a, S: Stream> Feed<'a, S> {
                 next = self.ready_command();
             }
         }
-        self.queue(commands, group.format, deadline);
+        self.queue(commands, deadline);
     }
 
     fn ready_command(&mut self) -> Option<S::Item> {
@@ -221,11 +209,11 @@ impl<'a, S: Stream> Feed<'a, S> {
         command
     }
 
-    fn queue(&mut self, commands: Commands, format: FormatNumber, deadline: Instant) {
+    fn queue(&mut self, commands: Commands, deadline: Instant) {
         if !commands.is_empty() {
             let size_bytes = commands.size_bytes();
-            self.pieces.push_back(Ok(Piece { len: commands.len(), size_bytes, format, deadline }));
-            self.ticket.extend(commands, format, deadline);
+            self.pieces.push_back(Ok(Piece { len: commands.len(), size_bytes, deadline }));
+            self.ticket.extend(commands, deadline);
         }
     }
 

@@ -20,9 +20,9 @@ use tokio::time::{Instant, sleep};
 use super::source::{Refused, granted};
 use crate::app::service::Service;
 use crate::engine::link::Request;
+use crate::peers::AskError;
 use crate::peers::transfer::{self, Asked, Chunks, Stalled};
 use crate::peers::wire::ReplicaRpc;
-use crate::peers::{AskError, QUESTION_BYTES_MAX};
 
 /// The pause before a transfer is resumed.
 const RESUME_AFTER: Duration = Duration::from_millis(250);
@@ -93,11 +93,6 @@ impl Service {
         let begun = self.link.rpcs.ask_replica(peer, &begin).await;
         let mut begun = granted(begun?)?;
         let index = begun.try_get_u64_le()?;
-        let (protocol, chunks_max) = match begun[..] {
-            [] => (Protocol::Parts, 1),
-            [chunks_max] => (Protocol::Chunks, chunks_max),
-            [chunks_max, ..] => (Protocol::CheckedChunks, chunks_max),
-        };
         let (sender, parts) = mpsc::sync_channel(2);
         let app = self.app.constants();
         let decode = move || app.read_image(&mut Parts { parts, current: Bytes::new() });
@@ -109,7 +104,6 @@ impl Service {
             service: self,
             peer,
             decoder: sender,
-            protocol,
             received: 0,
             advanced_at: Instant::now(),
         };
@@ -117,7 +111,7 @@ impl Service {
         // that of the download.
         let downloaded = tokio::select! {
             biased;
-            downloaded = fetch.download(chunks_max.into()) => downloaded,
+            downloaded = fetch.download() => downloaded,
             () = self.until(|_| (!self.needs_state()).then_some(())) => {
                 return Err(NotFetched::Needless);
             }
@@ -131,16 +125,6 @@ impl Service {
     }
 }
 
-/// The version of the transfer protocol that a peer supports.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Protocol {
-    /// The peer sends one part at a time, and chooses its size.
-    Parts,
-    Chunks,
-    /// The transfer can be resumed.
-    CheckedChunks,
-}
-
 /// Passes the chunks of a peer's state to the decoder.
 struct Fetch<'a> {
     service: &'a Service,
@@ -148,7 +132,6 @@ struct Fetch<'a> {
     decoder: mpsc::SyncSender<Bytes>,
     /// Takes the rows out of the chunks. `None` while it does so, and after an error.
     rows: &'a mut Option<Incoming>,
-    protocol: Protocol,
     received: u64,
     advanced_at: Instant,
 }
@@ -161,26 +144,23 @@ enum End {
 }
 
 impl Fetch<'_> {
-    /// Fetches all chunks. Resumes after an interruption if the peer supports that.
-    async fn download(mut self, chunks_max: usize) -> Result<(), NotFetched> {
-        let can_resume = self.protocol == Protocol::CheckedChunks;
+    /// Fetches all chunks. Resumes after an interruption.
+    async fn download(mut self) -> Result<(), NotFetched> {
         let result = loop {
             let offset = self.received;
-            match transfer::run(&mut self, Window::new(chunks_max), offset).await {
-                End::Interrupted(_) if can_resume && self.advanced_at.elapsed() < PATIENCE => {
+            match transfer::run(&mut self, Window::new(Window::CHUNKS_MAX), offset).await {
+                End::Interrupted(_) if self.advanced_at.elapsed() < PATIENCE => {
                     sleep(RESUME_AFTER).await;
                 }
                 End::Interrupted(reason) => return Err(reason),
                 End::Ended(result) => break result,
             }
         };
-        if can_resume {
-            let end = ReplicaRpc::FetchCheckedChunk { offset: self.received, bytes: 0 };
-            let link = self.service.link.clone();
-            let peer = self.peer;
-            // Ignore the reply: the peer also drops its state after a while.
-            kontiki_platform::spawn(async move { drop(link.rpcs.ask_replica(peer, &end).await) });
-        }
+        let end = ReplicaRpc::FetchChunk { offset: self.received, bytes: 0 };
+        let link = self.service.link.clone();
+        let peer = self.peer;
+        // Ignore the reply: the peer also drops its state after a while.
+        kontiki_platform::spawn(async move { drop(link.rpcs.ask_replica(peer, &end).await) });
         result
     }
 }
@@ -192,26 +172,19 @@ impl Chunks for Fetch<'_> {
     type End = End;
 
     async fn ask(&mut self, offset: u64, len: usize) -> Result<Option<Asked<Self>>, End> {
-        let Self { protocol, peer, .. } = *self;
-        let bytes = len as u32;
-        let (request, sizes) = match protocol {
-            Protocol::Parts => (ReplicaRpc::FetchPart(self.received), 1..=QUESTION_BYTES_MAX),
-            Protocol::Chunks => (ReplicaRpc::FetchChunk { offset, bytes }, len..=len),
-            Protocol::CheckedChunks => (ReplicaRpc::FetchCheckedChunk { offset, bytes }, len..=len),
-        };
+        let peer = self.peer;
+        let request = ReplicaRpc::FetchChunk { offset, bytes: len as u32 };
         let link = self.service.link.clone();
-        let bytes = *sizes.end();
         let answer = Box::pin(async move {
             let answer = link.rpcs.ask_replica_without_timeout(peer, &request).await;
             let chunk = match granted(answer?) {
-                Ok(chunk) if protocol == Protocol::CheckedChunks => verified(chunk)?,
-                Ok(chunk) => chunk,
+                Ok(chunk) => verified(chunk)?,
                 Err(refusal) => return Ok(Err(refusal)),
             };
-            let is_last = !sizes.contains(&chunk.len());
+            let is_last = chunk.len() != len;
             Ok(Ok((chunk, is_last)))
         });
-        Ok(Some(Asked { bytes, answer }))
+        Ok(Some(Asked { bytes: len, answer }))
     }
 
     async fn on_answer(&mut self, answer: Result<Self::Answer, NotFetched>) -> Option<End> {

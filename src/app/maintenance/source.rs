@@ -33,8 +33,6 @@ const GRANTED: u8 = 0;
 const REFUSED: u8 = 1;
 const REFUSED_WITH_EVIDENCE: u8 = 2;
 
-/// The size of a part for a replica of an earlier release, which must get it within its call timeout.
-const PART_BYTES: usize = 256 << 10;
 /// The most bytes before a chunk that the other replica may still lack.
 const IN_FLIGHT_BYTES: u64 = (Window::CHUNKS_MAX * Window::CHUNK_BYTES_MAX) as u64;
 
@@ -77,7 +75,7 @@ enum Refusal {
 #[error("{text}")]
 pub(super) struct Refused {
     text: String,
-    /// `None` if that replica is sound, or runs an earlier release.
+    /// `None` if that replica is sound.
     pub(super) evidence: Option<Box<Evidence>>,
 }
 
@@ -102,28 +100,18 @@ impl Source {
         from: NodeId,
         request: Option<ReplicaRpc>,
     ) -> Bytes {
-        let end_below = |bytes, chunk: &Vec<u8>| {
-            drop(lock(&self.transfer).take_if(|it| it.to == from && chunk.len() < bytes));
-        };
         let answer = match request {
             Some(ReplicaRpc::BeginFetch(index)) => self.begin(service, from, index).await,
-            Some(ReplicaRpc::FetchChunk { offset, bytes }) => {
-                let bytes = Window::CHUNK_BYTES_MAX.min(bytes as usize);
-                self.read(service, from, offset, bytes).await.inspect(|it| end_below(bytes, it))
-            }
-            Some(ReplicaRpc::FetchCheckedChunk { bytes: 0, .. }) => {
+            Some(ReplicaRpc::FetchChunk { bytes: 0, .. }) => {
                 drop(lock(&self.transfer).take_if(|transfer| transfer.to == from));
                 Ok(Vec::new())
             }
-            Some(ReplicaRpc::FetchCheckedChunk { offset, bytes }) => {
+            Some(ReplicaRpc::FetchChunk { offset, bytes }) => {
                 let bytes = Window::CHUNK_BYTES_MAX.min(bytes as usize);
                 self.read(service, from, offset, bytes).await.map(|mut chunk| {
                     chunk.extend(checksum(&chunk).to_le_bytes());
                     chunk
                 })
-            }
-            Some(ReplicaRpc::FetchPart(offset)) => {
-                self.read(service, from, offset, PART_BYTES).await.inspect(|it| end_below(1, it))
             }
             _ => Err(Refusal::Unknown),
         };
@@ -185,7 +173,7 @@ impl Source {
                 .is_none()
                 .then(|| transfer.stream = Some(Arc::new(Stream::new(snapshot))))
         })?;
-        Ok([&index.0.to_le_bytes()[..], &[Window::CHUNKS_MAX as u8, 1]].concat())
+        Ok(index.0.to_le_bytes().into())
     }
 
     /// Reads one chunk, after the chunks before it and within the rate limit of snapshots.

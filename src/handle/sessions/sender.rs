@@ -13,11 +13,10 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt};
-use kontiki_driver::protocol::FormatNumber;
 use kontiki_driver::sessions::Outcome;
 use kontiki_driver::sessions::linger::Linger;
 use kontiki_driver::sessions::queue::{
-    self, Attempt, CommandResult, Commands, Effects, NextPoll, Progress, Proposal, Queue,
+    self, Attempt, CommandResult, Commands, Effects, Frames, NextPoll, Progress, Proposal, Queue,
     RETRY_AFTER, Sequence, Submission,
 };
 use kontiki_platform::Platform;
@@ -124,13 +123,12 @@ impl Sender {
     pub(crate) fn execute(
         self: &Arc<Self>,
         commands: Commands,
-        format: FormatNumber,
+        frames: Frames,
         deadline: Instant,
     ) -> impl Future<Output = Result<Bytes, ExecuteError>> {
         let (reply, outcome) = oneshot::channel();
         let caller = Caller { reply: Some(reply), traced: Traced::queued(1) };
-        let submission =
-            Submission { commands, format: format.0, deadline: self.time_of(deadline) };
+        let submission = Submission { commands, frames, deadline: self.time_of(deadline) };
         let mut state = lock(&self.state);
         if state.queue.submit(submission, caller) {
             self.request_poll(state);
@@ -159,7 +157,7 @@ impl Sender {
     ) -> Result<Bytes, ExecuteError> {
         let commands = Commands::one(&[], &command);
         drop(command); // Do not keep both while the call waits.
-        self.execute(commands, FormatNumber::ONE, deadline).await
+        self.execute(commands, Frames::OfMachine, deadline).await
     }
 
     /// Begins a list or a stream.
@@ -338,11 +336,15 @@ impl Drop for Sender {
 
 impl Ticket<'_> {
     /// Adds commands to the list or the stream.
-    pub(crate) fn extend(&self, commands: Commands, format: FormatNumber, deadline: Instant) {
+    pub(crate) fn extend(&self, commands: Commands, deadline: Instant) {
         let caller = Caller { reply: None, traced: Traced::queued(commands.len()) };
         let deadline = self.sender.time_of(deadline);
         let mut state = lock(&self.sender.state);
-        state.queue.extend(self.id, Submission { commands, format: format.0, deadline }, caller);
+        state.queue.extend(
+            self.id,
+            Submission { commands, frames: Frames::OfApp, deadline },
+            caller,
+        );
         self.sender.request_poll(state);
     }
 

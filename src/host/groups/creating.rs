@@ -206,9 +206,8 @@ async fn register(
 ) -> Result<Registered, HostError> {
     let id = cluster.id;
     let is_removal = matches!(record, Registered::Removed(_));
-    let needs_ban = is_removal && cluster.registry().format().has_placement();
     let lacks_ban =
-        |it: &Registry| needs_ban && !it.has_banned(id, cluster.this_host.get(), group.0);
+        |it: &Registry| is_removal && !it.has_banned(id, cluster.this_host.get(), group.0);
     let decided = |registry: &Registry| match registry.get(id, group.0) {
         Some(Registered::Created(_)) if is_removal => None,
         Some(_) if lacks_ban(registry) => None,

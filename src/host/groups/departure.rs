@@ -134,16 +134,9 @@ async fn probe_through(
 ) -> Option<(NodeId, Reply)> {
     let limit = cluster.election_timeout * LEAVING_TIMEOUTS;
     // The other host may have a longer election timeout, so the request carries the time limit.
-    let rpc = || {
-        if cluster.registry().format().has_timed_requests() {
-            Rpc::ReplicasOnWithin(leaving, limit)
-        } else {
-            Rpc::ReplicasOn(leaving)
-        }
-    };
     let mut asking = pin!(async {
         loop {
-            match cluster.ask(asked, rpc()).await {
+            match cluster.ask(asked, Rpc::ReplicasOn(leaving, limit)).await {
                 Ok(reply) => return (asked, reply),
                 Err(_) => cluster.pause().await,
             }

@@ -3,8 +3,7 @@
 //!
 //! The check asks the reachable hosts in turn: this host, the *founders* (the hosts on which the
 //! group was bootstrapped), then the others. **It passes at the first healthy (*sound*) replica,
-//! and fails only if a replica is down and none is healthy.** A host of an earlier release cannot
-//! tell, and counts as healthy.
+//! and fails only if a replica is down and none is healthy.**
 //!
 //! Without a healthy replica, the check repeats while the result is open: a host has not replied, a
 //! replica is *in doubt* (it waits for a repair or the like, and has no leader), or no replica was
@@ -36,10 +35,8 @@ pub(super) async fn check(
                 Ok(Ok(Reply::Health(Health::Down(reason)))) => {
                     down = Some(ReplicaDown::new(ReplicaId { group, member: host }, reason));
                 }
-                Ok(Ok(Reply::Health(Health::InDoubt)) | Err(_)) | Err(_) => is_undecided = true,
                 Ok(Ok(Reply::Health(Health::Sound))) => return Ok(()),
-                // A host of an earlier release cannot tell, and may have a healthy replica.
-                Ok(Ok(_)) => return Ok(()),
+                Ok(_) | Err(_) => is_undecided = true,
             }
         }
         // The only replica may be on a host that is still connecting.

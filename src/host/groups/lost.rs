@@ -5,12 +5,11 @@
 //! silent host may have any group. A group that seems missing is searched for again, because it may
 //! be new or have moved.
 //!
-//! `first_lacking` serves the check before a host is removed. Any host may call it, and it counts a
-//! silent host as having no replica.
+//! `first_unknown` serves the check before a host is removed. Any host may call it.
 
 use std::time::Duration;
 
-use kontiki_core::{Founding, GroupId, NodeId};
+use kontiki_core::{Founding, GroupId};
 use kontiki_driver::protocol::{Registered, Registry};
 use kontiki_driver::threshold::Threshold;
 use tokio::time::timeout;
@@ -36,28 +35,17 @@ pub(in crate::host) async fn lost_groups(cluster: &Cluster) -> Vec<(GroupId, Str
     lost
 }
 
-/// Returns the first registered group for which `is_known` is false, and of which none of these
-/// hosts reports a replica.
-pub(super) async fn first_lacking(
+/// Returns the first registered group for which `is_known` is false.
+pub(super) async fn first_unknown(
     cluster: &Cluster,
-    hosts: &[NodeId],
     is_known: impl Fn(GroupId) -> bool,
 ) -> Option<GroupId> {
     let mut after = GroupId::ROOT;
     loop {
-        let mut groups = created_after(cluster, after).await;
+        let groups = created_after(cluster, after).await;
         after = *groups.last()?;
-        groups.retain(|group| !is_known(*group));
-        for &host in hosts {
-            if !groups.is_empty()
-                && let Ok(Reply::Lacking(lacking)) =
-                    cluster.ask(host, Rpc::Lacking(groups.clone())).await
-            {
-                groups = lacking;
-            }
-        }
-        if let Some(group) = groups.first() {
-            return Some(*group);
+        if let Some(group) = groups.into_iter().find(|group| !is_known(*group)) {
+            return Some(group);
         }
     }
 }

@@ -27,8 +27,6 @@ use crate::host::messages::{Reply, Rpc};
 struct Reports {
     /// The replicas that know their members.
     groups: BTreeMap<GroupId, Vec<ReplicaReport>>,
-    /// The hosts of a release without the `Survey` RPC. Their replicas count as healthy.
-    earlier_releases: Vec<NodeId>,
 }
 
 /// Returns the first group that may need the `silent` host, according to the `others`.
@@ -40,10 +38,9 @@ pub(super) async fn first_at_risk(
 ) -> Option<GroupId> {
     let reports = Reports::gather(cluster, others).await;
     let is_known = |group| reports.groups.contains_key(&group);
-    let unknown = lost::first_lacking(cluster, &reports.earlier_releases, is_known).await;
+    let unknown = lost::first_unknown(cluster, is_known).await;
     for (&group, replicas) in &reports.groups {
-        if reports.may_need(root, silent, replicas) && !is_given_up(cluster, group, replicas).await
-        {
+        if may_need(root, silent, replicas) && !is_given_up(cluster, group, replicas).await {
             return Some(unknown.map_or(group, |unknown| unknown.min(group)));
         }
     }
@@ -54,43 +51,30 @@ impl Reports {
     async fn gather(cluster: &Cluster, hosts: &BTreeSet<NodeId>) -> Self {
         let replies = join_all(hosts.iter().map(|host| cluster.ask(*host, Rpc::Survey))).await;
         let mut reports = Self::default();
-        for (&host, reply) in hosts.iter().zip(replies) {
-            match reply {
-                Ok(Reply::Survey(survey)) => {
-                    for report in survey.replicas {
-                        if report.membership.is_some() {
-                            reports.groups.entry(report.group).or_default().push(report);
-                        }
-                    }
-                }
-                // With placement, all hosts support the `Survey` RPC.
-                Ok(_) if !cluster.registry().format().has_placement() => {
-                    reports.earlier_releases.push(host)
-                }
-                _ => {}
+        for reply in replies {
+            let Ok(Reply::Survey(survey)) = reply else { continue };
+            for report in survey.replicas.into_iter().filter(|report| report.membership.is_some()) {
+                reports.groups.entry(report.group).or_default().push(report);
             }
         }
         reports
     }
+}
 
-    fn may_need(&self, root: &Membership, silent: NodeId, replicas: &[ReplicaReport]) -> bool {
-        let Some(Located { membership, .. }) = Located::among(replicas.to_vec()) else {
-            return true;
-        };
-        let is_available = |voter: NodeId| {
-            replicas.iter().any(|replica| replica.member == voter && replica.is_sound)
-                || self.earlier_releases.contains(&voter.host())
-        };
-        if on_host(&membership, silent.get()).is_some() {
-            return !membership
-                .has_quorum(|voter| is_available(voter) && !is_leaving(root, voter.host()));
-        }
-        // Removing a successor reinstates the voter that it was to replace, and the group may be
-        // waiting for that.
-        let state = root.member(silent).map(|member| member.state);
-        state != Some(MemberState::Learner { promote: true })
-            && !membership.has_quorum(is_available)
+fn may_need(root: &Membership, silent: NodeId, replicas: &[ReplicaReport]) -> bool {
+    let Some(Located { membership, .. }) = Located::among(replicas.to_vec()) else {
+        return true;
+    };
+    let is_available =
+        |voter: NodeId| replicas.iter().any(|replica| replica.member == voter && replica.is_sound);
+    if on_host(&membership, silent.get()).is_some() {
+        return !membership
+            .has_quorum(|voter| is_available(voter) && !is_leaving(root, voter.host()));
     }
+    // Removing a successor reinstates the voter that it was to replace, and the group may be
+    // waiting for that.
+    let state = root.member(silent).map(|member| member.state);
+    state != Some(MemberState::Learner { promote: true }) && !membership.has_quorum(is_available)
 }
 
 /// Returns whether the application has removed a group, and left none of these replicas in service.

@@ -94,7 +94,7 @@ async fn pin_for_move(cluster: &Cluster, group: GroupId) -> Result<(), HostError
         return Ok(());
     }
     match cluster.record(Directive::Pin(group.0)).await {
-        Err(HostError::NoGroup(_) | HostError::NotUpgraded) => Ok(()),
+        Err(HostError::NoGroup(_)) => Ok(()),
         recorded => recorded,
     }
 }

@@ -98,7 +98,7 @@ impl Controller {
 /// Registers the zone of this host in the root. A host that has lost its disk first inherits the
 /// drain of its former id. That is in time, because no replica moves to a host without a zone.
 async fn register(cluster: &Cluster, zone: &str) -> Result<(), HostError> {
-    cluster.wait_for_upgrade().await?;
+    cluster.catch_up().await?;
     let host = cluster.this_host.get();
     let inherits_drain = |registry: &Registry| {
         registry.directives(cluster.id).is_some_and(|it| {

@@ -31,7 +31,7 @@ pub(in crate::host) async fn create(
     kind: &str,
 ) -> Result<(), HostError> {
     founding(group, [local.cluster.this_host.get()], kind)?;
-    local.cluster.wait_for_upgrade().await?;
+    local.cluster.catch_up().await?;
     loop {
         let known = known_founders(&local.cluster, group).await?;
         let is_new = known.is_none();

@@ -11,7 +11,7 @@ use kontiki_driver::threshold::Threshold;
 use kontiki_grpc::internal::calls::CallerTransport;
 use kontiki_grpc::{Config, PeerTls};
 use kontiki_platform::Platform;
-use tokio::time::{Instant, sleep, timeout_at};
+use tokio::time::{Instant, sleep};
 
 use super::origin::{Origin, POLL_PAUSE};
 use super::{Remote, RemoteMachine};
@@ -203,10 +203,6 @@ impl CallerBuilder {
             sleep(POLL_PAUSE).await;
         }
         let origin = Origin::outside(transport, home, election_timeout);
-        // The format decides the lifetime of the first session.
-        _ = timeout_at(deadline.min(Instant::now() + election_timeout), origin.ask_for_format())
-            .await;
-        origin.home.spawn(Origin::learn_format(Arc::downgrade(&origin)));
         Ok(Caller { origin, groups: Arc::default() })
     }
 }

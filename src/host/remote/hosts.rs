@@ -78,15 +78,14 @@ impl Route for RemoteCaller {
 
     fn terms(&self) -> Terms {
         let origin = &self.origin;
-        let closes_sessions = origin.format().closes_sessions();
         let lifetime = origin
             .home
             .call_timeout
             .saturating_mul(LIFETIME_TIMEOUTS)
             .clamp(LIFETIME_MIN, LIFETIME);
         Terms {
-            lifetime: (closes_sessions && origin.host().is_none()).then_some(lifetime),
-            can_close: closes_sessions && !origin.has_stopped(),
+            lifetime: origin.host().is_none().then_some(lifetime),
+            can_close: !origin.has_stopped(),
             clock_ms: origin.host().map(|host| host.root().clock_ms()),
         }
     }
@@ -243,8 +242,7 @@ impl Journey<'_> {
 
     /// Proposes entries through one host. The result of an entry is `None` if the host has no replica.
     ///
-    /// The entries go one by one if the host has not taken them together: it may run an earlier release,
-    /// or have limits that only some of them exceed.
+    /// The entries go one by one if the host has not taken them together: it may have limits that only some of them exceed.
     async fn propose_at(&self, host: NodeId, entries: Vec<Bytes>) -> Vec<Option<Attempt>> {
         let mut attempts = Vec::new();
         if entries.len() > 1 {
@@ -261,21 +259,17 @@ impl Journey<'_> {
     }
 
     fn request(&self, entries: &[Bytes]) -> Request {
-        let RemoteCaller { group, app, ref origin, .. } = *self.caller;
+        let RemoteCaller { group, app, .. } = *self.caller;
         let Proposal { linger, backlog_max, .. } = self.proposal;
-        let run = || PackedRun::new(entries, linger);
-        if origin.format().has_order_and_keys() {
-            // The replica gives up a little earlier, so that its reason arrives in time.
-            let time_left = (self.deadline - Instant::now()) / 32 * 31;
-            let time_left_ms = time_left.as_millis().try_into().unwrap_or(u32::MAX);
-            if origin.format().has_timed_requests() {
-                return Request::ProposeTimed { group, app, run: run(), time_left_ms, backlog_max };
-            }
-            return Request::ProposeWithin { group, app, run: run(), time_left_ms };
-        }
-        match entries {
-            [entry] => Request::Propose { group, app, entry: entry.clone() },
-            _ => Request::ProposeRun { group, app, run: run() },
+        // The replica gives up a little earlier, so that its reason arrives in time.
+        let time_left = (self.deadline - Instant::now()) / 32 * 31;
+        let time_left_ms = time_left.as_millis().try_into().unwrap_or(u32::MAX);
+        Request::Propose {
+            group,
+            app,
+            run: PackedRun::new(entries, linger),
+            time_left_ms,
+            backlog_max,
         }
     }
 
@@ -290,12 +284,11 @@ impl Journey<'_> {
         };
         let (attempts, leader) = match timeout_at(deadline, caller.origin.ask(host, request)).await
         {
-            Ok(Ok(Reply::ProposedTimed(attempts, leader, times))) => {
+            Ok(Ok(Reply::Proposed(attempts, leader, times))) => {
                 *lock(&self.times) = times;
                 (attempts, leader)
             }
-            Ok(Ok(Reply::ProposedRun(attempts, leader))) => (attempts, leader),
-            Ok(Ok(Reply::Proposed(attempt, leader))) => (vec![attempt; entries.len()], leader),
+            Ok(Ok(Reply::NotProposed(attempt))) => (vec![attempt; entries.len()], None),
             Ok(Ok(Reply::Busy)) => return Err(Some(Attempt::Failed(NoAnswer::Overloaded))),
             Ok(Ok(Reply::Invalid(reason))) => return Err(Some(Attempt::Refused(reason))),
             Ok(Ok(_)) => return Err(None),

@@ -1,19 +1,14 @@
 //! The process in which a [`Remote`](super::Remote) lives, and its way to the replicas. That
 //! process is either a host, which uses its own connections and its copy of the root (the group of
 //! all hosts), or a caller *outside* the cluster, which has a transport of its own.
-//!
-//! The *format* of the root says which kinds of entries and requests all hosts can read. A caller
-//! outside polls a random node for it until it is the newest one. It assumes format 3 until the
-//! first reply, and never lowers the format that it has learnt.
 
-use std::sync::{Arc, Mutex, Weak};
+use std::sync::Arc;
 use std::time::Duration;
 
 use kontiki_core::{GroupId, Membership, NodeId};
 use kontiki_driver::codec::decode;
-use kontiki_driver::protocol::FormatNumber;
 use kontiki_grpc::internal::calls::{CallError, CallerTransport};
-use tokio::time::{Instant, sleep, timeout, timeout_at};
+use tokio::time::{Instant, timeout_at};
 
 use super::serving;
 use super::shares::{Permit, Shares, bytes_of_calls};
@@ -22,7 +17,6 @@ use crate::handle::sessions::Home;
 use crate::host::cluster::{Cluster, NoReply};
 use crate::host::messages::{Absence, Reply, Request, Rpc};
 use crate::host::replicas::LocalHost;
-use crate::sync::lock;
 
 /// The pause between two looks at a state of the connections, while a caller waits for its first reply.
 pub(super) const POLL_PAUSE: Duration = Duration::from_millis(2);
@@ -39,8 +33,7 @@ pub(in crate::host) struct Origin {
 
 enum Place {
     Host(Arc<LocalHost>),
-    /// The connections, and the format of the root once a node has answered.
-    Outside(CallerTransport, Mutex<Option<FormatNumber>>),
+    Outside(CallerTransport),
 }
 
 impl Origin {
@@ -60,7 +53,7 @@ impl Origin {
         home: Home,
         election_timeout: Duration,
     ) -> Arc<Self> {
-        let place = Place::Outside(transport, Mutex::default());
+        let place = Place::Outside(transport);
         Arc::new(Self { home, election_timeout, shares: Shares::default(), place })
     }
 
@@ -80,14 +73,14 @@ impl Origin {
 
     /// Returns the reason why the nodes refuse a caller outside, or why its TLS does not match theirs.
     pub(super) fn refusal(&self) -> Option<NotExecuted> {
-        let Place::Outside(transport, _) = &self.place else { return None };
+        let Place::Outside(transport) = &self.place else { return None };
         let mismatch = || transport.mismatch().map(NotExecuted::Unreachable);
         transport.refusal().map(NotExecuted::Refused).or_else(mismatch)
     }
 
     /// Says why a caller outside has never reached a running host. A lost connection may come back.
     pub(super) fn never_reached(&self, host: NodeId) -> Option<String> {
-        let Place::Outside(transport, _) = &self.place else { return None };
+        let Place::Outside(transport) = &self.place else { return None };
         let causes = transport.obstacles().join("; ");
         (!transport.has_reached(host)).then(|| {
             format!(
@@ -100,14 +93,14 @@ impl Origin {
     pub(super) fn members(&self) -> Arc<Membership> {
         match &self.place {
             Place::Host(local) => local.cluster.hosts(),
-            Place::Outside(transport, _) => transport.members(),
+            Place::Outside(transport) => transport.members(),
         }
     }
 
     pub(super) fn is_reachable(&self, node: NodeId) -> bool {
         match &self.place {
             Place::Host(local) => local.cluster.is_reachable(node),
-            Place::Outside(transport, _) => transport.is_reachable(node),
+            Place::Outside(transport) => transport.is_reachable(node),
         }
     }
 
@@ -122,15 +115,9 @@ impl Origin {
 
     /// Sends a request, without a timeout. After an error, it may have been delivered.
     pub(super) async fn ask(&self, node: NodeId, request: Request) -> Result<Reply, NoReply> {
-        let reply = match (&self.place, request) {
-            // Hosts of earlier releases know only this form.
-            (Place::Host(local), Request::Propose { group, app, entry }) => {
-                return local.cluster.ask(node, Rpc::Propose { group, app, entry }).await;
-            }
-            (Place::Host(local), request) => {
-                return local.cluster.ask(node, Rpc::Remote(request)).await;
-            }
-            (Place::Outside(transport, _), request) => transport.call(node, request.encode()).await,
+        let reply = match &self.place {
+            Place::Host(local) => return local.cluster.ask(node, Rpc::Remote(request)).await,
+            Place::Outside(transport) => transport.call(node, request.encode()).await,
         };
         match reply {
             Ok(reply) => Ok(decode(&reply)?),
@@ -154,65 +141,6 @@ impl Origin {
             Ok(Ok(Reply::Absence(absence))) => absence,
             _ => None,
         }
-    }
-
-    /// Returns the format of the root, as far as it is known here.
-    pub(super) fn format(&self) -> FormatNumber {
-        match &self.place {
-            Place::Host(local) => local.cluster.registry().format(),
-            // A group serves callers from format 3 on.
-            Place::Outside(_, format) => lock(format).unwrap_or(FormatNumber::THREE),
-        }
-    }
-
-    /// Waits until the format of the root is known.
-    pub(super) async fn wait_for_format(&self, deadline: Instant) -> Result<(), NotExecuted> {
-        if let Some(cluster) = self.host() {
-            cluster.registry().wait_for_format(deadline).await;
-        }
-        while self.awaits_first_format() {
-            let refusal = self.refusal();
-            if matches!(refusal, Some(NotExecuted::Refused(_))) || Instant::now() >= deadline {
-                return Err(refusal.unwrap_or(NotExecuted::Unavailable));
-            }
-            sleep(POLL_PAUSE).await;
-        }
-        Ok(())
-    }
-
-    /// Asks for the format of the root, until that is the newest one or the caller is dropped.
-    pub(super) async fn learn_format(origin: Weak<Self>) {
-        while let Some(this) = origin.upgrade().filter(|this| !this.format().is_newest()) {
-            let pause =
-                this.election_timeout / if this.awaits_first_format() { PAUSE_DIVISOR } else { 1 };
-            drop(this);
-            sleep(pause).await;
-            let Some(this) = origin.upgrade() else { return };
-            _ = timeout(this.election_timeout, this.ask_for_format()).await;
-        }
-    }
-
-    pub(super) async fn ask_for_format(&self) -> Option<()> {
-        let Place::Outside(_, known) = &self.place else { return None };
-        let node = self.any_node()?;
-        let reply = match self.ask(node, Request::FormatNumber).await.ok()? {
-            Reply::Invalid(_) => self.ask(node, Request::Format).await.ok()?,
-            reply => reply,
-        };
-        let format = match reply {
-            Reply::FormatNumber(number) => FormatNumber(number?),
-            Reply::Format(Some(true)) => FormatNumber::FOUR,
-            // The earlier request came with format 4.
-            Reply::Format(Some(false)) | Reply::Invalid(_) => FormatNumber::THREE,
-            _ => return None,
-        };
-        let mut known = lock(known);
-        *known = Some(format.clamp(FormatNumber::THREE, FormatNumber::NEWEST)).max(*known);
-        Some(())
-    }
-
-    fn awaits_first_format(&self) -> bool {
-        matches!(&self.place, Place::Outside(_, format) if lock(format).is_none())
     }
 
     fn any_node(&self) -> Option<NodeId> {

@@ -13,8 +13,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use kontiki_core::GroupId;
 use kontiki_driver::codec::decode;
-use kontiki_driver::protocol::{FormatNumber, Registered};
-use kontiki_driver::sessions::linger::LINGER_MAX;
+use kontiki_driver::protocol::Registered;
 use kontiki_driver::sessions::queue::{NoAnswer, Proposal};
 use kontiki_grpc::{CallerLimits, GrpcTransport};
 use kontiki_platform::Boxed;
@@ -68,11 +67,8 @@ impl CallerService {
             return Some(Reply::Invalid(reason.to_owned()));
         };
         let (root, host) = self.node.get()?;
-        let format = root.upgrade()?.format_for_calls();
         Some(match (request.group(), host) {
-            (GroupId::ROOT, _) => {
-                answer_with(&*root.upgrade()?, Sender::Outside, format, request).await
-            }
+            (GroupId::ROOT, _) => answer_with(&*root.upgrade()?, Sender::Outside, request).await,
             (_, Some(host)) => answer_on_host(&*host.upgrade()?, Sender::Outside, request).await,
             (_, None) => Reply::Absence(Some(Absence::NoGroup)),
         })
@@ -101,25 +97,15 @@ pub(in crate::host) async fn answer_on_host(
         Ok(_) if local.table.is_remnant(request.group()) => {
             Reply::Refused(HostError::NoGroup(request.group()).to_string())
         }
-        Ok(replica) => {
-            answer_with(&*replica.service, sender, Some(local.cluster.registry().format()), request)
-                .await
-        }
+        Ok(replica) => answer_with(&*replica.service, sender, request).await,
         Err(HostError::Failed { reason, .. }) => request.reply_if_down(could_not_start(&reason)),
         Err(error) => Reply::Refused(error.to_string()),
     }
 }
 
-/// `format` is that of the root, if this node knows it.
-async fn answer_with(
-    replica: &dyn Relay,
-    sender: Sender,
-    format: Option<FormatNumber>,
-    request: Request,
-) -> Reply {
+async fn answer_with(replica: &dyn Relay, sender: Sender, request: Request) -> Reply {
     let link = replica.session().link();
-    let is_for_format = matches!(request, Request::Format | Request::FormatNumber);
-    if let Some(down) = link.down().filter(|_| !is_for_format) {
+    if let Some(down) = link.down() {
         return request.reply_if_down(down.reason);
     }
     let leader = || link.leadership().current().leader;
@@ -127,38 +113,19 @@ async fn answer_with(
     if is_leaderless {
         link.requests.wake(); // A replica with a caller does not wait for its turn to wake.
     }
-    let is_timed = matches!(request, Request::ProposeTimed { .. });
-    let backlog_max = request.backlog_max();
-    let propose = async |app, (entries, linger), time_left: Duration| {
-        let deadline = deadline(link.call_timeout.min(time_left));
-        let proposal = Proposal { entries, linger, backlog_max, ..Proposal::default() };
-        replica.propose(sender, app, format.unwrap_or_default(), proposal, deadline).await
-    };
-    let invalid = || Reply::Invalid("the lengths of its commands are wrong".to_owned());
     match request {
-        _ if request.is_proposal() && is_leaderless => {
-            Reply::Proposed(Attempt::Failed(NoAnswer::NoLeader), None)
+        Request::Propose { .. } if is_leaderless => {
+            Reply::NotProposed(Attempt::Failed(NoAnswer::NoLeader))
         }
-        Request::Propose { app, entry, .. } => {
-            let (mut attempts, _) = propose(app, (vec![entry], LINGER_MAX), Duration::MAX).await;
-            let attempt = attempts.pop().expect("the entry has a result");
-            Reply::Proposed(attempt.before_format_4(), leader())
-        }
-        Request::ProposeRun { app, run, .. } => {
-            let Some(run) = run.unpack() else { return invalid() };
-            let attempts =
-                propose(app, run, Duration::MAX).await.0.into_iter().map(Attempt::before_format_4);
-            Reply::ProposedRun(run::fitting(attempts.collect()), leader())
-        }
-        Request::ProposeWithin { app, run, time_left_ms, .. }
-        | Request::ProposeTimed { app, run, time_left_ms, .. } => {
-            let Some(run) = run.unpack() else { return invalid() };
-            let (attempts, times) =
-                propose(app, run, Duration::from_millis(time_left_ms.into())).await;
-            if is_timed {
-                return Reply::ProposedTimed(run::fitting(attempts), leader(), times);
-            }
-            Reply::ProposedRun(run::fitting(attempts), leader())
+        Request::Propose { app, run, time_left_ms, backlog_max, .. } => {
+            let Some((entries, linger)) = run.unpack() else {
+                return Reply::Invalid("the lengths of its commands are wrong".to_owned());
+            };
+            let deadline =
+                deadline(link.call_timeout.min(Duration::from_millis(time_left_ms.into())));
+            let proposal = Proposal { entries, linger, backlog_max, ..Proposal::default() };
+            let (attempts, times) = replica.propose(sender, app, proposal, deadline).await;
+            Reply::Proposed(run::fitting(attempts), leader(), times)
         }
         Request::Query { call, .. }
             if is_leaderless && !matches!(call.consistency, Consistency::Stale { .. }) =>
@@ -169,8 +136,6 @@ async fn answer_with(
             Reply::Queried(replica.query(sender, app, call).await, leader())
         }
         Request::Absence(_) => Reply::Absence(None),
-        Request::Format => Reply::Format(format.map(FormatNumber::has_order_and_keys)),
-        Request::FormatNumber => Reply::FormatNumber(format.map(|format| format.0)),
     }
 }
 

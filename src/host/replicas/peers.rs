@@ -75,9 +75,8 @@ impl Peers for GroupPeers {
         });
     }
 
-    fn takes_streams(&self, peer: NodeId) -> bool {
-        let transport = self.cluster.transport.upgrade();
-        transport.is_some_and(|transport| transport.takes_streams(peer.host()))
+    fn takes_streams(&self, _: NodeId) -> bool {
+        true
     }
 
     fn pace_snapshot(&self, bytes: usize) -> Boxed<'static, ()> {

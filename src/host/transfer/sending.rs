@@ -2,13 +2,13 @@
 //! and the rate limit of its host.
 //!
 //! The transfer begins with an offer, whose reply says at which offset to continue. The chunks
-//! follow in a sliding window, or one at a time for a peer of an earlier release. The `Sender`
+//! follow in a sliding window. The `Sender`
 //! decides after each reply, and after each lost one, whether to continue, offer again or give up.
 
 use std::error::Error;
 use std::sync::Arc;
 
-use kontiki_core::{Feature, SnapshotOffer};
+use kontiki_core::SnapshotOffer;
 use kontiki_driver::host::transfers::BUSY_PAUSE;
 use kontiki_driver::transfer::{Extent, Receipt, STALL_TIMEOUT, Sender, Step, Window, checksum};
 use kontiki_platform::spawn_blocking;
@@ -52,7 +52,6 @@ pub(in crate::host) async fn send_snapshot(
         address,
         sender,
         began: Instant::now(),
-        chunks_max: 1,
         is_read: false,
         cause: NotSent::Forgotten,
     };
@@ -72,7 +71,7 @@ pub(in crate::host) async fn send_snapshot(
             }
             Step::Continue(offset) => {
                 outgoing.is_read = false;
-                let window = Window::new(outgoing.chunks_max);
+                let window = Window::new(Window::CHUNKS_MAX);
                 transfer::run(&mut outgoing, window, offset).await
             }
         };
@@ -84,8 +83,6 @@ struct Outgoing<'a> {
     address: Address,
     sender: Sender,
     began: Instant,
-    /// The number of chunks that may be in flight to the peer.
-    chunks_max: usize,
     /// True once the last chunk was read.
     is_read: bool,
     /// The last reason why the transfer has not advanced.
@@ -97,15 +94,10 @@ impl Outgoing<'_> {
         let address = self.address;
         let host = address.to.host();
         let offer = Offer::of(self.sender.offer());
-        self.chunks_max = Window::CHUNKS_MAX;
         if self.sender.extent() == Extent::Stream {
             return Ok(self.cluster.ask(host, Rpc::StreamOffer { address, offer }).await?);
         }
-        if self.cluster.lacks(host, Feature::PipelinedTransfers) {
-            self.chunks_max = 1;
-            return Ok(self.cluster.ask(host, Rpc::Offer { address, offer }).await?);
-        }
-        Ok(self.cluster.ask(host, Rpc::PipelinedOffer { address, offer }).await?)
+        Ok(self.cluster.ask(host, Rpc::Offer { address, offer }).await?)
     }
 
     /// Passes a reply to the sender. `refusal` is the meaning of [`Reply::Refused`].

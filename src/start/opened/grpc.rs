@@ -9,7 +9,7 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 
-use kontiki_core::{LogStore, NodeId, Revision, SnapshotStore};
+use kontiki_core::{LogStore, NodeId, SnapshotStore};
 use kontiki_driver::life::{Intent, Policy, Standing};
 use kontiki_grpc::internal::Standing as Claim;
 use kontiki_grpc::internal::operator::Access;
@@ -109,7 +109,6 @@ impl Grpc {
             listens_as_member: settings.listens_as_member(),
             moved_to: moved_to.map(str::to_owned),
             port: settings.port.clone(),
-            revision_min: None,
             standing: if standing == Standing::Founding {
                 Claim::Founding
             } else {
@@ -150,12 +149,6 @@ impl Grpc {
 }
 
 impl Opened {
-    /// Lets the built-in transport refuse peers of a lower revision. Only Kontiki's own crates need it.
-    #[doc(hidden)]
-    pub fn require_revision(&mut self, revision: Revision) {
-        self.grpc.network.revision_min = Some(revision);
-    }
-
     /// Prepares the services of an app, and the host of which it is the root.
     pub(super) fn prepare_app(
         mut self,

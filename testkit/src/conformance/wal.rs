@@ -52,8 +52,7 @@ impl WalOnSimDisk {
     /// the log refers to.
     pub fn recover(disk: &SimDisk) -> Result<(Wal, Saved), String> {
         let opened = Wal::open(Self::dir(), Self::identity().owner(), &Self::options(disk));
-        let (mut wal, recovered) = opened.map_err(|error| error.to_string())?;
-        wal.on_members_upgraded();
+        let (wal, recovered) = opened.map_err(|error| error.to_string())?;
         if recovered.identity != Self::identity() || recovered.founders != founders() {
             return Err(format!("the log has a wrong identity: {:?}", recovered.identity));
         }
@@ -97,8 +96,7 @@ impl log_store::Harness for WalOnSimDisk {
         }
         let founders: Membership = founders();
         let made = Wal::create(Self::dir(), Self::identity(), &founders, &options);
-        let (mut wal, recovered) = made.map_err(|error| error.to_string())?;
-        wal.on_members_upgraded();
+        let (wal, recovered) = made.map_err(|error| error.to_string())?;
         Ok((wal, recovered.into_saved(Index::ZERO)))
     }
 

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use kontiki_core::Instant;
 use kontiki_driver::codec::CodecError;
-use kontiki_driver::protocol::{Fingerprint, Format, Prepared, Response};
+use kontiki_driver::protocol::{Fingerprint, Prepared, Response};
 use kontiki_driver::sessions::Outcome;
 use kontiki_driver::sessions::queue::ClientSession;
 use kontiki_driver::{App, Rejected, Runner};
@@ -37,7 +37,7 @@ impl<A: App> Cluster<Runner<A>> {
         A::Command: Debug,
     {
         let runner = move || Runner::new(make()).expect("the first state can be encoded");
-        let founding = runner().view().look(|replica| replica.founding(1, Format::NEWEST));
+        let founding = runner().view().look(|replica| replica.founding(1));
         let entry = founding.expect("the first state can be encoded").next_entry(usize::MAX);
         let (entry, _) = entry.expect("the first state can be decoded");
         let clients = AppClients::<A> {
@@ -78,7 +78,7 @@ impl<A: App<Command: Debug>> AppClients<A> {
             return Some((SessionCall::of_entry(entry.clone()), String::new()));
         }
         let command = (self.commands)(dice);
-        match Prepared::new::<A>(&command, Format::NEWEST).expect("a command can be encoded") {
+        match Prepared::new::<A>(&command).expect("a command can be encoded") {
             Ok(mut prepared) => Some((
                 SessionCall::of_command(std::mem::take(prepared.encoded())),
                 format!("{command:?}"),

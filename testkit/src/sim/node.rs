@@ -119,7 +119,6 @@ impl Node {
         } else {
             Wal::create(&dir(), identity, &self.founders, &options).map_err(disk_failed)?
         };
-        wal.on_members_upgraded();
         if self.is_restored {
             let mut knowledge = wal.knowledge();
             knowledge.is_restored = true;

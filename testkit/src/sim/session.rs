@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use kontiki_core::Instant;
-use kontiki_driver::protocol::FormatNumber;
+use kontiki_driver::sessions::queue::Frames;
 use kontiki_driver::sessions::queue::{
     Batch, ClientSession, Commands, NoAnswer, Progress, RETRY_AFTER, Sequence,
 };
@@ -24,7 +24,7 @@ pub(crate) enum SessionCall {
 impl SessionCall {
     /// Creates the call of one command, in a frame that every state machine with sessions reads.
     pub(crate) fn of_command(command: Commands) -> Self {
-        Self::Command(Batch::new(command, FormatNumber::ONE.0, Sequence::Independent))
+        Self::Command(Batch::new(command, Frames::OfMachine, Sequence::Independent))
     }
 
     pub(crate) fn of_entry(entry: Bytes) -> Self {

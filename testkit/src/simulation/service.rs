@@ -8,8 +8,7 @@ use std::marker::PhantomData;
 use bytes::Bytes;
 use kontiki_core::Config;
 use kontiki_driver::protocol::{
-    Fingerprint, Format, FormatNumber, Overview, Phase, Prepared, Response, decode_command,
-    decode_response,
+    Fingerprint, Overview, Phase, Prepared, Response, decode_command, decode_response,
 };
 use kontiki_driver::sessions::{Answer, Outcome};
 use kontiki_driver::{App, Runner, StateMachine};
@@ -220,7 +219,7 @@ impl<A: App> Service for A {
     }
 
     fn encode(command: &A::Command) -> Result<Command, String> {
-        let prepared = Prepared::new::<A>(command, Format::NEWEST).map_err(text)?;
+        let prepared = Prepared::new::<A>(command).map_err(text)?;
         let prepared = prepared.map_err(|error| {
             format!("`{}`: {error}; a field that serde may skip needs a default", to_text(command))
         })?;
@@ -266,10 +265,9 @@ impl<A: App> Service for A {
     }
 
     fn founding(runner: &Runner<A>) -> Result<Vec<Bytes>, String> {
-        let founding =
-            runner.view().look(|replica| replica.founding(1, Format::NEWEST)).map_err(text)?;
+        let founding = runner.view().look(|replica| replica.founding(1)).map_err(text)?;
         let entries = founding.entries(Config::new(node(1)).entry_bytes_max);
-        entries.map(|entry| Ok(entry.map_err(text)?.encode_in(FormatNumber::NEWEST))).collect()
+        entries.map(|entry| Ok(entry.map_err(text)?.encode())).collect()
     }
 }
 

@@ -17,7 +17,6 @@ use super::response::{Response, Unchecked};
 use crate::app::App;
 use crate::codec::CodecError;
 use crate::codec::shapes::{Shape, Shapes};
-use crate::format::Format;
 
 /// The last stamp that any lists have got. Zero stands for empty ones.
 static LAST_STAMP: AtomicU64 = AtomicU64::new(0);
@@ -57,14 +56,10 @@ impl ShapeLists {
     /// # Errors
     /// The bytes are not a response of this type, or the response has lost data.
     #[inline]
-    pub fn response<A: App>(
-        &self,
-        format: Format,
-        bytes: &[u8],
-    ) -> Result<Response<A::Response>, CodecError> {
+    pub fn response<A: App>(&self, bytes: &[u8]) -> Result<Response<A::Response>, CodecError> {
         match Unchecked::in_response(bytes) {
             Some(response) => response.decode::<A>(&self.read().responses).map(Response::Executed),
-            None => Response::decode::<A>(format, bytes),
+            None => Response::decode::<A>(bytes),
         }
     }
 

@@ -26,8 +26,7 @@ use crate::codec::named::append_named;
 use crate::codec::packer::Packer;
 use crate::codec::shapes::{Shape, Table, decode_items};
 use crate::codec::{CodecError, Encoding};
-use crate::format::{Format, FormatNumber};
-use crate::outcome::Rejected;
+use crate::format::Format;
 use crate::panics::without_panic;
 use crate::values::fidelity::{Fidelity, Original, Seal};
 use crate::values::lean::Hashes;
@@ -47,27 +46,18 @@ const UNCHECKED: u8 = 0xfb;
 pub enum Response<R> {
     /// The command was executed.
     Executed(R),
-    /// The command was rejected, in format 1.
-    Rejected(Rejected),
     /// The command at this index has panicked. The caller may be told once a
     /// [`Reject`](crate::app::entry::Control::Reject) has taken effect.
     Panicked(Index),
 }
 
 impl Response<()> {
-    /// Decodes the response to a command that was encoded in this format.
+    /// Decodes the response to a command.
     ///
     /// # Errors
     /// The bytes are not a response of this type.
     #[inline]
-    pub fn decode<A: App>(
-        format: Format,
-        bytes: &[u8],
-    ) -> Result<Response<A::Response>, CodecError> {
-        if !format.has_labels() && bytes.first() != Some(&UNREADABLE) {
-            let response: Result<A::Response, Rejected> = Encoding::Bincode.decode(bytes)?;
-            return Ok(response.map_or_else(Response::Rejected, Response::Executed));
-        }
+    pub fn decode<A: App>(bytes: &[u8]) -> Result<Response<A::Response>, CodecError> {
         match Self::panicked_at(bytes) {
             Some(index) => Ok(Response::Panicked(index)),
             None => decode_response::<A>(bytes).map(Response::Executed),
@@ -113,7 +103,7 @@ pub(in crate::app) struct Responder {
 pub(in crate::app) struct Addressee {
     pub(in crate::app) format: Format,
     /// The format of the group.
-    pub(in crate::app) group: FormatNumber,
+    pub(in crate::app) group: Format,
     /// True if the reader may check the response in place of the replica.
     pub(in crate::app) may_check: bool,
 }
@@ -182,8 +172,7 @@ fn encode_checked<A: App>(
         }
         buffer.truncate(tag_at + 1);
         if format.is_detour(encoding, A::ENCODING) {
-            // Only a caller of an earlier release cannot read this encoding, which is better than
-            // no response.
+            // Format 2 prefers this encoding to no response.
             encoding = A::ENCODING;
             continue;
         }

@@ -37,7 +37,7 @@ impl Prepared {
         let mut short = Vec::new();
         rmpv::encode::write_value_ref(&mut short, &value).ok()?;
         let command = Encoding::MessagePack.decode(&short).ok()?;
-        let sample = Self::new::<A>(&command, self.format).ok()?.ok()?;
+        let sample = Self::new::<A>(&command).ok()?.ok()?;
         let fields: BTreeSet<_> = sample.fields().collect();
         self.fields().all(|field| fields.contains(&field)).then_some(sample)
     }
@@ -68,7 +68,6 @@ mod tests {
     use serde::{Deserialize, Serialize};
 
     use super::*;
-    use crate::format::Format;
     use crate::sessions::Context;
 
     #[derive(Serialize, Deserialize)]
@@ -84,7 +83,7 @@ mod tests {
     #[test]
     fn a_sample_is_short_and_lacks_no_variant() {
         let sample = |command: &Vec<_>| {
-            let whole = Prepared::new::<Sink>(command, Format::NEWEST).expect("encoded");
+            let whole = Prepared::new::<Sink>(command).expect("encoded");
             decode_command::<Sink>(&whole.expect("decoded").sample::<Sink>()?.labelled()).ok()
         };
         let mut command = vec![Ok("€".repeat(1000)); 100];

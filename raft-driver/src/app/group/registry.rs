@@ -17,7 +17,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use crate::app::entry::registration::{Directive, Registered, Registration};
-use crate::format::{Format, FormatNumber};
+use crate::format::Format;
 
 /// The groups of all hosts. Empty unless the replica belongs to their root.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -141,7 +141,7 @@ impl Registry {
                 self.record(cluster, group, record.clone());
                 // The members of a root in an earlier format may not know of bans.
                 if let Registered::Removed(host) = record
-                    && FormatNumber::from(format).has_placement()
+                    && format.records_bans()
                     && self.removed.contains_key(&group)
                 {
                     self.bans.entry(host).or_default().insert(group);

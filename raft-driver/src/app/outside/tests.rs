@@ -48,12 +48,13 @@ fn frame(command: Bytes, clock_ms: u64) -> Frame {
 }
 
 fn entry<A: App>(command: A::Command, clock_ms: u64) -> Bytes {
-    let prepared = Prepared::new::<A>(&command, Format::NEWEST).flatten().expect("encoded");
+    let prepared = Prepared::new::<A>(&command).flatten().expect("encoded");
     frame(Bytes::copy_from_slice(prepared.command()), clock_ms).encode_after(prepared.label())
 }
 
 fn rewrite<A: App>(entry: Bytes) -> Result<Bytes, String> {
-    rewrite_entry::<A>(&entry, Format::NEWEST, STAMP)
+    Prepared::default()
+        .rewrite::<A>(&entry, STAMP)
         .map(|it| it.0)
         .map_err(|error| error.to_string())
 }
@@ -72,7 +73,7 @@ fn an_entry_gets_the_label_the_clock_and_the_secret_of_the_replica() {
 #[test]
 fn a_caller_can_neither_name_the_session_of_a_member_nor_choose_a_secret() {
     type Own = Release<Plain, 1>;
-    let prepared = Prepared::new::<Own>(&Plain::Delete { key: 1 }, Format::NEWEST);
+    let prepared = Prepared::new::<Own>(&Plain::Delete { key: 1 });
     let prepared = prepared.flatten().expect("encoded");
     let command = Bytes::copy_from_slice(prepared.command());
     let request = Request::Execute { session: 5, number: 6, answered: u64::MAX, command };

@@ -18,7 +18,7 @@ use crate::app::entry::FirstPart;
 use crate::app::group::{Founding, Group};
 use crate::app::snapshot::{Capture, Image, check_version};
 use crate::codec::CodecError;
-use crate::format::{Format, FormatNumber};
+use crate::format::Format;
 use crate::sessions::Outcome;
 use crate::timers::IDLE_TIMERS;
 use crate::values::digest::{Digest, Digester, Rules};
@@ -71,7 +71,7 @@ impl InitialState {
 }
 
 fn whole(state: &dyn AnyApp) -> Result<u64, CodecError> {
-    Ok(state.survey(FormatNumber::THREE.comparison(state.app_type().version))?.whole)
+    Ok(state.survey(Format::Three.comparison(state.app_type().version))?.whole)
 }
 
 /// The chunks of an initial state that have arrived.
@@ -93,16 +93,16 @@ impl<A: AnyApp + ?Sized> Replica<A> {
         if is_refused { Err(IDLE_TIMERS) } else { Ok(()) }
     }
 
-    /// Returns the entries that found the group in this format, with the state of this replica.
+    /// Returns the entries that found the group, with the state of this replica.
     /// `attempt` tells them from those of another leader.
     ///
     /// # Errors
     /// The state cannot be encoded.
     #[doc(alias = "bootstrap")]
-    pub fn founding(&self, attempt: u64, format: Format) -> Result<Founding, CodecError> {
-        let image = self.capture(format.into())?;
-        let state = self.first.hash(format);
-        Ok(Founding { image, format, attempt, version: self.version(), state, offset: 0 })
+    pub fn founding(&self, attempt: u64) -> Result<Founding, CodecError> {
+        let image = self.capture(Format::NEWEST)?;
+        let state = self.first.whole;
+        Ok(Founding { image, attempt, version: self.version(), state, offset: 0 })
     }
 
     /// Adds a chunk of the initial state if it begins an attempt, or continues the last one.

@@ -27,12 +27,6 @@ pub(super) const EFFECTIVE: Outcome = Outcome::Ticked;
 pub(super) const IGNORED: Outcome = Outcome::Forgotten;
 
 impl<A: AnyApp + ?Sized> Replica<A> {
-    /// Returns the entry that has converted the group from format 1, if this process has applied
-    /// it.
-    pub fn converted_at(&self) -> Index {
-        self.converted_at
-    }
-
     /// Returns [`Outcome::Ticked`] if the entry has taken effect.
     pub(super) fn control(
         &mut self,
@@ -57,11 +51,8 @@ impl<A: AnyApp + ?Sized> Replica<A> {
             (_, Control::Force { node }) => self.force(at, node),
             (Phase::Unconverted, Control::Convert) => {
                 self.found(Group::new(Format::Two, 1, at.0));
-                self.converted_at = at;
             }
-            (Phase::Founded, Control::BeginFormat3) => {
-                self.group.begin_format(Format::Three.into())
-            }
+            (Phase::Founded, Control::BeginFormat3) => self.group.begin_format(Format::Three),
             (Phase::Founded, Control::Activate { version }) => {
                 check_version(self.version(), version)?;
                 if version > self.group.active_version {
@@ -70,7 +61,7 @@ impl<A: AnyApp + ?Sized> Replica<A> {
                 }
             }
             (Phase::Founded, Control::Register(change)) => {
-                self.group.registry.apply(change, self.group.format.values())
+                self.group.registry.apply(change, self.group.format)
             }
             (Phase::Founded, Control::Reject { index }) => return Ok(self.reject(Index(index))),
             (Phase::Founded, Control::Fire { clock_ms }) => {

@@ -99,7 +99,7 @@ impl<A: AnyApp + ?Sized> Executor<A> {
         let context = &context.with_version(group.active_version);
         let is_new = |it: &Label| !self.complete_usages.contains(&(it.version, it.usage));
         let unchecked = label.filter(is_new);
-        let format = label.map_or(Format::One, |_| group.format.values().max(Format::Two));
+        let format = label.map_or(Format::One, |_| group.format.max(Format::Two));
         let start = responses.len();
         let may_check = command.has_shapes() && key.is_none();
         let addressee = Addressee { format, group: group.format, may_check };

@@ -34,8 +34,6 @@ pub struct Overview {
     pub needs_check: bool,
     /// The nodes that have reported on the last check.
     pub reporters: Vec<u64>,
-    /// The newest format that each member has named in its report on the last check.
-    pub known_format: Option<Format>,
     /// The check on which this node should report.
     pub unreported: Option<Index>,
     /// The check of the first copy whose digest is still to be computed.
@@ -68,7 +66,7 @@ impl<A: AnyApp + ?Sized> Replica<A> {
         let rows = self.app.rows.as_deref();
         self.supervision().look(|supervisor| Overview {
             phase: self.group.phase,
-            format: self.format().values(),
+            format: self.format(),
             active_version: self.group.active_version,
             changed_at: Index(self.group.changed_at).max(self.fetched),
             founded_at: self.founded_at,
@@ -77,7 +75,6 @@ impl<A: AnyApp + ?Sized> Replica<A> {
             confirmed: supervisor.confirmed(),
             needs_check: self.needs_check(),
             reporters: supervisor.reporters(),
-            known_format: supervisor.known_format().map(Format::shared_with),
             unreported: supervisor.unreported(),
             undigested: self.copies.front().map(|(check, ..)| *check),
             is_replay_verified: !supervisor.awaits_replay_digest(),

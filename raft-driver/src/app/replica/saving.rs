@@ -25,7 +25,7 @@ use crate::app::contract::host::Host;
 use crate::app::group::{Group, Phase};
 use crate::app::supervisor::gate::{Claim, Closed};
 use crate::codec::CodecError;
-use crate::format::{Format, FormatNumber};
+use crate::format::Format;
 use crate::outcome::Rejected;
 use crate::tables::database::{Checkpoint, Database, Loaded, Saveable, Saving, Use};
 use crate::tables::rows::{Contents, Rows};
@@ -214,7 +214,6 @@ impl<A: AnyApp + ?Sized> View<A> {
     pub fn edit<T>(&self, edit: impl FnOnce(&mut A) -> T) -> Result<T, CodecError> {
         self.advance(|replica| {
             replica.found(Group::new(Format::NEWEST, replica.version(), 0));
-            replica.group.begin_format(FormatNumber::NEWEST);
             replica.app.rows.iter().for_each(|rows| rows.set_savepoint());
             replica.app.savepoint.dismiss_standby(replica.app.state.erased())?;
             Ok(edit(&mut replica.app.state))

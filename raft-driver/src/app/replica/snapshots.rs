@@ -22,7 +22,7 @@ use crate::app::snapshot::{Capture, Image, later};
 use crate::app::supervisor::Replacement;
 use crate::app::supervisor::gate::{Claim, Closed};
 use crate::codec::CodecError;
-use crate::format::FormatNumber;
+use crate::format::Format;
 use crate::tables::rows::Contents;
 use crate::tables::stream;
 use crate::values::digest::Digester;
@@ -43,7 +43,7 @@ impl<A: AnyApp + ?Sized> Replica<A> {
         }
     }
 
-    pub(super) fn capture(&self, format: FormatNumber) -> Result<Box<dyn Read + Send>, CodecError> {
+    pub(super) fn capture(&self, format: Format) -> Result<Box<dyn Read + Send>, CodecError> {
         let image = self.image(format, self.app.pauses.host.as_ref())?;
         let Some(rows) = &self.app.rows else { return Ok(image) };
         rows.check()?;
@@ -53,7 +53,7 @@ impl<A: AnyApp + ?Sized> Replica<A> {
     /// Returns a snapshot without the rows. Reading it fails unless a restart would get all data.
     pub(super) fn image(
         &self,
-        format: FormatNumber,
+        format: Format,
         threads: Option<&Arc<dyn Host>>,
     ) -> Result<Box<dyn Read + Send>, CodecError> {
         let mut group = self.group.clone();

@@ -20,7 +20,7 @@ use crate::app::group::Group;
 use crate::codec::packer::Packer;
 use crate::codec::shapes::{Shapes, Table};
 use crate::codec::{CodecError, Encoding};
-use crate::format::{Format, FormatNumber};
+use crate::format::Format;
 use crate::panics::describe;
 use crate::sessions::Sessions;
 use crate::threshold::Threshold;
@@ -59,8 +59,7 @@ impl Capture {
         host: Option<Arc<dyn Host>>,
         stability: &Arc<StateStability>,
     ) -> Self {
-        let mut group = Group::new(Format::NEWEST, 1, 0);
-        group.begin_format(FormatNumber::NEWEST);
+        let group = Group::new(Format::NEWEST, 1, 0);
         Self {
             sessions: Sessions::default(),
             lists: None,
@@ -74,7 +73,7 @@ impl Capture {
 
     pub(in crate::app) fn encode(self, state: &dyn AnyApp) -> Result<Encoded, CodecError> {
         let host = self.host.clone();
-        let is_packed = self.group.format.values().always_packs(state.app_type().encoding);
+        let is_packed = self.group.format.always_packs(state.app_type().encoding);
         let mut bytes = Vec::new();
         let (head, written) = self.head(state, is_packed.then_some(&mut bytes))?;
         // The head depends on the digest. Moving the encoded state behind it is much quicker than a
@@ -109,7 +108,7 @@ impl Capture {
         packed: Option<&mut Vec<u8>>,
     ) -> Result<(Vec<u8>, Written), CodecError> {
         let Self { mut sessions, lists, group, first, stability, may_change, .. } = self;
-        let format = group.format.values();
+        let format = group.format;
         let mut digester = Digester::new(group.format.fields()).outlining();
         let mut table = Table::default();
         let summary = match packed {

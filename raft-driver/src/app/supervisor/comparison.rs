@@ -51,8 +51,8 @@ pub(super) struct Comparison {
     /// The index at which the state was last replaced.
     base: Index,
     checks: VecDeque<Check>,
-    /// The members at the last check that is no longer kept, and the newest format that all of them have named.
-    complete: (Box<[u64]>, Option<u8>),
+    /// The members at the last check that is no longer kept.
+    complete: Box<[u64]>,
     /// The result of the checks that are no longer kept.
     earlier: Verdict,
     /// The result of all checks.
@@ -166,7 +166,7 @@ impl Comparison {
                 return;
             }
             self.earlier = oldest.evaluate(self.node, self.naming, self.earlier.clone());
-            self.complete = (oldest.reporters().collect(), oldest.known_format());
+            self.complete = oldest.reporters().collect();
             self.checks.pop_front();
             self.checks.shrink_to_fit();
         }
@@ -321,13 +321,7 @@ impl Comparison {
     /// Returns the nodes that have reported on the newest check.
     pub(super) fn reporters(&self) -> Vec<u64> {
         let newest = self.checks.back();
-        newest.map_or_else(|| self.complete.0.to_vec(), |check| check.reporters().collect())
-    }
-
-    /// Returns the number of the newest format that all members know, if all have reported on the newest
-    /// check.
-    pub(super) fn known_format(&self) -> Option<u8> {
-        self.checks.back().map_or(self.complete.1, Check::known_format)
+        newest.map_or_else(|| self.complete.to_vec(), |check| check.reporters().collect())
     }
 }
 

@@ -15,7 +15,7 @@ use super::standing::{Divergence, Standing};
 use super::veto::RejectReply;
 use crate::app::entry::skip_vote::SkipVote;
 use crate::app::entry::{Control, Digests, Roster};
-use crate::format::NEWEST_FORMAT_NUMBER;
+use crate::format::Format;
 
 /// The size of a report without its fields, and of each field, at most.
 const REPORT_BYTES: usize = 40;
@@ -259,7 +259,7 @@ impl Supervisor {
         bytes_max: usize,
     ) -> Option<Control> {
         let fields_max = bytes_max.saturating_sub(REPORT_BYTES) / FIELD_BYTES / 2;
-        digests.responses.name_format(NEWEST_FORMAT_NUMBER, self.fetched.0);
+        digests.responses.name_format(Format::NEWEST as u8, self.fetched.0);
         digests.state.truncate(fields_max);
         digests.responses.truncate(fields_max);
         Some(Control::Report { node: self.comparison.node()?, version, check, digests })

@@ -15,7 +15,7 @@ use crate::app::command::response::{Addressee, Responder};
 use crate::codec::named::Named;
 use crate::codec::packer::Packer;
 use crate::codec::shapes::{Shapes, Table};
-use crate::protocol::{Fingerprint, Format, FormatNumber, Prepared, Response};
+use crate::protocol::{Fingerprint, Format, Prepared, Response};
 use crate::values::digest::{Digester, Rules};
 use crate::values::lean::Hashes;
 use crate::values::responses::ResponseSums;
@@ -65,19 +65,19 @@ fn for_each_type(mut check: impl FnMut(&[Layer], &[u8], &mut Pcg64)) {
 }
 
 /// Sends the value as a command, a response and a state. Returns for each whether it was accepted.
-fn send<const IS_BINCODE: bool>(choices: &[u8], format: Format) -> [bool; 3] {
+fn send<const IS_BINCODE: bool>(choices: &[u8]) -> [bool; 3] {
     let value = Any::from_choices(choices);
-    let command = Prepared::new::<Taker<IS_BINCODE>>(&value, format).ok().and_then(Result::ok);
+    let command = Prepared::new::<Taker<IS_BINCODE>>(&value).ok().and_then(Result::ok);
     if let Some(it) = &command {
         let labelled = it.labelled();
         assert_eq!(protocol::decode_command::<Taker<IS_BINCODE>>(&labelled).as_ref(), Ok(&value));
     }
 
-    let mut log = Log::founded_in(format, Keeper::<IS_BINCODE>::default());
+    let mut log = Log::founded(Keeper::<IS_BINCODE>::default());
     let mut writer = Node::new(1, Keeper::<IS_BINCODE>::default());
-    let (_, prepared) = log.command::<Keeper<IS_BINCODE>>(Bytes::copy_from_slice(choices));
+    log.command::<Keeper<IS_BINCODE>>(Bytes::copy_from_slice(choices));
     let Ok(Some(Outcome::Executed(response))) = writer.try_follow(&log) else { panic!("stopped") };
-    let response = match prepared.response::<Keeper<IS_BINCODE>>(&response) {
+    let response = match Response::decode::<Keeper<IS_BINCODE>>(&response) {
         Ok(Response::Executed(response)) => Some(response),
         // A value that serde cannot serialize at all rejects its command.
         _ => None,
@@ -95,13 +95,10 @@ fn send<const IS_BINCODE: bool>(choices: &[u8], format: Format) -> [bool; 3] {
 
 #[test]
 fn a_value_comes_back_equal_or_is_refused() {
-    for_each_type(|layers, choices, random| {
-        let accepted = send::<false>(choices, Format::Three);
+    for_each_type(|layers, choices, _| {
+        let accepted = send::<false>(choices);
         assert!(accepted == [true; 3] || layers.iter().any(Layer::may_lose), "{accepted:?}");
-        match random.random() {
-            true => send::<false>(choices, Format::Two),
-            false => send::<true>(choices, Format::Three),
-        };
+        send::<true>(choices);
     });
 }
 
@@ -132,7 +129,7 @@ fn values_have_equal_digests_exactly_if_they_are_equal() {
     for_each_type(|layers, choices, random| {
         let fingerprint = |choices: &[u8]| {
             let value = Any::from_choices(choices);
-            Prepared::new::<Taker<false>>(&value, Format::Three).ok()?.ok()?;
+            Prepared::new::<Taker<false>>(&value).ok()?.ok()?;
             Some((Fingerprint::of_state(&value, 1).expect("serializable"), value))
         };
         let Some((own, value)) = fingerprint(choices) else { return };
@@ -199,11 +196,11 @@ fn the_reader_of_a_response_accepts_the_same_values_as_a_replica() {
         let [checked, unchecked] = [false, true].map(|may_check| {
             let mut responder = Responder::default();
             let mut bytes = Vec::new();
-            let to = Addressee { format, group: FormatNumber::NEWEST, may_check };
+            let to = Addressee { format, group: Format::NEWEST, may_check };
             responder.encode::<Keeper<false>>(&value, to, &mut bytes).ok()?;
-            let read = responder.lists.response::<Keeper<false>>(format, &bytes).ok();
+            let read = responder.lists.response::<Keeper<false>>(&bytes).ok();
             let exported = responder.lists.export::<Keeper<false>>(&bytes).unwrap_or(bytes.into());
-            assert_eq!(Response::decode::<Keeper<false>>(format, &exported).ok(), read);
+            assert_eq!(Response::decode::<Keeper<false>>(&exported).ok(), read);
             read
         });
         assert_eq!(unchecked, checked);

@@ -4,8 +4,8 @@ use std::io::Cursor;
 
 use super::*;
 use crate::protocol::{
-    Control, Format, Overview, Prepared, Replica, Response, Roster, ShapeLists, Standing,
-    Supervisor, Surroundings,
+    Control, Overview, Prepared, Replica, Response, Roster, ShapeLists, Standing, Supervisor,
+    Surroundings,
 };
 
 /// A log in which the group is founded and a session is open.
@@ -13,26 +13,13 @@ pub(super) struct Log {
     pub(super) entries: Vec<Entry>,
     pub(super) term: Term,
     pub(super) unix_ms: u64,
-    pub(super) format: Format,
     pub(super) session: u64,
 }
 
 impl Log {
-    pub(super) fn founded<A: App>(state: A) -> Self {
-        Self::founded_in(Format::NEWEST, state)
-    }
-
-    /// Returns the log of a group that has begun the newest format.
-    pub(super) fn newest<A: App>(state: A) -> Self {
-        let mut log = Self::founded(state);
-        log.push(Control::BeginFormat3.encode_in(protocol::FormatNumber::NEWEST));
-        log
-    }
-
     /// Returns the log with these recorded entries. Further commands continue its last session.
     pub(super) fn recorded(entries: Vec<Bytes>) -> Self {
-        let format = Format::NEWEST;
-        let mut log = Self { entries: Vec::new(), term: Term(1), unix_ms: 0, format, session: 0 };
+        let mut log = Self { entries: Vec::new(), term: Term(1), unix_ms: 0, session: 0 };
         for entry in entries {
             let request = Frame::decode(&entry).map(|frame| frame.request);
             let index = log.push(entry);
@@ -43,10 +30,10 @@ impl Log {
         log
     }
 
-    pub(super) fn founded_in<A: App>(format: Format, state: A) -> Self {
-        let mut log = Self { entries: Vec::new(), term: Term(1), unix_ms: 0, format, session: 0 };
+    pub(super) fn founded<A: App>(state: A) -> Self {
+        let mut log = Self { entries: Vec::new(), term: Term(1), unix_ms: 0, session: 0 };
         let founder = Runner::new(state).expect("encodable");
-        let mut founding = founder.view().look(|it| it.founding(1, format)).expect("encodable");
+        let mut founding = founder.view().look(|it| it.founding(1)).expect("encodable");
         loop {
             let (part, is_last) = founding.next_entry(100).expect("decodable");
             log.control(&part);
@@ -71,14 +58,14 @@ impl Log {
 
     /// Appends a command of the release `A`.
     pub(super) fn command<A: App>(&mut self, command: A::Command) -> (u64, Prepared) {
-        let prepared = Prepared::new::<A>(&command, self.format).expect("encodable");
+        let prepared = Prepared::new::<A>(&command).expect("encodable");
         self.propose(prepared.expect("decodable"))
     }
 
     /// Appends a command that a node has encoded with the shapes that it knows.
     pub(super) fn command_of<A: App>(&mut self, node: &Node<A>, command: &A::Command) -> Prepared {
         let mut prepared = node.lists().prepare();
-        prepared.encode::<A>(command, self.format).flatten().expect("accepted");
+        prepared.encode::<A>(command).flatten().expect("accepted");
         self.propose(prepared).1
     }
 
@@ -147,9 +134,9 @@ impl<A: App> Node<A> {
     }
 
     pub(super) fn execute(&mut self, log: &mut Log, command: A::Command) -> Response<A::Response> {
-        let (_, prepared) = log.command::<A>(command);
+        log.command::<A>(command);
         let Ok(Some(Outcome::Executed(response))) = self.try_follow(log) else { panic!("stopped") };
-        prepared.response::<A>(&response).expect("decodable")
+        Response::decode::<A>(&response).expect("decodable")
     }
 
     pub(super) fn lists(&self) -> ShapeLists {
@@ -170,7 +157,7 @@ impl<A: App> Node<A> {
     ) -> Result<A::Response, String> {
         log.command_of(self, command);
         let response = self.last_response(log);
-        match self.lists().response::<A>(log.format, &response) {
+        match self.lists().response::<A>(&response) {
             Ok(Response::Executed(response)) => Ok(response),
             Ok(_) => Err("rejected".into()),
             Err(error) => Err(error.to_string()),

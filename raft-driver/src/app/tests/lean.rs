@@ -8,7 +8,7 @@ use rand_pcg::Pcg64;
 
 use super::group::{Log, Node, assert_says};
 use super::*;
-use crate::protocol::{Format, Response};
+use crate::protocol::Response;
 use crate::threshold::set_shrunk;
 use crate::values::digest::Rules;
 use crate::values::lean::Hashes;
@@ -58,7 +58,7 @@ impl App for Till {
 
 /// Returns the standing of a node that makes this mistake once, among many responses.
 fn standing_after(mistake: Mistake) -> String {
-    let mut log = Log::newest(Till::default());
+    let mut log = Log::founded(Till::default());
     let mut nodes = [None, None, Some(mistake)].map(|mistake| Till { mistake }).into_iter();
     let mut nodes = [1, 2, 3].map(|id| Node::new(id, nodes.next().expect("three")));
     log.begin_heavy_load();
@@ -118,7 +118,7 @@ impl App for NewTill {
 
 #[test]
 fn a_release_with_a_new_field_in_its_response_agrees_with_the_previous_one() {
-    let mut log = Log::newest(Till::default());
+    let mut log = Log::founded(Till::default());
     let mut old = [1, 2].map(|id| Node::new(id, Till::default()));
     let mut new = Node::new(3, NewTill {});
     log.begin_heavy_load();
@@ -182,7 +182,7 @@ impl App for Gauge {
 }
 
 fn gauge(is_heavy: bool) -> (Log, Node<Gauge>) {
-    let mut log = Log::newest(Gauge(0));
+    let mut log = Log::founded(Gauge(0));
     if is_heavy {
         log.begin_heavy_load()
     } else {
@@ -224,7 +224,7 @@ fn a_snapshot_has_responses_that_any_process_can_read() {
             panic!("a command");
         };
         log.push(retry);
-        let response = Response::decode::<Gauge>(Format::NEWEST, &other.last_response(&log));
+        let response = Response::decode::<Gauge>(&other.last_response(&log));
         assert_eq!(response.ok(), expected.map(Response::Executed));
     }
 }
@@ -274,7 +274,7 @@ impl App for Rates {
 
 /// Returns three nodes with a rate. The last one has restarted, so its rate is rounded, and it knows no response.
 fn rates(earlier: &[Ask]) -> (Log, [Node<Rates>; 3]) {
-    let mut log = Log::newest(Rates::default());
+    let mut log = Log::founded(Rates::default());
     let mut nodes = [1, 2, 3].map(|id| Node::new(id, Rates::default()));
     let [first, _, last] = &mut nodes;
     assert_eq!(first.call(&mut log, &Ask::Set), Ok(Ok(None)));
@@ -333,7 +333,7 @@ fn a_refused_response_makes_no_field_unstable() {
             (Label("full".into()), Level { level: 101 })
         }
     }
-    let mut log = Log::newest(Labeller);
+    let mut log = Log::founded(Labeller);
     let mut node = Node::new(1, Labeller);
     assert!(node.call(&mut log, &()).is_err());
     assert_eq!(node.0.view().look(|replica| replica.uncompared()), [""; 0]);

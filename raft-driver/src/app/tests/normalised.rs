@@ -9,7 +9,7 @@ use super::group::{Log, Node, assert_says};
 use super::releases::{Data, Last, node};
 use super::*;
 use crate::codec::json::NUMBER_NAME;
-use crate::protocol::{Fingerprint, Format, Prepared, decode_command};
+use crate::protocol::{Fingerprint, Prepared, decode_command};
 use crate::tables::Table;
 
 pub(super) fn negative_zero() -> Decimal {
@@ -18,7 +18,7 @@ pub(super) fn negative_zero() -> Decimal {
 
 /// Returns the verdicts on a value as a command and as a row, which must agree.
 fn verdict<T: Data>(value: T) -> Result<(), String> {
-    let command = Prepared::new::<Last<T>>(&value, Format::NEWEST).flatten().map(drop);
+    let command = Prepared::new::<Last<T>>(&value).flatten().map(drop);
     let insert = || Tables::default().insert(Table::new("t"), 0_u8, &value);
     let row = std::panic::catch_unwind(std::panic::AssertUnwindSafe(insert));
     let state = Runner::new(Last::<T> { commands: vec![value.clone()] });
@@ -208,7 +208,7 @@ impl<'de> Deserialize<'de> for Precise {
 
 #[test]
 fn builds_with_and_without_arbitrary_precision_execute_and_compare_alike() {
-    let mut log = Log::newest(Last::<serde_json::Value>::default());
+    let mut log = Log::founded(Last::<serde_json::Value>::default());
     let mut plain = [1, 2].map(|id| Node::new(id, Last::<serde_json::Value>::default()));
     let mut precise = Node::new(3, Last::<Precise>::default());
     log.check();
@@ -230,8 +230,7 @@ fn a_number_that_needs_arbitrary_precision_is_refused_by_a_build_without_it() {
     let number = Precise("1.50".into());
     walks::assert_same_in_one_walk(&number);
     releases::assert_survives(number.clone());
-    let command =
-        Prepared::new::<Last<Precise>>(&number, Format::NEWEST).flatten().expect("encoded");
+    let command = Prepared::new::<Last<Precise>>(&number).flatten().expect("encoded");
     let error =
         decode_command::<Last<serde_json::Value, 2>>(&command.labelled()).expect_err("a map");
     assert_says(&error.to_string(), &["`arbitrary_precision`"]);
@@ -244,7 +243,7 @@ fn earlier_formats_keep_their_hash_of_a_precise_number() {
         #[serde(rename = "$serde_json::private::Number")]
         text: &'static str,
     }
-    let five = protocol::FormatNumber::FIVE;
+    let five = protocol::Format::Five;
     for rules in [five.comparison(1), five.fields()] {
         let [mut earlier, mut own] = [rules; 2].map(crate::values::digest::Digester::new);
         earlier.add(0, &Earlier { text: "4" }).expect("serializable");

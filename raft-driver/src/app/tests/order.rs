@@ -23,8 +23,7 @@ fn append_with_key(
     answered: u64,
 ) {
     let command = Command::Append(value);
-    let mut prepared =
-        Prepared::new::<Numbers>(&command, Format::NEWEST).flatten().expect("encoded");
+    let mut prepared = Prepared::new::<Numbers>(&command).flatten().expect("encoded");
     if let Some(key) = key {
         prepared.set_key::<Numbers>(key.as_bytes(), &command).expect("encoded");
     }
@@ -80,14 +79,11 @@ fn the_recorded_entries_and_their_snapshot_give_the_recorded_state() {
     restored.0.restore(replayed.0.applied(), &mut &snapshot[..]).expect("readable");
     append_with_key(&mut log, Some("key"), 7, 6, Order::Any, 6);
     for mut node in [replayed, restored] {
-        assert!(node.0.view().look(Replica::has_format_4));
+        assert!(node.0.view().look(Replica::format) >= Format::Four);
         let Ok(Some(Outcome::Executed(response))) = node.try_follow(&log) else {
             panic!("refused")
         };
-        assert_eq!(
-            Response::decode::<Numbers>(Format::NEWEST, &response),
-            Ok(Response::Executed(11))
-        );
+        assert_eq!(Response::decode::<Numbers>(&response), Ok(Response::Executed(11)));
         node.state(|state| assert_eq!(state.numbers, [1, 3, 7]));
     }
 }

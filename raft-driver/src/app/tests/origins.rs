@@ -2,7 +2,7 @@
 
 use super::group::{Log, Node};
 use super::*;
-use crate::protocol::{Control, FormatNumber, Response, Roster};
+use crate::protocol::{Control, Format, Response, Roster};
 
 /// A group after a check with the origin 7, at the time zero. See [`super::format`] for the layout.
 const FORMAT_5: &str = include_str!("format-5.txt");
@@ -30,7 +30,7 @@ fn the_clock_of_a_recorded_group_jumps_with_its_origin_and_not_with_its_term() {
     nodes[0].follow(&log);
     nodes[1].0.restore(Index(log.entries.len() as u64), &mut &snapshot[..]).expect("readable");
     for node in &nodes {
-        assert_eq!(node.0.view().look(|replica| replica.format()), FormatNumber::FIVE);
+        assert_eq!(node.0.view().look(|replica| replica.format()), Format::Five);
     }
     log.term = Term(1 << 30);
     for (check, seconds) in format::unhex(CHECKS).into_iter().skip(1).zip([0, 3630, 3630]) {
@@ -50,8 +50,8 @@ fn a_check_in_format_6_begins_that_format_and_names_its_origin() {
     log.push(Bytes::from_static(b"\xf5K\x08\x08\0\0\0\0\0\0\0\x03\0\0\0\0"));
     let roster = Roster { voters: Vec::new(), learners: Vec::new() };
     let check = Control::Check { roster, unix_ms: 0, is_start: false };
-    let written = Payload::Command(check.encode_with_origin_in(8, FormatNumber::SIX));
+    let written = Payload::Command(check.encode_with_origin(8));
     assert_eq!(log.entries.last().map(|entry| &entry.payload), Some(&written));
     assert_eq!(node.execute(&mut log, ()), Response::Executed(30));
-    assert_eq!(node.0.view().look(|replica| replica.format()), FormatNumber::SIX);
+    assert_eq!(node.0.view().look(|replica| replica.format()), Format::Six);
 }

@@ -10,7 +10,7 @@ use kontiki_core::{GroupId, NodeId, ReplicaId};
 use super::group::{Log, Node};
 use super::*;
 use crate::protocol::{
-    Blob, Change, Database, Direction, Format, Host, Response, Store, StoreView, StoredRows, Use,
+    Blob, Change, Database, Direction, Host, Response, Store, StoreView, StoredRows, Use,
 };
 use crate::tables::Table;
 
@@ -141,8 +141,7 @@ fn run(commands: Vec<(u16, Vec<u16>)>) -> (Vec<u32>, Vec<u16>) {
     machine.run_helpers(); // Late ones read nothing.
     let count = |answer: Answer| {
         let Outcome::Executed(bytes) = answer.outcome else { panic!("not executed") };
-        let Ok(Response::Executed(count)) = Response::decode::<Counts>(Format::NEWEST, &bytes)
-        else {
+        let Ok(Response::Executed(count)) = Response::decode::<Counts>(&bytes) else {
             panic!("rejected")
         };
         count

@@ -2,15 +2,14 @@
 
 use super::group::{Log, Node};
 use super::*;
-use crate::protocol::{Format, Prepared, Response};
+use crate::protocol::{Prepared, Response};
 use crate::sessions::RESPONSES_MAX;
 
 /// Appends the entries of a batch that appends each of its numbers, but panics at 13.
 fn append(log: &mut Log, numbers: impl IntoIterator<Item = u64>) {
     for number in numbers {
         let command = if number == 13 { Command::Trap } else { Command::Append(number) };
-        let prepared =
-            Prepared::new::<Numbers>(&command, Format::NEWEST).flatten().expect("encoded");
+        let prepared = Prepared::new::<Numbers>(&command).flatten().expect("encoded");
         let command = prepared.command().to_vec().into();
         let request = Request::Execute { session: log.session, number, answered: 0, command };
         log.push(Frame { clock_ms: 0, request }.encode_after(prepared.label()));
@@ -22,7 +21,7 @@ fn follow(node: &mut Node<Numbers>, log: &Log) -> Vec<u64> {
     let mut answers = Vec::new();
     node.0.apply(&log.entries[node.0.applied().0 as usize..], &mut answers).expect("applied");
     let sum = |answer: Answer| match answer.outcome {
-        Outcome::Executed(bytes) => match Response::decode::<Numbers>(Format::NEWEST, &bytes) {
+        Outcome::Executed(bytes) => match Response::decode::<Numbers>(&bytes) {
             Ok(Response::Executed(sum)) => sum,
             _ => 0,
         },
@@ -73,8 +72,7 @@ fn a_run_ends_where_its_session_has_no_room() {
 #[test]
 fn the_highest_numbers_do_not_overflow() {
     let (mut log, mut node) = founded();
-    let prepared =
-        Prepared::new::<Numbers>(&Command::Append(1), Format::NEWEST).flatten().expect("encoded");
+    let prepared = Prepared::new::<Numbers>(&Command::Append(1)).flatten().expect("encoded");
     for number in [u64::MAX - 1, u64::MAX, 0, u64::MAX] {
         let command = prepared.command().to_vec().into();
         let request = Request::Execute { session: log.session, number, answered: 0, command };

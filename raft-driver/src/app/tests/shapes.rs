@@ -12,7 +12,7 @@ use serde::de::{MapAccess, Visitor};
 
 use super::group::{Log, Node};
 use super::*;
-use crate::protocol::{CommandNames, Control, Format, Image, Listed, Prepared, Response};
+use crate::protocol::{CommandNames, Control, Image, Listed, Prepared, Response};
 use crate::threshold::set_shrunk;
 
 /// The entries of a group that has listed shapes, and its snapshot. See [`super::format`].
@@ -122,7 +122,7 @@ fn book<A: Release>(node: &mut Node<A>, log: &mut Log, amounts: Amounts) -> Opti
 
 fn run(random: &mut Pcg64) {
     set_shrunk(random.random());
-    let mut log = Log::newest(First::default());
+    let mut log = Log::founded(First::default());
     let mut members = [0, 1, 2].map(|at| Member::new(at, random.random()));
     let mut booked = Vec::new();
     for _ in 0..60 {
@@ -205,7 +205,7 @@ fn no_command_is_read_with_other_names() {
 }
 
 fn started<A: App + Default>() -> (Log, Node<A>) {
-    let log = Log::newest(A::default());
+    let log = Log::founded(A::default());
     let mut node = Node::new(1, A::default());
     node.follow(&log);
     (log, node)
@@ -258,7 +258,7 @@ fn a_command_with_the_shapes_of_a_group_before_its_restore_is_rejected() {
 fn the_entry_of_another_host_gets_shapes_only_if_its_bytes_are_the_own_ones() {
     let (mut log, node) = started::<First>();
     let mut own = node.lists().prepare();
-    own.encode::<First>(&[1, 2, 3, 4].into(), Format::NEWEST).flatten().expect("accepted");
+    own.encode::<First>(&[1, 2, 3, 4].into()).flatten().expect("accepted");
     let last = |log: &Log| match &log.entries.last().expect("a command").payload {
         Payload::Command(entry) => entry.clone(),
         _ => panic!("a command"),
@@ -300,7 +300,7 @@ fn shapes_never_lengthen_a_large_command() {
     let (_, node) = started::<First>();
     let blob = Blob { a: "x".repeat(1 << 20) };
     let [named, own] = [Prepared::default(), node.lists().prepare()].map(|mut prepared| {
-        prepared.encode::<Last<Blob>>(&blob, Format::NEWEST).flatten().expect("accepted");
+        prepared.encode::<Last<Blob>>(&blob).flatten().expect("accepted");
         prepared.command().len()
     });
     assert_eq!(own, named);
@@ -318,7 +318,7 @@ where
     Last<Old>: App<Command = Old>,
     Last<New, VERSION>: App<Command = New>,
 {
-    let mut log = Log::newest(Last::<Old>(None));
+    let mut log = Log::founded(Last::<Old>(None));
     let mut old = Node::new(1, Last::<Old>(None));
     for _ in 0..2 {
         old.follow(&log);
@@ -428,10 +428,10 @@ fn the_recorded_shapes_and_sums_of_format_6_give_the_recorded_state() {
 #[test]
 fn a_command_has_the_ids_of_its_empty_and_skipped_fields_for_a_decode_test() {
     let fields = |amounts: Amounts| {
-        let prepared = Prepared::new::<First>(&amounts.into(), Format::NEWEST).flatten();
+        let prepared = Prepared::new::<First>(&amounts.into()).flatten();
         BTreeSet::from_iter(prepared.expect("accepted").fields())
     };
     assert!(!fields([1, 2, 3, 0]).is_subset(&fields([1, 2, 3, 4])));
-    let empty = Prepared::new::<Last<Point>>(&Point { x: 0, y: 0 }, Format::NEWEST).flatten();
+    let empty = Prepared::new::<Last<Point>>(&Point { x: 0, y: 0 }).flatten();
     assert_eq!(empty.expect("accepted").fields().count(), 2);
 }

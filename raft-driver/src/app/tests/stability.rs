@@ -8,7 +8,7 @@ use serde::{Deserializer, Serializer};
 use super::group::{Log, Node, assert_says};
 use super::normalised::negative_zero;
 use super::*;
-use crate::protocol::{FormatNumber, Prepared, Replica, Response};
+use crate::protocol::{Format, Prepared, Replica, Response};
 use crate::tables::Table;
 
 /// The entries of a ledger that has booked a negative zero, and its snapshot. See [`super::format`].
@@ -119,7 +119,7 @@ fn with_tables() -> Ledger {
 
 #[test]
 fn nodes_that_begin_with_a_normalised_snapshot_agree_with_one_that_has_never_taken_one() {
-    let mut log = Log::newest(with_tables());
+    let mut log = Log::founded(with_tables());
     let mut nodes = [1, 2, 3].map(|id| Node::new(id, with_tables()));
     let mut writer = Node::new(4, with_tables());
     assert!(matches!(writer.execute(&mut log, Step::Charge), Response::Executed((Some(_), _))));
@@ -186,7 +186,7 @@ fn a_state_in_bincode_may_be_rounded_too() {
             self.1.0.extend((0..16).map(|key| (key, key)));
         }
     }
-    let mut log = Log::newest(Laps::default());
+    let mut log = Log::founded(Laps::default());
     let mut nodes = [1, 2, 3].map(|id| Node::new(id, Laps::default()));
     let [first, second, _] = &mut nodes;
     first.execute(&mut log, Seconds(0.1 + 0.2));
@@ -197,7 +197,7 @@ fn a_state_in_bincode_may_be_rounded_too() {
 
 #[test]
 fn a_normalised_value_may_move_to_another_field_after_a_snapshot() {
-    let mut log = Log::newest(Orders::default());
+    let mut log = Log::founded(Orders::default());
     let mut nodes = [1, 2, 3].map(|id| Node::new(id, Orders::default()));
     log.command::<Orders>(true);
     assert_sound(&mut log, &mut nodes);
@@ -213,7 +213,7 @@ fn a_normalised_value_may_move_to_another_field_after_a_snapshot() {
 #[test]
 fn a_map_behind_a_conversion_raises_no_alarm_at_any_size() {
     for _ in 0..20 {
-        let mut log = Log::newest(with_tables());
+        let mut log = Log::founded(with_tables());
         let mut nodes = [1, 2, 3].map(|id| Node::new(id, with_tables()));
         for key in 0..6 {
             log.command::<Ledger>(Step::Label(key));
@@ -238,7 +238,7 @@ fn a_map_behind_a_conversion_raises_no_alarm_at_any_size() {
 #[test]
 fn a_difference_beside_unstable_fields_is_found() {
     let ledger = |miscounts| Ledger::<false> { miscounts, ..Ledger::default() };
-    let mut log = Log::newest(ledger(false));
+    let mut log = Log::founded(ledger(false));
     let mut nodes = [1, 2, 3].map(|id| Node::new(id, ledger(id == 1)));
     for step in (0..8).map(Step::Label).chain([Step::Charge]) {
         log.command::<Ledger>(step);
@@ -251,7 +251,7 @@ fn a_difference_beside_unstable_fields_is_found() {
 }
 
 fn undoes_a_panic<const HAS_STANDBY: bool>() {
-    let mut log = Log::newest(Ledger::<HAS_STANDBY>::default());
+    let mut log = Log::founded(Ledger::<HAS_STANDBY>::default());
     let mut nodes = [1, 2, 3].map(|id| Node::new(id, Ledger::<HAS_STANDBY>::default()));
     let renewal = Step::Pad("x".repeat(copies::savepoint::BYTES_MIN));
     for step in (0..8).map(Step::Label).chain([Step::Charge, renewal, Step::Label(9)]) {
@@ -311,7 +311,7 @@ fn the_recorded_snapshot_of_format_6_names_its_unstable_field() {
     assert_sound(&mut log, &mut nodes);
     assert_eq!(uncompared(&nodes[0]), ["`fees.*` of the state"]);
     for node in &nodes {
-        assert_eq!(node.0.view().look(|replica| replica.format()), FormatNumber::SIX);
+        assert_eq!(node.0.view().look(|replica| replica.format()), Format::Six);
         node.state(|ledger| assert_eq!(ledger.fees, [Decimal::ZERO]));
     }
 }

@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use super::group::{Log, Node, assert_says};
 use super::releases::{Last, assert_survives, node};
 use super::*;
-use crate::protocol::{Control, Format, Prepared, Response};
+use crate::protocol::{Format, Prepared, Response};
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 struct Patch {
@@ -62,18 +62,14 @@ fn recorded(entries: &str) -> Log {
     Log::recorded(format::unhex(entries))
 }
 
-fn refusal<A: App>(command: A::Command, format: Format) -> String {
-    Prepared::new::<A>(&command, format).expect_err("it would be changed").to_string()
+fn refusal<A: App>(command: A::Command) -> String {
+    Prepared::new::<A>(&command).expect_err("it would be changed").to_string()
 }
 
 #[test]
-fn a_skipped_field_beside_a_nested_option_is_kept_or_refused() {
+fn a_skipped_field_beside_a_nested_option_is_kept() {
     let patch = Patch { is_admin: false, email: Some(None) };
-    assert_survives(patch.clone());
-    for format in [Format::One, Format::Two] {
-        let error = refusal::<Last<Patch>>(patch.clone(), format);
-        assert_says(&error, &["changed in `is_admin`", "upgrade Kontiki on all members"]);
-    }
+    assert_survives(patch);
 }
 
 #[test]
@@ -89,9 +85,9 @@ fn a_command_that_would_come_back_changed_is_refused() {
         Narrow(u8),
         Wide(u64),
     }
-    assert_says(&refusal::<Last<Order>>(PAID, Format::Three), &["`receipt`", "`untagged`"]);
-    assert_says(&refusal::<Last<Traced>>(Traced { trace: 1 }, Format::Three), &["`trace`"]);
-    assert_says(&refusal::<Last<Number>>(Number::Wide(1), Format::Three), &["changed"]);
+    assert_says(&refusal::<Last<Order>>(PAID), &["`receipt`", "`untagged`"]);
+    assert_says(&refusal::<Last<Traced>>(Traced { trace: 1 }), &["`trace`"]);
+    assert_says(&refusal::<Last<Number>>(Number::Wide(1)), &["changed"]);
     assert_survives(Traced { trace: 0 });
     assert_survives(Number::Wide(256));
 }
@@ -99,9 +95,9 @@ fn a_command_that_would_come_back_changed_is_refused() {
 #[test]
 fn a_response_that_would_come_back_changed_is_an_error_of_an_executed_command() {
     let (mut log, mut node) = (Log::founded(Shop::default()), node::<Shop>());
-    let (_, prepared) = log.command::<Shop>(Step::Pay);
+    log.command::<Shop>(Step::Pay);
     let Ok(Some(Outcome::Executed(response))) = node.try_follow(&log) else { panic!("stopped") };
-    let error = prepared.response::<Shop>(&response).expect_err("it would be `Open`");
+    let error = Response::decode::<Shop>(&response).expect_err("it would be `Open`");
     assert_says(&error.to_string(), &["changed in `receipt`"]);
     node.state(|it| assert_eq!(it.orders, [PAID]));
 }
@@ -120,7 +116,7 @@ fn a_response_with_a_null_in_an_option_arrives_in_each_format() {
     let expected = Response::Executed(Some(Value::Null));
     assert_eq!(node::<Null>().execute(&mut Log::founded(Null), ()), expected);
     let response = node::<Null>().last_response(&recorded(include_str!("format-2-null.txt")));
-    assert_eq!(Response::decode::<Null>(Format::Two, &response), Ok(expected));
+    assert_eq!(Response::decode::<Null>(&response), Ok(expected));
 }
 
 #[test]
@@ -178,28 +174,21 @@ impl App for Jobs {
 }
 
 #[test]
-fn a_group_learns_when_all_members_know_format_3_and_then_compares_as_a_whole() {
+fn a_group_of_format_2_compares_as_a_whole_once_it_has_begun_the_newest_format() {
     // A group in format 2 with one command.
     let mut log = recorded(include_str!("format-2-jobs.txt"));
     let mut nodes =
         [1, 2, 3].map(|id| Node::new(id, Jobs { is_reversed: id == 1, ..Jobs::default() }));
-    log.compare(&mut nodes[..2]);
-    assert_eq!(nodes[0].overview().known_format, None, "node 3 is silent");
-    let check = log.entries.len() as u64 - 2;
-    log.control(&Control::Report { node: 3, version: 1, check, digests: Default::default() });
-    nodes[0].follow(&log);
-    assert_eq!(nodes[0].overview().known_format, Some(Format::Two), "node 3 names no format");
-    log.compare(&mut nodes);
-    assert_eq!(nodes[0].overview().known_format, Some(Format::Three));
-    assert_eq!(nodes[0].standing(), "sound", "by the rules of format 2");
+    nodes[1].follow(&log);
     assert_eq!(nodes[1].snapshot().expect("sound").1[..3], *b"\xffK\x02");
-
-    log.control(&Control::BeginFormat3);
+    // A check begins the newest format only after its own digests.
+    log.compare(&mut nodes);
+    assert_eq!(nodes[0].standing(), "sound", "by the rules of format 2");
     log.compare(&mut nodes);
     assert_says(&nodes[0].standing(), &["diverged", "differs in its state"]);
     let mut restored = node::<Jobs>();
     restored.restore(&nodes[1]).expect("restored");
-    assert_eq!(restored.overview().format, Format::Three);
+    assert_eq!(restored.overview().format, Format::NEWEST);
 }
 
 #[test]

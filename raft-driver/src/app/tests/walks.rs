@@ -155,7 +155,7 @@ fn a_value_and_its_decoded_copy_are_each_walked_once() {
         }
     }
     let walks = || WALKS.swap(0, Ordering::Relaxed);
-    let mut log = group::Log::newest(Counted);
+    let mut log = group::Log::founded(Counted);
     let mut node = group::Node::new(1, Counted);
     log.begin_heavy_load();
     node.execute(&mut log, Counted);

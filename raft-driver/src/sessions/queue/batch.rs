@@ -14,8 +14,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use kontiki_core::Instant;
 
-use super::{ClientSession, Sequence};
-use crate::format::FormatNumber;
+use super::{ClientSession, Frames, Sequence};
 use crate::sessions::commands::{Commands, Records};
 use crate::sessions::failure::{CommandResult, Failure, NoAnswer, Progress, Retry};
 use crate::sessions::frame::CommandId;
@@ -36,18 +35,14 @@ pub struct Batch<F> {
 }
 
 impl<F: Failure> Batch<F> {
-    /// Creates a batch of up to 1,024 commands in this `App` format.
-    pub fn new(commands: Commands, format: u8, kind: Sequence) -> Self {
+    /// Creates a batch of up to 1,024 commands.
+    pub fn new(commands: Commands, frames: Frames, kind: Sequence) -> Self {
         Self {
             commands: vec![Progress::Open; commands.len()].into(),
             records: commands.into_records(),
             taken: 0,
             kind,
-            order: if FormatNumber(format).has_order_and_keys() {
-                Order::Any
-            } else {
-                Order::BeforeFormat4
-            },
+            order: if frames == Frames::OfApp { Order::Any } else { Order::Untracked },
             head: None,
             last: None,
         }
@@ -70,7 +65,7 @@ impl<F: Failure> Batch<F> {
         now: Instant,
         earlier: Option<CommandId>,
     ) -> Option<Vec<Bytes>> {
-        let is_chained = self.kind != Sequence::Independent && self.order != Order::BeforeFormat4;
+        let is_chained = self.kind != Sequence::Independent && self.order != Order::Untracked;
         let id = self.head.map(|head| head.session).or(session.id);
         if earlier.is_some_and(|earlier| !is_chained || Some(earlier.session) != id) {
             return None;

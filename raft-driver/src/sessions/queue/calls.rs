@@ -149,10 +149,10 @@ impl<C: Caller> Piece<C> {
     /// A large command is not copied, and does not make a request too large for others.
     #[inline]
     fn takes(&self, call: &Submission) -> bool {
-        let Submission { commands, format, deadline } = &self.submission;
+        let Submission { commands, frames, deadline } = &self.submission;
         let is_large = commands.size_bytes().max(call.commands.size_bytes()) >= FULL_BYTES;
         let is_near = call.deadline < *deadline + LOSS_MAX;
-        !is_large && is_near && commands.len() < FULL_REQUESTS && *format == call.format
+        !is_large && is_near && commands.len() < FULL_REQUESTS && *frames == call.frames
     }
 
     /// Removes the calls whose callers have left. Returns whether any call remains.

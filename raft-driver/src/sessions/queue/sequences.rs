@@ -48,7 +48,7 @@ pub(super) enum Predecessor {
     None,
     /// All are in flight, in their order. This is their last command.
     Sent(CommandId),
-    /// One is not in flight, is bound to fail, or has a format in which no command can name it.
+    /// One is not in flight, is bound to fail, or has a frame in which no command can name it.
     Blocking,
 }
 

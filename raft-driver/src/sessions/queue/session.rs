@@ -27,7 +27,7 @@ pub(super) const IDLE_TIME: Duration = Duration::from_secs(1);
 pub struct Terms {
     /// The time after which the next session expires, if that is less than [`LIFETIME`].
     pub lifetime: Option<Duration>,
-    /// True if all members can read the entry that closes a session.
+    /// True if the state machine takes the entry that closes a session.
     pub can_close: bool,
     /// The replicated clock, if the owner knows it from the root of its host.
     pub clock_ms: Option<u64>,
@@ -43,7 +43,7 @@ pub struct ClientSession {
     last: u64,
     /// The first number of each batch in flight.
     pub(super) in_flight: BTreeSet<u64>,
-    /// The last number of a batch before format 4, for which the table keeps fewer responses.
+    /// The last number of a batch without an order, for which the table keeps fewer responses.
     last_narrow: u64,
     /// The size of the responses that the table may still keep.
     kept_bytes: usize,
@@ -60,7 +60,7 @@ impl ClientSession {
     }
 
     /// Returns an estimate of the replicated clock; zero before the first answer. It counts only
-    /// under a leader without a [clock of its own](crate::clock), such as one of an earlier release.
+    /// under a leader without a [clock of its own](crate::clock).
     pub fn clock_ms(&self, now: Instant) -> u64 {
         self.offset_ms.map_or(0, |offset_ms| u64::try_from(millis(now) + offset_ms).unwrap_or(0))
     }
@@ -110,7 +110,7 @@ impl ClientSession {
             return None;
         }
         self.last += len as u64;
-        if order == Order::BeforeFormat4 {
+        if order == Order::Untracked {
             self.last_narrow = self.last;
         }
         if answered == number {

@@ -43,12 +43,12 @@ fn queue() -> Queue {
 }
 
 /// Returns commands that are their own numbers.
-fn submission(numbers: impl IntoIterator<Item = u64>, format: u8, now: Instant) -> Submission {
+fn submission(numbers: impl IntoIterator<Item = u64>, frames: Frames, now: Instant) -> Submission {
     let mut commands = Commands::default();
     for number in numbers {
         commands.append(&mut Commands::one(&[], &number.to_le_bytes()));
     }
-    Submission { commands, format, deadline: now + CALL_TIMEOUT }
+    Submission { commands, frames, deadline: now + CALL_TIMEOUT }
 }
 
 /// A session table, and the commands that it has executed. A response repeats its command.
@@ -116,7 +116,7 @@ fn settle(queue: &mut Queue, now: Instant) -> (Effects<NoAnswer, Mailbox>, NextP
 /// Returns a queue with an open session.
 fn opened(group: &mut Group) -> Queue {
     let mut queue = queue();
-    let _call = call(&mut queue, submission([0], 4, Instant(0)));
+    let _call = call(&mut queue, submission([0], Frames::OfApp, Instant(0)));
     while let Some(attempt) = settle(&mut queue, Instant(0)).0.attempts.pop() {
         group.serve(&mut queue, Instant(0), &attempt);
     }
@@ -131,7 +131,7 @@ fn while_all_attempts_fail_one_batch_retries_in_each_pause() {
     let mut attempts = Vec::new();
     let mut calls = Vec::new();
     for number in 1..=5 {
-        calls.push(call(&mut queue, submission([number], 4, now)));
+        calls.push(call(&mut queue, submission([number], Frames::OfApp, now)));
         attempts.extend(settle(&mut queue, now).0.attempts);
     }
     assert_eq!(attempts.len(), 5);
@@ -158,7 +158,7 @@ fn the_executed_part_of_a_batch_is_delivered_before_the_rest_is_retried() {
     let mut group = Group::default();
     let mut queue = opened(&mut group);
     let list = queue.open_sequence(Sequence::List, NoAnswer::Overloaded);
-    queue.extend(list, submission(1..=2, 4, Instant(0)), Mailbox::default());
+    queue.extend(list, submission(1..=2, Frames::OfApp, Instant(0)), Mailbox::default());
     let attempt = settle(&mut queue, Instant(0)).0.attempts.remove(0);
     let results = vec![Ok(group.apply(&attempt.proposal.entries[0])), Err(NoAnswer::Unknown)];
     queue.on_reply(Instant(0), attempt.batch, results, ApplyTimes::default());
@@ -172,10 +172,10 @@ fn commands_keep_their_room_in_the_window_until_their_reply_although_their_calle
     let mut group = Group::default();
     let mut queue = opened(&mut group);
     let list = queue.open_sequence(Sequence::List, NoAnswer::Overloaded);
-    queue.extend(list, submission(1..=1000, 4, Instant(0)), Mailbox::default());
+    queue.extend(list, submission(1..=1000, Frames::OfApp, Instant(0)), Mailbox::default());
     let attempt = settle(&mut queue, Instant(0)).0.attempts.remove(0);
     queue.release(list);
-    let _call = call(&mut queue, submission([1001], 4, Instant(0)));
+    let _call = call(&mut queue, submission([1001], Frames::OfApp, Instant(0)));
     assert!(settle(&mut queue, Instant(0)).0.attempts.is_empty());
     group.serve(&mut queue, Instant(0), &attempt);
     let attempts = settle(&mut queue, Instant(0)).0.attempts;
@@ -196,7 +196,8 @@ fn an_idle_session_closes_only_if_it_has_large_responses_and_the_group_can_close
         let mut queue = opened(&mut group);
         queue.session.set_terms(Instant(0), Terms { can_close, ..Terms::default() });
         let commands = Commands::one(&[], &vec![0; bytes]);
-        let _call = call(&mut queue, Submission { commands, ..submission([], 4, Instant(0)) });
+        let _call =
+            call(&mut queue, Submission { commands, ..submission([], Frames::OfApp, Instant(0)) });
         let attempt = settle(&mut queue, Instant(0)).0.attempts.remove(0);
         group.serve(&mut queue, Instant(0), &attempt);
         assert_eq!(settle(&mut queue, Instant(0) + IDLE_TIME / 2).0.closing, None);
@@ -212,7 +213,7 @@ fn a_session_that_may_expire_before_a_retry_is_replaced() {
     for (idle, is_replaced) in [(LIFETIME / 3, false), (LIFETIME * 2 / 3, true)] {
         let mut queue = opened(&mut Group::default());
         let now = Instant(0) + idle;
-        let _call = call(&mut queue, submission([1], 4, now));
+        let _call = call(&mut queue, submission([1], Frames::OfApp, now));
         assert_eq!(settle(&mut queue, now).0.attempts[0].proposal.has_commands, !is_replaced);
     }
 }
@@ -222,10 +223,10 @@ fn cancelled_calls_are_neither_sent_nor_kept_while_the_window_is_full() {
     let mut group = Group::default();
     let mut queue = opened(&mut group);
     let list = queue.open_sequence(Sequence::List, NoAnswer::Overloaded);
-    queue.extend(list, submission([0; 128], 4, Instant(0)), Mailbox::default());
+    queue.extend(list, submission([0; 128], Frames::OfApp, Instant(0)), Mailbox::default());
     let attempt = settle(&mut queue, Instant(0)).0.attempts.remove(0);
-    let calls =
-        (1..=100_000).map(|number| (number, call(&mut queue, submission([number], 4, Instant(0)))));
+    let calls = (1..=100_000)
+        .map(|number| (number, call(&mut queue, submission([number], Frames::OfApp, Instant(0)))));
     let _kept = Vec::from_iter(calls.filter(|(number, _)| [7, 9, 99_999].contains(number)));
     let waiting: usize = queue.calls.waiting.iter().map(|piece| piece.callers.len()).sum();
     assert!(waiting < 2048, "{waiting} calls wait");
@@ -242,13 +243,14 @@ fn a_batch_waits_for_most_of_the_answered_callers_across_a_network() {
     let mut group = Group::default();
     let mut queue = opened(&mut group);
     queue.calls.linger = Linger::new(Callers::Remote);
-    let mut calls =
-        Vec::from_iter((0..16).map(|_| call(&mut queue, submission([0], 4, Instant(0)))));
+    let mut calls = Vec::from_iter(
+        (0..16).map(|_| call(&mut queue, submission([0], Frames::OfApp, Instant(0)))),
+    );
     let attempt = settle(&mut queue, Instant(0)).0.attempts.remove(0);
     group.serve(&mut queue, Instant(0), &attempt);
     settle(&mut queue, Instant(0));
     let next = (0..16).find_map(|_| {
-        calls.push(call(&mut queue, submission([0], 4, Instant(0))));
+        calls.push(call(&mut queue, submission([0], Frames::OfApp, Instant(0))));
         settle(&mut queue, Instant(0)).0.attempts.pop()
     });
     assert_eq!(next.map(|attempt| attempt.proposal.entries.len()), Some(12));
@@ -258,14 +260,15 @@ fn a_batch_waits_for_most_of_the_answered_callers_across_a_network() {
 fn answered_callers_that_return_over_several_yields_share_one_batch() {
     let mut group = Group::default();
     let mut queue = opened(&mut group);
-    let mut calls =
-        Vec::from_iter((0..16).map(|_| call(&mut queue, submission([0], 4, Instant(0)))));
+    let mut calls = Vec::from_iter(
+        (0..16).map(|_| call(&mut queue, submission([0], Frames::OfApp, Instant(0)))),
+    );
     let attempt = settle(&mut queue, Instant(0)).0.attempts.remove(0);
     group.serve(&mut queue, Instant(0), &attempt);
     let mut effects = Effects::default();
     for _ in 0..10 {
         assert_eq!(queue.poll(Instant(0), &mut effects), NextPoll::AfterYield);
-        calls.push(call(&mut queue, submission([0], 4, Instant(0))));
+        calls.push(call(&mut queue, submission([0], Frames::OfApp, Instant(0))));
     }
     assert_eq!(settle(&mut queue, Instant(0)).0.attempts[0].proposal.entries.len(), 10);
 }
@@ -277,7 +280,7 @@ fn a_batch_whose_session_has_expired_is_sent_as_soon_as_a_later_one_frees_its_ro
     queue.window.grow(Instant(0), 1024);
     let send = |queue: &mut Queue, numbers: Range<u64>| {
         let list = queue.open_sequence(Sequence::List, NoAnswer::Overloaded);
-        queue.extend(list, submission(numbers, 3, Instant(0)), Mailbox::default());
+        queue.extend(list, submission(numbers, Frames::OfMachine, Instant(0)), Mailbox::default());
         settle(queue, Instant(0)).0.attempts.remove(0)
     };
     let early = send(&mut queue, 1..501);

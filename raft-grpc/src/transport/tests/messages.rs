@@ -1,11 +1,8 @@
-//! Tests the receiving side against peers that send invalid messages, or run an earlier release.
+//! Tests the receiving side against peers that send invalid messages.
 
 use std::collections::BTreeMap;
 
-use kontiki_core::{
-    AdminRequest, Envelope, Incarnation, Lane, Message, NodeId, Refusal, RequestId, Requests,
-    Revision, Term, Transport as _,
-};
+use kontiki_core::{Incarnation, Lane, NodeId, Transport as _};
 use tokio::net::TcpListener;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
@@ -58,7 +55,6 @@ async fn send<T: prost::Message + 'static>(messages: Vec<T>) -> Status {
         stream: StreamKind::Messages(Lane::Bulk),
         session: 1,
         reason: ConnectReason::Peer,
-        revision: Revision::CURRENT,
         is_host: true,
         claim: Default::default(),
     };
@@ -78,50 +74,22 @@ async fn send<T: prost::Message + 'static>(messages: Vec<T>) -> Status {
 }
 
 #[tokio::test]
-async fn refuses_admin_requests_to_peers_of_an_older_revision() {
-    let (control, _control) = mpsc::channel(8);
-    let (bulk, mut answers) = mpsc::channel(8);
-    let (events, _events) = mpsc::channel(8);
-    let inbound = Inbound { control, bulk, events, snapshots: None };
-    let (own, leader) = (identity(2).node, identity(1).node);
-    let peers = BTreeMap::from([(leader, "127.0.0.1:1".to_owned())]);
-    let transport = GrpcTransport::start(identity(2), Config::default(), &peers, inbound);
-    let transport = transport.expect("valid");
-    let request = RequestId(7);
-    let operation = AdminRequest::Transfer(None);
-    let message = Message::Admin { session: 1, request, operation };
-    let envelope = Envelope { from: own, to: leader, term: Term(3), message };
-
-    transport.send(&mut vec![envelope.clone()]);
-    assert!(answers.try_recv().is_err(), "the revision of the peer is unknown");
-    transport.handshaker.peers.get(leader).expect("a peer").set_revision(Revision(0));
-    transport.send(&mut vec![envelope]);
-    let outcome = Err(Refusal::NotLeader { leader: Some(leader) });
-    let message = Message::ProposeReply { requests: Requests::one(request), outcome };
-    let refusal = Envelope { from: leader, to: own, term: Term(3), message };
-    assert_eq!(answers.try_recv(), Ok(vec![refusal]));
-}
-
-#[tokio::test]
-async fn acknowledgements_avoid_a_broken_bulk_lane_while_the_peer_is_known_to_allow_it() {
+async fn acknowledgements_avoid_a_broken_bulk_lane() {
     let address = http::Uri::from_static("http://nowhere:1");
     let (events, _events) = mpsc::channel(8);
-    for (revision, after_break) in [(5, Lane::Bulk), (6, Lane::Control)] {
-        let peer = Peer::new(identity(1).node, Kind::Member, &Config::default());
-        let uses = |lane| std::ptr::eq(peer.queue(Route::Acknowledgement), &**peer.queues.of(lane));
-        let reconnect = |lane| {
-            peer.on_failed(lane, &address, "silent".to_owned().into(), &events);
-            peer.on_connected(lane, &address);
-        };
-        peer.set_revision(Revision(revision));
-        reconnect(Lane::Control);
-        reconnect(Lane::Bulk);
-        assert!(uses(Lane::Bulk), "no stream has broken yet");
-        reconnect(Lane::Bulk);
-        assert!(uses(after_break), "revision {revision}");
-        reconnect(Lane::Control);
-        assert!(uses(Lane::Bulk), "the peer may run another release now");
-    }
+    let peer = Peer::new(identity(1).node, Kind::Member, &Config::default());
+    let uses = |lane| std::ptr::eq(peer.queue(Route::Acknowledgement), &**peer.queues.of(lane));
+    let reconnect = |lane| {
+        peer.on_failed(lane, &address, "silent".to_owned().into(), &events);
+        peer.on_connected(lane, &address);
+    };
+    reconnect(Lane::Control);
+    reconnect(Lane::Bulk);
+    assert!(uses(Lane::Bulk), "no stream has broken yet");
+    reconnect(Lane::Bulk);
+    assert!(uses(Lane::Control));
+    reconnect(Lane::Control);
+    assert!(uses(Lane::Bulk), "the peer may have restarted");
 }
 
 fn batch(envelope: proto::Envelope) -> proto::Batch {

@@ -133,7 +133,6 @@ impl Receiver {
             stream: StreamKind::Snapshot,
             session: 1,
             reason: ConnectReason::Peer,
-            revision: kontiki_core::Revision::CURRENT,
             is_host: false,
             claim: Default::default(),
         };

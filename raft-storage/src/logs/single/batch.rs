@@ -21,7 +21,6 @@ pub(crate) struct Batch {
     steps: Vec<Step>,
     frames: u32,
     chain: u32,
-    pub(crate) may_have_runs: bool,
     /// The payload of the last run.
     run: Vec<u8>,
 }
@@ -99,9 +98,11 @@ impl Batch {
 
     /// Writes one frame with the first entries, and returns their number.
     fn entries(&mut self, entries: &[Entry], state: &mut State) -> usize {
-        let may_be_run = self.may_have_runs && entries.len() > 1;
-        let count =
-            if may_be_run { run::encode(commands_of_run(entries), &mut self.run) } else { 0 };
+        let count = if entries.len() > 1 {
+            run::encode(commands_of_run(entries), &mut self.run)
+        } else {
+            0
+        };
         if count < 2 {
             self.entry(&entries[0], state);
             return 1;

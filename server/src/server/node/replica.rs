@@ -38,7 +38,6 @@ impl Replica {
     pub(crate) async fn start(
         config: Arc<ServeConfig>,
         origin: &Origin,
-        restore: Option<Continuation>,
         trace: Option<&TraceFile>,
         damage: Option<StoreError>,
         services: &[&'static str],
@@ -63,7 +62,7 @@ impl Replica {
             let config = Arc::clone(&config);
             move || rebuild::open(&config, &path, id, opened, damage, stopped)
         });
-        let Storage { mut opened, store, reader, condition } = tokio::select! {
+        let Storage { opened, store, reader, condition } = tokio::select! {
             // This can take long, and can be interrupted like by a crash.
             () = stop => return Ok(None),
             storage = storage => storage.map_err(|panic| ServeError::Serve(panic.to_string()))??,
@@ -75,11 +74,6 @@ impl Replica {
         let mut former_cluster =
             FormerCluster::new(Arc::clone(&config), opened.recovered(), &reader)?;
         former_cluster.check().await?;
-        let base = opened.recovered().log.base().index;
-        if let Some(protocol) = restore.and_then(|note| note.protocol_min(reader.revision(), base))
-        {
-            opened.require_revision(protocol);
-        }
         let lessor = Lessor::new(reader.clone(), config.lease_checkpoint_interval);
         let checks = Arc::new(Checks::new(condition));
         let transfers = Transfers::new(&store, opened.snapshots());

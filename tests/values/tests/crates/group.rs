@@ -5,7 +5,7 @@ use std::fmt::Debug;
 use bytes::Bytes;
 use fastrand::Rng;
 use kontiki_core::{Entry, Index, Payload, Term};
-use kontiki_driver::protocol::{Control, Format, FormatNumber, Response, Roster, Standing};
+use kontiki_driver::protocol::{Control, Format, Response, Roster, Standing};
 use kontiki_driver::sessions::{Context, Frame, Outcome, Request};
 use kontiki_driver::tables::{Table, Tables};
 use kontiki_driver::{App, Runner, StateMachine};
@@ -115,9 +115,9 @@ fn start<T: Subject>(at: usize) -> Runner<Keeper<T>> {
 impl<T: Subject> Group<T> {
     fn founded() -> Self {
         let mut group = Self { log: Vec::new(), session: 0, nodes: [0, 1, 2].map(start) };
-        let founding = group.nodes[0].view().look(|replica| replica.founding(1, Format::NEWEST));
+        let founding = group.nodes[0].view().look(|replica| replica.founding(1));
         for part in founding.expect("encodable").entries(1 << 20) {
-            group.append(part.expect("decodable").encode_in(FormatNumber::NEWEST));
+            group.append(part.expect("decodable").encode());
         }
         group.append(
             Frame { clock_ms: 0, request: Request::Open { lifetime_ms: u64::MAX } }.encode(),
@@ -142,14 +142,14 @@ impl<T: Subject> Group<T> {
     fn execute(&mut self, command: &Command<T>) -> T {
         let shapes = self.nodes[2].view().look(|replica| replica.shape_lists().clone());
         let mut prepared = shapes.prepare();
-        let encoded = prepared.encode::<Keeper<T>>(command, Format::NEWEST).flatten();
+        let encoded = prepared.encode::<Keeper<T>>(command).flatten();
         encoded.expect("the command is accepted");
         let number = self.log.len() as u64;
         let command = Bytes::copy_from_slice(prepared.command());
         let request = Request::Execute { session: self.session, number, answered: number, command };
         let entry = Frame { clock_ms: 0, request }.encode_after(prepared.label());
         let Outcome::Executed(response) = self.append(entry) else { panic!("not executed") };
-        match shapes.response::<Keeper<T>>(Format::NEWEST, &response) {
+        match shapes.response::<Keeper<T>>(&response) {
             Ok(Response::Executed(value)) => value,
             other => panic!("the response is {other:?}"),
         }

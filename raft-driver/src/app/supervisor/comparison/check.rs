@@ -15,7 +15,6 @@ use kontiki_core::Index;
 
 use crate::app::entry::{Digests, Roster};
 use crate::app::supervisor::standing::{Cause, Divergence, Naming, Remedy, Standing};
-use crate::format::Format;
 use crate::values::digest::{Digest, Digester};
 
 /// A standing, and the last check at which a majority agreed with this replica.
@@ -60,13 +59,6 @@ impl Check {
 
     pub(super) fn reporters(&self) -> impl Iterator<Item = u64> {
         self.roster.members().filter(|id| self.has_report(*id))
-    }
-
-    /// Returns the number of the newest format that all members know, if all have reported.
-    pub(super) fn known_format(&self) -> Option<u8> {
-        let known =
-            |id| Some(self.report(id)?.responses.named_format().unwrap_or(Format::Two as u8));
-        self.roster.members().map(known).min().flatten()
     }
 
     pub(super) fn has_own_report(&self, node: Option<u64>) -> bool {

@@ -59,7 +59,7 @@ fn a_check_with_all_reports_leaves_only_its_result() {
     }
     assert_eq!(comparison.checks.capacity(), 0);
     assert_eq!(*comparison.result(), (Standing::Sound, Index(5)));
-    assert_eq!((comparison.reporters(), comparison.known_format()), (vec![1, 2, 3], Some(2)));
+    assert_eq!(comparison.reporters(), [1, 2, 3]);
 }
 
 #[test]

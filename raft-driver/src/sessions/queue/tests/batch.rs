@@ -18,8 +18,8 @@ fn executed(response: &'static str) -> Result<Answer, NoAnswer> {
 }
 
 /// Returns a batch whose commands are their positions.
-fn batch(len: u64, format: u8) -> Batch {
-    Batch::new(submission(0..len, format, NOW).commands, format, Sequence::Independent)
+fn batch(len: u64, frames: Frames) -> Batch {
+    Batch::new(submission(0..len, frames, NOW).commands, frames, Sequence::Independent)
 }
 
 /// Opens the session with this id for a batch that has none.
@@ -31,7 +31,7 @@ fn open(session: &mut ClientSession, batch: &mut Batch, id: u64) {
 
 fn in_flight(len: u64) -> (ClientSession, Batch) {
     let mut session = ClientSession::default();
-    let mut batch = batch(len, 3);
+    let mut batch = batch(len, Frames::OfMachine);
     open(&mut session, &mut batch, 7);
     assert_eq!(send(&mut session, &mut batch).len() as u64, len);
     (session, batch)
@@ -86,7 +86,7 @@ fn a_refusal_is_reported_only_if_no_attempt_may_have_been_executed() {
 #[test]
 fn an_opening_in_doubt_leaves_the_command_unexecuted() {
     let mut session = ClientSession::default();
-    let mut batch = batch(1, 3);
+    let mut batch = batch(1, Frames::OfMachine);
     for (time_left, outcome) in [(LONG, None), (Duration::ZERO, Some(Err(Overloaded)))] {
         assert!(batch.send(&mut session, NOW, None).is_some());
         batch.on_results(&mut session, NOW, vec![Err(Unknown)], time_left);
@@ -109,24 +109,24 @@ fn only_commands_that_cannot_have_been_executed_continue_in_a_new_session() {
 #[test]
 fn the_oldest_batch_limits_the_numbers_in_flight() {
     let (mut session, oldest) = in_flight(1);
-    let mut long = batch(RESPONSES_MAX - 2, 3);
+    let mut long = batch(RESPONSES_MAX - 2, Frames::OfMachine);
     assert_eq!(send(&mut session, &mut long)[0], [7, 2, 1, 0]);
     end(&mut session, long);
-    let mut two = batch(2, 3);
+    let mut two = batch(2, Frames::OfMachine);
     assert_eq!(two.send(&mut session, NOW, None), None);
-    assert_eq!(send(&mut session, &mut batch(1, 3)), [[7, RESPONSES_MAX, 1, 0]]);
+    assert_eq!(send(&mut session, &mut batch(1, Frames::OfMachine)), [[7, RESPONSES_MAX, 1, 0]]);
     end(&mut session, oldest);
     assert_eq!(send(&mut session, &mut two)[0], [7, RESPONSES_MAX + 1, RESPONSES_MAX, 0]);
 }
 
 #[test]
-fn a_batch_before_format_4_keeps_its_room_in_the_table() {
+fn a_batch_without_an_order_keeps_its_room_in_the_table() {
     let (mut session, earlier) = in_flight(1);
-    let mut later = batch(1024, 4);
+    let mut later = batch(1024, Frames::OfApp);
     assert_eq!(later.send(&mut session, NOW, None), None);
     end(&mut session, earlier);
     assert_eq!(send(&mut session, &mut later).len(), 1024);
-    assert_eq!(send(&mut session, &mut batch(1024, 4)).len(), 1024);
+    assert_eq!(send(&mut session, &mut batch(1024, Frames::OfApp)).len(), 1024);
 }
 
 #[test]
@@ -146,7 +146,7 @@ fn the_clock_is_learnt_at_the_start_and_advanced_by_an_idle_leader() {
 fn an_estimate_that_is_ahead_of_the_clock_goes_back() {
     let (mut session, _) = in_flight(1);
     session.on_answer(NOW, 300);
-    let mut batch = batch(1, 3);
+    let mut batch = batch(1, Frames::OfMachine);
     send(&mut session, &mut batch);
     batch.on_results(&mut session, NOW, vec![executed("a")], LONG);
     assert_eq!(session.clock_ms(NOW), 0);

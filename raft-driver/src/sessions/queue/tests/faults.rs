@@ -26,7 +26,7 @@ struct Client {
 struct Run {
     rng: Pcg64,
     now: Instant,
-    format: u8,
+    frames: Frames,
     /// The share of the attempts that fail.
     failures: f64,
     queue: Queue,
@@ -56,7 +56,7 @@ impl Run {
         set_shrunk(rng.random());
         Self {
             now: Instant(0),
-            format: [3, 4, 4][rng.random_range(0..3)],
+            frames: [Frames::OfMachine, Frames::OfApp, Frames::OfApp][rng.random_range(0..3)],
             failures: [0.0, 0.1, 0.7][rng.random_range(0..3)],
             rng,
             queue: queue(),
@@ -109,7 +109,7 @@ impl Run {
     fn call(&mut self) {
         self.last_number += 1;
         // The checks of a call may have taken some of its time.
-        let mut submission = submission([self.last_number], self.format, self.now);
+        let mut submission = submission([self.last_number], self.frames, self.now);
         submission.deadline =
             self.now + (CALL_TIMEOUT - [0, 0, 1, 7, 14][self.rng.random_range(0..5)] * MILLI);
         let deadline = submission.deadline;
@@ -120,8 +120,8 @@ impl Run {
     }
 
     fn open_sequence(&mut self) {
-        // Before format 4, the feed of a stream has only one command in the queue.
-        let is_stream = self.format == 4 && self.rng.random();
+        // Only an `App` has streams.
+        let is_stream = self.frames == Frames::OfApp && self.rng.random();
         let kind = if is_stream { Sequence::Stream } else { Sequence::List };
         let id = self.queue.open_sequence(kind, NoAnswer::Stopped);
         self.add_caller(id, kind, None);
@@ -135,7 +135,7 @@ impl Run {
         };
         let first = self.last_number + 1;
         self.last_number += self.rng.random_range(1..40);
-        let submission = submission(first..=self.last_number, self.format, self.now);
+        let submission = submission(first..=self.last_number, self.frames, self.now);
         caller.commands.extend((first..=self.last_number).map(|it| (it, submission.deadline)));
         self.queue.extend(caller.id, submission, Mailbox::default());
         self.needs_poll = true;
@@ -254,7 +254,7 @@ impl Run {
             assert!(counts.contains(&executed.len()), "{number}: {:?}", caller.outcomes.get(at));
             positions.push(executed.first().copied());
         }
-        if self.format == 4 || self.failures == 0.0 {
+        if self.frames == Frames::OfApp || self.failures == 0.0 {
             assert!(positions.iter().flatten().is_sorted(), "out of order: {positions:?}");
         }
         if caller.kind == Sequence::Stream {

@@ -41,7 +41,7 @@ impl Load {
     }
 
     fn call(&mut self, timeout: Duration) {
-        let mailbox = call(&mut self.queue, submission([0], 4, self.now));
+        let mailbox = call(&mut self.queue, submission([0], Frames::OfApp, self.now));
         self.calls.push((mailbox, self.now + timeout, self.now + CALL_TIMEOUT));
     }
 
@@ -208,7 +208,11 @@ fn a_list_has_its_share_beside_an_overload_of_single_calls() {
     let list = load.queue.open_sequence(Sequence::List, NoAnswer::Overloaded);
     for millis in 0..7000 {
         if millis == 2000 {
-            load.queue.extend(list, submission(1..=200, 4, load.now), Mailbox::default());
+            load.queue.extend(
+                list,
+                submission(1..=200, Frames::OfApp, load.now),
+                Mailbox::default(),
+            );
         }
         if millis % 2 == 0 {
             load.call(250 * MILLI);
