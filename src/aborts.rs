@@ -24,7 +24,8 @@ use kontiki_core::{GroupId, Index, ReplicaId};
 use kontiki_driver::View;
 use kontiki_driver::protocol::{AbortNote, AnyApp};
 use kontiki_platform::AbortWatch;
-use kontiki_storage::{Access, Disk, DiskFile, read_full, write_full};
+use kontiki_storage::internal::{read_full, write_full};
+use kontiki_storage::{Access, Disk, DiskFile};
 
 const EXECUTING: &str = "executing-";
 const ABORTED: &str = "aborted-";

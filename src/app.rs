@@ -74,7 +74,7 @@ impl<A: App> Node<A> {
         app: A,
         start: impl FnOnce(Runner<A>) -> Result<Handle<Answer>, StartError>,
     ) -> Result<Self, StartError> {
-        let machine = Runner::new(app).map_err(StartError::State)?;
+        let machine = Runner::new(app).map_err(StartError::state)?;
         let deployment = Deployment::Node(OldEntries::Retained);
         let unstarted = Service::prepare(typed::of::<A>(), machine.erased_view(), deployment);
         let handle = start(machine)?;

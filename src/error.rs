@@ -20,7 +20,7 @@ use kontiki_driver::codec::CodecError;
 pub(crate) use down::RESTART;
 pub use down::ReplicaDown;
 pub(crate) use down::Symptom;
-pub(crate) use hosted::{InGroup, NamesMember};
+pub(crate) use hosted::NamesMember;
 pub use retry::Retry;
 pub use start::*;
 
@@ -435,17 +435,6 @@ pub enum ChangeMembershipError {
         /// The lowest id of the groups without a majority that answers.
         group: GroupId,
     },
-    /// A call of a hosted group has failed. Only replicas with the deprecated `named_errors` use this
-    /// variant, and they use it for all errors that do not name the group themselves.
-    #[error("in group {group}: {error}{}", hosted::place(*.host))]
-    InGroup {
-        /// The group.
-        group: GroupId,
-        /// The host of the member that the error names, if any.
-        host: Option<u64>,
-        /// The error, which says what was changed.
-        error: Box<Self>,
-    },
 }
 
 /// The reason why a leadership transfer failed. The leader stays, unless another one was elected.
@@ -489,17 +478,6 @@ pub enum TransferLeadershipError {
     /// On a host, the replica of this group is down, perhaps since the transfer began.
     #[error(transparent)]
     ReplicaDown(Box<ReplicaDown>),
-    /// A call of a hosted group has failed. Only replicas with the deprecated `named_errors` use this
-    /// variant, and they use it for all errors that do not name the group themselves.
-    #[error("in group {group}: {error}{}", hosted::place(*.host))]
-    InGroup {
-        /// The group.
-        group: GroupId,
-        /// The host of the member that the error names, if any.
-        host: Option<u64>,
-        /// The error, which says what was changed.
-        error: Box<Self>,
-    },
 }
 
 /// The reason why no snapshot was taken.
@@ -515,7 +493,7 @@ pub enum SnapshotError {
         last: Index,
     },
     /// The state machine could not be captured, or the file could not be written. The node retries
-    /// later. [`Status::snapshot_failure`](crate::Status::snapshot_failure) has the reason.
+    /// later. [`Status::snapshot_failure`](crate::status::Status::snapshot_failure) has the reason.
     #[error("cannot write the snapshot; see the log messages of this node")]
     Failed,
     /// Too many calls are pending. Retry later.
@@ -588,7 +566,7 @@ mod tests {
 
     #[test]
     fn debug_prints_a_sentence_with_all_causes() {
-        let error = Error::from(StartError::Thread(std::io::Error::other("out of memory")));
+        let error = Error::from(StartError::thread(std::io::Error::other("out of memory")));
         assert_eq!(error.to_string(), "cannot start a thread");
         assert_eq!(format!("{error:?}"), "cannot start a thread: out of memory");
         let error = Error::from(ExecuteError::from(NotExecuted::Stopped));

@@ -191,7 +191,7 @@ impl<R: Send + 'static> Handle<R> {
     #[doc(alias("ConfChange", "joint consensus", "add_learner", "AddVoter", "RemoveServer"))]
     pub async fn change_membership(&self, set: ChangeSet) -> Result<Index, ChangeMembershipError> {
         let set = with_member_ids(set, &self.status());
-        self.link.change_membership(set).await.map_err(|error| self.link.name_group(error))
+        self.link.change_membership(set).await
     }
 
     /// Removes this node from its group for good, and waits until it has stopped. A leader first
@@ -208,9 +208,7 @@ impl<R: Send + 'static> Handle<R> {
     pub async fn leave(&self) -> Result<(), ChangeMembershipError> {
         let status = self.status();
         if status.stopped != Some(StopReason::Removed) {
-            removal::leave(&self.link, status.id)
-                .await
-                .map_err(|error| self.link.name_group(error))?;
+            removal::leave(&self.link, status.id).await?;
         }
         // The node may never hear that its removal is committed.
         if timeout_at(self.link.deadline(), self.stopped()).await.is_err() {
@@ -231,7 +229,7 @@ impl<R: Send + 'static> Handle<R> {
         to: Option<NodeId>,
     ) -> Result<NodeId, TransferLeadershipError> {
         let to = to.map(|id| self.status().member_named(id));
-        self.link.transfer_leadership(to).await.map_err(|error| self.link.name_group(error))
+        self.link.transfer_leadership(to).await
     }
 
     /// Takes a snapshot of this node's state machine, and returns the index of the last entry in

@@ -184,8 +184,7 @@
 #[cfg(feature = "wal")]
 mod aborts;
 #[cfg(all(feature = "wal", feature = "grpc-plaintext"))]
-#[doc(hidden)]
-pub mod admin;
+mod admin;
 #[cfg(all(feature = "wal", feature = "grpc-plaintext"))]
 mod admission;
 mod app;
@@ -194,7 +193,6 @@ mod clock;
 mod database;
 mod engine;
 mod error;
-mod former_names;
 mod handle;
 #[cfg(all(feature = "wal", feature = "grpc-plaintext"))]
 pub mod host;
@@ -219,7 +217,6 @@ pub use error::{
     ActivateError, Error, ExecuteError, NotExecuted, ReadError, ReplicaDown, Retry, StartError,
     StartErrorKind, StopReason,
 };
-pub use former_names::*;
 pub use handle::backup::BackupError;
 pub use handle::sessions;
 #[cfg(all(feature = "wal", feature = "grpc-plaintext"))]
@@ -231,8 +228,6 @@ pub use kontiki_driver::{App, Queries, Query, Rejected, TimerId, Timers, codec, 
 pub use outbox::Outbox;
 #[cfg(feature = "wal")]
 pub use start::{Builder, JoinAs};
-#[doc(hidden)]
-pub use {internal::metrics, transport::Peers};
 
 pub use kontiki_core;
 #[cfg(feature = "grpc-plaintext")]
@@ -246,7 +241,9 @@ pub use kontiki_storage;
 #[doc(hidden)]
 pub mod internal {
     #[cfg(all(feature = "wal", feature = "grpc-plaintext"))]
-    pub use crate::admin;
+    pub mod admin {
+        pub use crate::admin::*;
+    }
     pub use crate::handle::metrics;
     #[cfg(feature = "wal")]
     pub use crate::{aborts::Aborts, aborts::Named, replay::files::Files, start::OWN_LOG_FOLDER};

@@ -20,7 +20,3 @@ pub use facts::{Disk, Heard, Intent, Knows, Log, Provisional, Recovery, Reply, S
 pub use ids::{ID_STEP, current_id, is_known, next_id, unused_id};
 pub use request::{Claim, Refusal, Request};
 pub use step::{Cause, Need, OldLog, Standing, Step};
-
-// Their names in 0.1.4.
-pub use facts::Reply as Answer;
-pub use step::Cause as Obstacle;

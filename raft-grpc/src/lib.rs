@@ -112,12 +112,6 @@ mod transport;
 
 pub use config::{ClusterId, Config, ConfigError, Identity, PeerTls};
 pub use handshake::discovery::{DiscoverError, Discovered, discover};
-// The paths at which earlier releases have these items.
-#[doc(hidden)]
-pub use internal::{
-    Found, Standing, calls as line, find_groups, is_address, listen_on_platform, operator, survey,
-    wire,
-};
 pub use kontiki_core::Incarnation;
 pub use net::accept::{Connections, listen};
 pub use peers::event::PeerEvent;

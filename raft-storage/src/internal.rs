@@ -11,6 +11,3 @@ pub use crate::retained::{Retained, RetainedError, RetainedGroups};
 pub use crate::snapshots::open_snapshots;
 pub use crate::wal::set_aside::set_aside_log;
 pub use crate::wal::take_back::take_back_log;
-
-// Its name in 0.1.4.
-pub use crate::files::outage::with_control_reads as witnessed;

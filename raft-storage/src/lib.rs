@@ -228,9 +228,3 @@ pub use wal::inspect::report::{
 pub use wal::inspect::{inspect, inspect_on, verify, verify_on};
 pub use wal::reader::WalReader;
 pub use wal::recovered::Recovered;
-
-// Earlier releases have these items of `internal` in the root, and their programs must still compile.
-#[doc(hidden)]
-pub use internal::{
-    Archive, ArchiveWriter, copy_snapshot, formats, list_or_empty, read_full, write_full,
-};

@@ -9,7 +9,6 @@ mod connect;
 mod debug;
 mod elect;
 mod embedded;
-mod external;
 mod failure;
 mod ids;
 mod import;
@@ -115,10 +114,6 @@ enum Command {
     /// Print the entries and the state in a data directory or a backup; skip a command that aborts
     #[command(subcommand)]
     Debug(debug::DebugCommand),
-    /// Measure this store or etcd; runs kontiki-bench, which is installed separately
-    Bench(external::ExternalArgs),
-    /// Inject faults into a cluster under load; runs kontiki-torture, which is installed separately
-    Torture(external::ExternalArgs),
 }
 
 /// Runs the command given by the process arguments.
@@ -157,8 +152,6 @@ pub fn main() -> ExitCode {
         Command::Timeouts(args) => timeouts::run(args),
         Command::Wal(command) => wal::run(command),
         Command::Debug(command) => debug::run(command),
-        Command::Bench(args) => external::BENCH.run(args),
-        Command::Torture(args) => external::TORTURE.run(args),
     };
     let code = outcome.unwrap_or_else(Failure::report);
     output::flush();

@@ -33,7 +33,7 @@ use crate::store::StoreError;
 use api::Api;
 use api::auth::Logins;
 use net::connection::Connections;
-use net::tls::{self, Security};
+use net::tls::Security;
 use net::{limits, listener};
 use node::backend::Backend;
 use node::bootstrap::Origin;
@@ -115,7 +115,6 @@ async fn run_once(
     let security = Security::load(&config)?;
     let listeners = listener::for_clients(&config, security.as_ref()).await?;
     let pages = listener::for_metrics(&config, security.as_ref()).await?;
-    let access = tls::access(&config)?;
     // Check the log before opening the store: it identifies the owner of the directory, and its
     // lock excludes other processes.
     data_dir::check_log(&config)?;
@@ -130,7 +129,7 @@ async fn run_once(
     let Some(replica) = started else { return Ok(Ended::Requested) };
     let upkeep = replica.spawn_upkeep(restore);
     let former_cluster = replica.former_cluster.clone();
-    let (api, mut api_tasks) = Api::start(replica, logins, access);
+    let (api, mut api_tasks) = Api::start(replica, logins);
     if let Some(security) = security {
         api.metrics.security.get_or_init(|| security.clone());
         api_tasks.spawn(kontiki_tls::warn_before_expiry("client", move || security.expiries()));

@@ -587,39 +587,3 @@ fn accepts_the_file_key_of_the_first_release_with_a_warning() {
     write("snapshot-catchup-entries = 1\nnmae = 'old'\n");
     assert_fails(dir.path(), &args, &[], 2, "2 | nmae = 'old'");
 }
-
-#[test]
-fn bench_and_torture_run_their_programs_or_say_how_to_get_them() {
-    // A link in a directory of its own, because the programs may lie beside the binary.
-    let dir = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a directory");
-    let [binary, path] = ["kontiki", "path"].map(|name| dir.path().join(name));
-    std::fs::hard_link(env!("CARGO_BIN_EXE_kontiki"), &binary).expect("linked");
-    std::fs::create_dir(&path).expect("created");
-    let run = |args: &[&str]| {
-        let ran = run_to_end(command(&binary).args(args).env("PATH", &path));
-        (ran.code, ran.stdout, ran.stderr)
-    };
-    for (command, package) in [("bench", "benches/store"), ("torture", "tests/torture")] {
-        let (code, _, stderr) = run(&[command]);
-        assert_eq!(code, Some(1));
-        assert!(
-            stderr.ends_with(&format!("cargo install --locked --profile dist --path {package}\n")),
-            "{stderr}"
-        );
-
-        let name = format!("kontiki-{command}");
-        std::os::unix::fs::symlink("/bin/sh", path.join(&name)).expect("linked");
-        let script = "printf '%s|' \"$@\"; exit 7";
-        let ran = run(&[command, "-c", script, "sh", "--help", "a b", "--", "-V"]);
-        assert_eq!(ran, (Some(7), "--help|a b|--|-V|".to_owned(), String::new()));
-
-        // The program beside the binary comes first. This one is the binary itself.
-        std::os::unix::fs::symlink(&binary, dir.path().join(&name)).expect("linked");
-        for flag in ["--help", "--version"] {
-            assert_eq!(
-                run(&[command, flag]).1.replace(&name, "kontiki"),
-                run(&[flag]).1.replace(&name, "kontiki")
-            );
-        }
-    }
-}

@@ -387,7 +387,7 @@ fn a_recorded_file_with_runs_opens() {
     if let Some(path) = std::env::var_os("KONTIKI_RECORD") {
         let file = kontiki_storage::RealDisk.create(path.as_ref()).expect("created");
         let bytes = file_on(&disk).expect("created");
-        return kontiki_storage::write_full(&*file, &bytes, 0).expect("written");
+        return kontiki_storage::internal::write_full(&*file, &bytes, 0).expect("written");
     }
     let file = include_bytes!("../../tests/formats/tables-2.db");
     assert!(file.windows(7).any(|name| name == b"run-0-6"));

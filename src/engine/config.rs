@@ -84,7 +84,7 @@ impl Config {
     }
 
     pub(crate) fn validate(&self) -> Result<(), StartError> {
-        let wrong = |reason| Err(StartError::Settings(reason));
+        let wrong = |reason| Err(StartError::settings(reason));
         let (most, entry) = (self.proposing_bytes_max, self.raft.entry_bytes_max);
         if most < entry {
             return wrong(format!(

@@ -16,7 +16,7 @@ use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, OnceLock, Weak};
 use std::time::Duration;
 
-use kontiki_core::{ChangeSet, Entries, GroupId, Index, Membership, NodeId, SnapshotStore};
+use kontiki_core::{ChangeSet, Entries, Index, Membership, NodeId, SnapshotStore};
 use kontiki_driver::clock::ReplicatedClock;
 use kontiki_driver::{Captured, ReadKind};
 use kontiki_platform::{Boxed, Platform};
@@ -34,8 +34,8 @@ use crate::engine::reads::{Consistency, ReadPermit};
 use crate::engine::removal;
 use crate::engine::sources::Sources;
 use crate::error::{
-    ChangeMembershipError, InGroup, NamesMember, NotExecuted, ReadError, ReplicaDown,
-    SnapshotError, StopReason, Symptom, TransferLeadershipError,
+    ChangeMembershipError, NamesMember, NotExecuted, ReadError, ReplicaDown, SnapshotError,
+    StopReason, Symptom, TransferLeadershipError,
 };
 use crate::peers::Rpcs;
 use crate::status::{FencingToken, GivenId, Leadership, LeadershipWatch, Members, Status};
@@ -126,11 +126,6 @@ pub(crate) trait HostRules: Send + Sync {
 
     /// Returns the members of the root, unless this is the root.
     fn hosts(&self) -> Option<Arc<Membership>> {
-        None
-    }
-
-    /// Returns the group that the errors of changes and transfers name, if they do.
-    fn named_group(&self) -> Option<GroupId> {
         None
     }
 
@@ -440,14 +435,6 @@ impl<R: Send + 'static> Link<R> {
             down.host = GivenId::of(&hosts, host).id;
         }
         Some(down)
-    }
-
-    /// Adds the group to the error of a call of the application, if that has asked for it.
-    pub(crate) fn name_group<E: InGroup>(&self, error: E) -> E {
-        match self.host.get().and_then(|host| host.named_group()) {
-            Some(group) => error.in_group(group),
-            None => error,
-        }
     }
 
     /// Rewrites an error for its caller. If this replica is down, the error says so instead of, for

@@ -1,7 +1,7 @@
 //! Rewrites the errors of a hosted group, so that they name hosts instead of members. The id of a
 //! member also counts the earlier members on its host, which means nothing to an operator.
 
-use kontiki_core::{ChangeError, GroupId, NodeId};
+use kontiki_core::{ChangeError, NodeId};
 
 use super::{
     ChangeMembershipError, ExecuteError, NotExecuted, ProposeError, ReadError, SnapshotError,
@@ -13,11 +13,6 @@ pub(crate) trait NamesMember {
     fn member(&mut self) -> Option<&mut NodeId> {
         None
     }
-}
-
-/// An error that can be wrapped in one that names its group.
-pub(crate) trait InGroup {
-    fn in_group(self, group: GroupId) -> Self;
 }
 
 impl NamesMember for ExecuteError {}
@@ -68,24 +63,4 @@ impl NamesMember for TransferLeadershipError {
             _ => None,
         }
     }
-}
-
-macro_rules! in_group {
-    ($($error:ident),*) => {$(
-        impl InGroup for $error {
-            fn in_group(mut self, group: GroupId) -> Self {
-                if let Self::ReplicaDown(_) = self {
-                    return self;
-                }
-                let host = self.member().map(|id| id.host().get());
-                Self::InGroup { group, host, error: Box::new(self) }
-            }
-        }
-    )*};
-}
-
-in_group!(ChangeMembershipError, TransferLeadershipError);
-
-pub(super) fn place(host: Option<u64>) -> String {
-    host.map(|host| format!(" (on host {host})")).unwrap_or_default()
 }

@@ -124,7 +124,6 @@ impl ChangeMembershipError {
             Self::Stopped | Self::ReplicaDown(_) => Retry::Elsewhere,
             Self::Unknown => Retry::IfIdempotent,
             Self::Refused(_) | Self::HostInUse { .. } => Retry::Never,
-            Self::InGroup { error, .. } => error.retry(),
         }
     }
 }
@@ -142,7 +141,6 @@ impl TransferLeadershipError {
             Self::Stopped | Self::ReplicaDown(_) => Retry::Elsewhere,
             Self::TimedOut => Retry::IfIdempotent,
             Self::UnknownMember(_) | Self::NotVoter(_) => Retry::Never,
-            Self::InGroup { error, .. } => error.retry(),
         }
     }
 }

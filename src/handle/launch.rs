@@ -74,8 +74,12 @@ where
         OwnTransport::start(records, &saved.memberships, commit, &snapshots, |endpoint| {
             Ok(Box::new(transport(endpoint)?))
         });
-    let (transport, inbox) = started
-        .map_err(|error| StartError::Transport(format!("cannot start the transport: {error}")))?;
+    let (transport, inbox) = started.map_err(|error| {
+        StartError::new(
+            crate::StartErrorKind::Transport,
+            format!("cannot start the transport: {error}"),
+        )
+    })?;
     let endpoint = transport.endpoint();
     let launch = Launch {
         config,
@@ -162,7 +166,7 @@ impl<R: Send + 'static> Launch<R> {
         }
         let groups = groups.map(|start| start(&facilities)).transpose()?;
         let storage = start_writes(Arc::clone(root.completions()));
-        let (writes, storage_thread) = storage.map_err(StartError::Thread)?;
+        let (writes, storage_thread) = storage.map_err(StartError::thread)?;
         if let Some(mut recorder) = recorder.clone() {
             recorder.start(clock.now(), root.driver.raft());
             root.driver.observe(Box::new(recorder));

@@ -46,7 +46,7 @@ impl<R: App> Host<R> {
         Self { root, service }
     }
 
-    /// Returns this host's id among the members of the root. [`Status::given`](crate::Status::given) of the
+    /// Returns this host's id among the members of the root. [`Status::given`](crate::status::Status::given) of the
     /// root has the id in its settings.
     pub fn id(&self) -> NodeId {
         self.service.local.cluster.this_host

@@ -24,7 +24,8 @@ use std::sync::Arc;
 use futures_util::future::join_all;
 use kontiki_core::{GroupId, Index, LogPosition, NodeId, Snapshot, SnapshotSource};
 use kontiki_platform::JoinSet;
-use kontiki_storage::{ArchiveWriter, Backup, BackupError, BackupWriter, SnapshotFile};
+use kontiki_storage::internal::ArchiveWriter;
+use kontiki_storage::{Backup, BackupError, BackupWriter, SnapshotFile};
 use tokio::task::JoinError;
 use tokio::time::{Instant, sleep, timeout_at};
 

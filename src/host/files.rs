@@ -19,7 +19,8 @@ use std::{fmt, io};
 
 use kontiki_core::{GroupId, NodeId, ReplicaId, SavedReplica};
 use kontiki_driver::protocol::Database;
-use kontiki_storage::{Access, Disk, GroupFiles, list_or_empty};
+use kontiki_storage::internal::list_or_empty;
+use kontiki_storage::{Access, Disk, GroupFiles};
 
 use crate::aborts::Aborts;
 use crate::sync::lock;

@@ -11,7 +11,8 @@ use std::time::Duration;
 use kontiki_core::Membership;
 use kontiki_driver::protocol::{Control, Registration};
 use kontiki_platform::spawn_blocking;
-use kontiki_storage::{Access, Archive, Disk, Identity, Options, Recovered, Wal, list_or_empty};
+use kontiki_storage::internal::{Archive, list_or_empty};
+use kontiki_storage::{Access, Disk, Identity, Options, Recovered, Wal};
 
 use super::causes::{open_error, restore_error, storage_error};
 use super::plan::Plan;

@@ -64,15 +64,6 @@ impl Builder {
         Self { settings: Settings::new(id) }
     }
 
-    /// Reports failures of the directory, the address and joining as [`StartError::Failed`], which
-    /// contains their kind, instead of as the variants that contain only a message.
-    #[deprecated(note = "call `StartError::kind`, which needs no setting")]
-    #[must_use]
-    pub fn typed_errors(mut self) -> Self {
-        self.settings.report = std::convert::identity;
-        self
-    }
-
     /// Starts the node: opens or creates its log, listens, and joins the group. `app` is the
     /// initial state of a new group, and should be the same on all founders: the first leader
     /// replicates its own. An existing group ignores `app`.
@@ -83,7 +74,7 @@ impl Builder {
     /// # Panics
     /// Outside of a tokio runtime.
     pub async fn start<A: App>(self, app: A) -> Result<Node<A>, StartError> {
-        let machine = Runner::new(app).map_err(StartError::State)?.erase();
+        let machine = Runner::new(app).map_err(StartError::state)?.erase();
         let opened = self.open_for(Program::App).await?;
         let started = opened.start_app(typed::of::<A>(), machine, None)?;
         Ok(Node::new(started.handle, started.service))
@@ -120,9 +111,8 @@ impl Builder {
 
     /// The future is boxed, so that it is compiled here and not in each program.
     fn open_for(self, program: Program) -> Boxed<'static, Result<Opened, StartError>> {
-        let report = self.settings.report;
         let platform = self.settings.platform.clone();
         let opening = Box::pin(open::open(self.settings, program));
-        Box::pin(async move { platform.scope(opening).await.map_err(report) })
+        Box::pin(async move { platform.scope(opening).await })
     }
 }

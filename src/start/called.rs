@@ -6,7 +6,8 @@
 use std::io;
 use std::path::Path;
 
-use kontiki_storage::{Disk, list_or_empty};
+use kontiki_storage::Disk;
+use kontiki_storage::internal::list_or_empty;
 
 const MARKER: &str = "kontiki-group-exists";
 

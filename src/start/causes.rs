@@ -8,10 +8,7 @@ use std::fmt::Display;
 
 use kontiki_storage::{BackupError, CreateError, OpenError, RecoverError};
 
-use crate::error::{StartError, StartErrorKind as Kind, advice};
-
-/// The function that converts the errors of a start to the form in which they are reported.
-pub(super) type Report = fn(StartError) -> StartError;
+use crate::error::{StartError, StartErrorKind as Kind};
 
 pub(super) fn storage_error(error: impl Display) -> StartError {
     Kind::Storage.error(error)
@@ -55,7 +52,7 @@ pub(super) fn restore_error(error: BackupError) -> StartError {
         BackupError::Create(error) => create_error(error),
         BackupError::Disk(_) => storage_error(error),
         BackupError::WrongClock { .. } => Kind::Settings.error(error),
-        _ => Kind::Backup.error(format!("{error}; {}", advice::BACKUP)),
+        _ => Kind::Backup.error(format!("{error}; no group was founded")),
     }
 }
 
@@ -67,8 +64,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_error_of_the_log_has_its_kind_whatever_the_path() {
-        let dir = || std::path::PathBuf::from("stop it, or use a different directory");
+    fn each_error_of_the_log_has_its_kind() {
+        let dir = || std::path::PathBuf::from("data");
         let last = LogPosition::ZERO;
         let damage = || Damage { file: dir(), offset: 0, reason: String::new(), intact: last };
         let owner = Owner { cluster_id: 0, node_id: NodeId::new(1).expect("not zero") };
@@ -99,7 +96,6 @@ mod tests {
         ];
         for (error, kind) in cases {
             assert_eq!(error.kind(), kind, "{error}");
-            assert_eq!(error.into_textual().kind(), kind);
         }
     }
 }

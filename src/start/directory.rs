@@ -12,8 +12,9 @@ use std::path::PathBuf;
 
 use kontiki_core::{LogPosition, Membership, NodeId, RepairTarget, Saved};
 use kontiki_driver::life::OldLog;
+use kontiki_storage::internal::{Archive, list_or_empty};
 use kontiki_storage::internal::{open_snapshots, set_aside_log};
-use kontiki_storage::{Archive, Identity, Owner, Recovered, Wal, list_or_empty};
+use kontiki_storage::{Identity, Owner, Recovered, Wal};
 
 use super::archive::restore_host;
 use super::causes::{create_error, open_error, storage_error};
@@ -23,7 +24,7 @@ use super::own_log::OwnLog;
 use super::plan::{Plan, Program};
 use super::unused::{self, OWN_LOG_FOLDER};
 use crate::database::{FILE_NAME, OpenDatabase};
-use crate::error::{StartError, StartErrorKind as Kind, advice};
+use crate::error::{StartError, StartErrorKind as Kind};
 
 /// An open log and its content.
 pub(super) type OpenLog = (Log, Recovered);
@@ -46,7 +47,7 @@ impl Directory {
             if built_in.is_none()
                 && let Some(folder) = find_folder(plan, |_, _| true)?
             {
-                return Err(StartError::Settings(format!(
+                return Err(StartError::settings(format!(
                     "{dir} contains {folder}, so its node has a log of its own; pass that to \
                      Builder::log, or choose another directory"
                 )));
@@ -54,7 +55,7 @@ impl Directory {
             return Ok((Self::default(), built_in));
         };
         if built_in.is_some() {
-            return Err(StartError::Settings(format!(
+            return Err(StartError::settings(format!(
                 "{dir} contains a built-in log, which Builder::log would ignore; \
                  leave that setting out, or replace this member by one with an empty directory"
             )));
@@ -67,7 +68,7 @@ impl Directory {
             own_folder.as_deref() == Some(folder) || !unused::is_marked(folder, names)
         })?;
         if plan.intent.has_backup && found.is_some() && folder.is_none() {
-            return Err(StartError::Settings(format!(
+            return Err(StartError::settings(format!(
                 "{dir} is ready for a restore, but the log of Builder::log is not empty; pass an empty \
                  log, or the directory that belongs to this one"
             )));
@@ -75,8 +76,8 @@ impl Directory {
         let lost_log = folder.filter(|_| found.is_none()).map(|folder| {
             Kind::NoLog.error(format!(
                 "the log of Builder::log is empty, but {dir} contains {folder} of an earlier one; to \
-                 give up its group, delete that folder; otherwise {}",
-                advice::NO_LOG
+                 give up its group, delete that folder; otherwise \
+             restore the log there, or correct the data directory"
             ))
         });
         Ok((Self { own: Some((log, recovered)), lost_log }, found))
@@ -98,8 +99,7 @@ impl Directory {
         if found != expected {
             return Err(Kind::WrongOwner.error(format!(
                 "the log of Builder::log belongs to {found}, not to {expected}; correct the ids, or \
-                 {}",
-                advice::OWN_LOG
+                 give this node a log of its own"
             )));
         }
         with_folder(plan, log, recovered)

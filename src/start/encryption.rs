@@ -38,7 +38,7 @@ impl Encryption {
     /// Checks that the node may serve at an address which other machines can reach.
     pub(super) fn check_reachable(&self, address: &str) -> Result<(), StartError> {
         let Some(setting) = self.open_setting else { return Ok(()) };
-        Err(StartError::Settings(format!(
+        Err(StartError::settings(format!(
             "with {setting}, anyone who can connect to {address} could read and change the state; call \
              Builder::secret or Builder::tls, or Builder::trusted_network if only your own processes \
              can reach that address"

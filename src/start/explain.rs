@@ -1,19 +1,23 @@
 //! Turns the cause of a failed bootstrap or join into a `StartError` with a kind and advice. The
 //! decision is already made in `kontiki_driver::life`; this file only words it for the operator.
 //!
-//! Each message says what is wrong and what to do. A message with a kind must end with the fixed
-//! advice of that kind, because `error/start/textual.rs` recognizes the kind by that ending.
+//! Each message says what is wrong and what to do.
 
 use kontiki_core::{Index, NodeId, RestoreError};
 use kontiki_driver::life::{Cause, Need, Reply};
 
 use super::facts::Discovery;
 use super::settings::Settings;
-use crate::error::{StartError, StartErrorKind as Kind, advice};
+use crate::error::{StartError, StartErrorKind as Kind};
 
 pub(super) fn explain(cause: Cause, settings: &Settings, discovery: &Discovery) -> StartError {
     let dir = settings.data_dir.display();
-    let no_log = |reason: String| Kind::NoLog.error(format!("{reason}; {}", advice::NO_LOG));
+    let no_log = |reason: String| {
+        Kind::NoLog.error(format!(
+            "{reason}; \
+             restore the log there, or correct the data directory"
+        ))
+    };
     match cause {
         Cause::NothingRolledBack => {
             no_log(format!("this node is started as restored, but {dir} contains no log"))
@@ -25,14 +29,14 @@ pub(super) fn explain(cause: Cause, settings: &Settings, discovery: &Discovery) 
         Cause::NothingToJoin => {
             no_log(format!("{dir} contains no log, and this node must not found a group"))
         }
-        Cause::LostGroup { survivor } => StartError::Settings(format!(
+        Cause::LostGroup { survivor } => StartError::settings(format!(
             "{dir} belongs to the lost group, which node {survivor:#} recovers; add this node to \
              the new group with an empty directory"
         )),
         Cause::StateAhead => {
             RestoreError::LogTooShort { last: Index::ZERO, needed: settings.applied }.into()
         }
-        Cause::NoAddress(id) => StartError::Settings(format!(
+        Cause::NoAddress(id) => StartError::settings(format!(
             "node {id:#} stopped before it had received its own address from the group; start it \
              with join, or with listen"
         )),
@@ -46,13 +50,12 @@ pub(super) fn explain(cause: Cause, settings: &Settings, discovery: &Discovery) 
                 None => "",
             };
             Kind::Unreachable
-                .error(format!("cannot join the group: {failure}; {hint}{}", advice::UNREACHABLE))
+                .error(format!("cannot join the group: {failure}; {hint}pass the addresses of running members"))
         }
         Cause::NoHistory { peer } => Kind::Unreachable.error(format!(
             "cannot join the group: node {peer:#} has never heard from a leader, and both nodes were \
              started for an existing group; if the group is new, start node {peer:#} as a founder; \
-             otherwise start the other members, and {}",
-            advice::UNREACHABLE
+             otherwise start the other members, and pass the addresses of running members"
         )),
         Cause::FoundedBefore => {
             let called = format!(
@@ -62,22 +65,23 @@ pub(super) fn explain(cause: Cause, settings: &Settings, discovery: &Discovery) 
             );
             if settings.seeds().is_empty() {
                 // Without an address to ask, another start cannot help.
-                Kind::DiskLost.error(format!("{called} list its members. {}", advice::DISK_LOST))
+                Kind::DiskLost.error(format!("{called} list its members. \
+             If its vote and its log are lost, replace it with a new member: call \
+             `Handle::replace_member`, or start all nodes with `Builder::rejoin`"))
             } else {
-                Kind::Unreachable.error(format!("{called} {}", advice::UNREACHABLE))
+                Kind::Unreachable.error(format!("{called} pass the addresses of running members"))
             }
         }
         Cause::OwnGroup { peer } => Kind::WrongOwner.error(format!(
             "{dir} holds a group that has only this node, but node {peer:#} at {} belongs to another \
              group, and two groups cannot be merged; to keep this node's group, take the others out of \
-             its settings; {}",
-            settings.seeds(),
-            advice::OWN_GROUP
+             its settings; to join the other group, use an empty directory",
+            settings.seeds()
         )),
         Cause::WrongCluster(theirs) => Kind::WrongCluster.error(format!(
-            "the group at {} has cluster id {theirs:x}, which the settings rule out; {}",
-            settings.seeds(),
-            advice::WRONG_CLUSTER
+            "the group at {} has cluster id {theirs:x}, which the settings rule out; \
+             correct the addresses or the cluster id",
+            settings.seeds()
         )),
         Cause::NotExpected { reply, id, need } => {
             not_expected(settings, &discovery.replies[reply], id, need)
@@ -89,20 +93,20 @@ fn not_expected(settings: &Settings, group: &Reply, id: NodeId, need: Need) -> S
     let Reply { cluster, node, .. } = group;
     match need {
         Need::Return => Kind::Removed.error(format!(
-            "node {id:#} was removed from cluster {cluster:016x}, {}",
-            advice::REMOVED
+            "node {id:#} was removed from cluster {cluster:016x}, \
+             and removed ids cannot be used again; add this node with another id and an empty directory"
         )),
         Need::Membership => Kind::NotMember.error(format!(
             "node {id:#} is not a member of cluster {cluster:016x}, according to node {node:#}. Stop \
              that node if its group was given up. Otherwise this node can only join: start all \
-             nodes with Builder::auto_join, or, with Handle::change_membership, {}",
-            advice::NOT_MEMBER
+             nodes with Builder::auto_join, or, with Handle::change_membership, add it first"
         )),
         Need::Replacement => Kind::DiskLost.error(format!(
             "member {id:#} has already joined with another disk, says node {node:#}, and {} is \
-             empty. Mount its volume, or stop that node if its group was given up. {}",
-            settings.data_dir.display(),
-            advice::DISK_LOST
+             empty. Mount its volume, or stop that node if its group was given up. \
+             If its vote and its log are lost, replace it with a new member: call \
+             `Handle::replace_member`, or start all nodes with `Builder::rejoin`",
+            settings.data_dir.display()
         )),
     }
 }

@@ -22,7 +22,7 @@ use tokio::time::{Instant, sleep};
 use super::encryption::Encryption;
 use super::servers::PeerListener;
 use super::settings::Settings;
-use crate::error::{StartError, StartErrorKind as Kind, advice};
+use crate::error::{StartError, StartErrorKind as Kind};
 
 /// The pause before a name is looked up again.
 const NAME_PAUSE: Duration = Duration::from_millis(250);
@@ -124,11 +124,13 @@ pub(super) async fn bind(
         if scheme == Some("https") && !encryption.has_tls {
             let reason =
                 format!("cannot listen on {address}: https needs certificates; call Builder::tls");
-            return Err(StartError::Settings(reason));
+            return Err(StartError::settings(reason));
         }
         let listener = listen(authority, limit).await.map_err(|error| {
             let (kind, hint) = match error.kind() {
-                ErrorKind::AddrInUse => (Kind::AddressInUse, advice::ADDRESS_IN_USE),
+                ErrorKind::AddrInUse => {
+                    (Kind::AddressInUse, "stop the process that uses it, or choose another port")
+                }
                 _ => (Kind::Transport, "choose an address of this machine"),
             };
             kind.error(format!("cannot listen on {address} for peers: {error}; {hint}"))

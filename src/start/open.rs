@@ -158,7 +158,7 @@ impl Start<'_> {
     async fn request(&mut self, reply: usize, id: NodeId, need: Need) -> Result<Step, StartError> {
         // A replacement can keep the stored address.
         if need != Need::Replacement {
-            check_reachable(&self.plan.settings).map_err(StartError::Settings)?;
+            check_reachable(&self.plan.settings).map_err(StartError::settings)?;
         }
         let RequestOutcome { error, retry_after } =
             self.requester.send(&self.discovery.members_like(reply), id, need).await?;
@@ -275,7 +275,7 @@ fn finish(plan: &Plan, intent: Intent, entered: Entered) -> Result<Opened, Start
     archive::remove_restore_files(plan, log.dir())?;
     // Refuse before the state machine is opened, so that nothing on this disk changes.
     if let Some(contradiction) = log.knowledge().contradiction {
-        return Err(StartError::Contradiction(contradiction));
+        return Err(contradiction.into());
     }
     if plan.intent.was_called {
         called::clear(&*plan.options.disk, &settings.data_dir).map_err(storage_error)?;
@@ -314,7 +314,6 @@ fn finish(plan: &Plan, intent: Intent, entered: Entered) -> Result<Opened, Start
             .map(str::to_owned),
         own_transport: settings.own_transport.clone(),
         dir: log.dir().to_owned(),
-        report: settings.report,
         platform: settings.platform.clone(),
         options: plan.options.clone(),
         log,

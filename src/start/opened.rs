@@ -23,7 +23,6 @@ use kontiki_storage::{Options, Recovered, Wal};
 #[cfg(feature = "grpc-plaintext")]
 pub(super) use self::grpc::{Grpc, HostSettings};
 use self::transport::Connected;
-use super::causes::Report;
 #[cfg(not(feature = "grpc-plaintext"))]
 use super::disabled::{HostService, HostSettings, Hosting};
 use super::log::Log;
@@ -75,7 +74,6 @@ pub struct Opened {
     pub(super) ignored_backup: Option<PathBuf>,
     /// The metadata in the settings of a node that has joined.
     pub(super) metadata: Option<String>,
-    pub(super) report: Report,
     pub(super) dir: PathBuf,
     pub(super) options: Options,
     pub(super) log: Log,
@@ -177,7 +175,7 @@ impl Opened {
         let is_founder = founders.is_voter(identity.node_id);
         let checked =
             machine.view().look(|replica| replica.check_founder(log.last_index(), is_founder));
-        checked.map_err(|reason| StartError::Settings(reason.into()))?;
+        checked.map_err(|reason| StartError::settings(reason.into()))?;
         let deployment = Deployment::Node(OldEntries::Removed);
         let unstarted = Service::prepare(app, machine.view(), deployment);
         let opened = self.load(&machine)?;
@@ -206,11 +204,7 @@ impl Opened {
         host: Option<Hosting>,
         snapshots: Option<Arc<dyn SnapshotStore>>,
     ) -> Result<Running<R>, StartError> {
-        let report = self.report;
-        self.platform
-            .clone()
-            .enter(|| self.launch(machine, operators, host, snapshots))
-            .map_err(report)
+        self.platform.clone().enter(|| self.launch(machine, operators, host, snapshots))
     }
 
     #[cfg_attr(not(feature = "grpc-plaintext"), allow(unused_variables))]
@@ -237,7 +231,7 @@ impl Opened {
         snapshots: Option<Arc<dyn SnapshotStore>>,
     ) -> Result<Running<R>, StartError> {
         if host.is_none() && self.log.built_in().is_some_and(Wal::has_groups) {
-            return Err(StartError::Settings(format!(
+            return Err(StartError::settings(format!(
                 "{} belongs to a host with other groups; start it with start_host",
                 self.dir.display()
             )));

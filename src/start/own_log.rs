@@ -139,7 +139,7 @@ impl OwnLog {
         probe.is_restored = true;
         self.remember(&probe).map_err(failed("write"))?;
         if self.knowledge() != probe {
-            return Err(StartError::Settings(
+            return Err(StartError::settings(
                 "the log of Builder::log does not store the knowledge that protects the group \
                  from a rolled back disk; implement LogStore::remember and LogStore::knowledge"
                     .into(),

@@ -37,7 +37,7 @@ impl StartOwnTransport {
 /// of `peer`.
 pub(super) fn check_rpc_support(transport: &dyn Peers, peer: NodeId) -> Result<(), StartError> {
     match transport.ask(peer, Rpc::Time.encode()).now_or_never() {
-        Some(Err(AskError::Unsupported(_))) => Err(StartError::Settings(
+        Some(Err(AskError::Unsupported(_))) => Err(StartError::settings(
             "rolled_back needs a transport that carries questions; implement Peers::ask".into(),
         )),
         _ => Ok(()),

@@ -46,7 +46,7 @@ pub(super) struct Plan {
 
 impl Plan {
     pub(super) fn validate(mut settings: Settings, program: Program) -> Result<Self, StartError> {
-        let id = node_id(settings.id).map_err(StartError::Settings)?;
+        let id = node_id(settings.id).map_err(StartError::settings)?;
         let config = settings.engine.config(id)?;
         check_parts(&settings, program)?;
         join_unless_founder(&mut settings)?;
@@ -81,7 +81,7 @@ impl Plan {
 
     /// Returns the members of a new group. Fails if the settings do not suit an empty directory.
     pub(super) fn founders(&self) -> Result<&Membership, StartError> {
-        self.founders.as_ref().map_err(|reason| StartError::Settings(reason.clone()))
+        self.founders.as_ref().map_err(|reason| StartError::settings(reason.clone()))
     }
 
     /// Returns the settings of all connections of the member `id`. Fails if the certificate names another.
@@ -132,7 +132,7 @@ fn join_unless_founder(settings: &mut Settings) -> Result<(), StartError> {
     }
     settings.join.extend(settings.founders.drain(..).map(|(_, address)| address));
     if !settings.join.is_empty() && settings.address.is_none() {
-        return Err(StartError::Settings(format!(
+        return Err(StartError::settings(format!(
             "node {:#} is not among the members, so it needs an address to join with; set it with \
              Builder::address",
             settings.id
@@ -144,7 +144,7 @@ fn join_unless_founder(settings: &mut Settings) -> Result<(), StartError> {
 /// Refuses the settings that need the built-in log or transport, if the user has replaced it.
 fn check_parts(settings: &Settings, program: Program) -> Result<(), StartError> {
     if cfg!(not(feature = "grpc-plaintext")) && settings.own_transport.is_none() {
-        return Err(StartError::Settings(
+        return Err(StartError::settings(
             "kontiki was built without its feature `grpc-plaintext`; turn that on, or call \
              Builder::transport"
                 .into(),
@@ -177,7 +177,7 @@ fn check_parts(settings: &Settings, program: Program) -> Result<(), StartError> 
         let names: Vec<_> =
             needs.iter().filter(|(_, is_set)| *is_set).map(|(name, _)| *name).collect();
         if is_replaced && !names.is_empty() {
-            return Err(StartError::Settings(format!(
+            return Err(StartError::settings(format!(
                 "only the built-in {part} supports {}; remove that setting, or do not call \
                  Builder::{part}",
                 names.join(", ")
@@ -194,7 +194,7 @@ fn check_program(
     program: Program,
     election_timeout: Duration,
 ) -> Result<(), StartError> {
-    let refuse = |reason: &str| Err(StartError::Settings(reason.to_owned()));
+    let refuse = |reason: &str| Err(StartError::settings(reason.to_owned()));
     if program == Program::Host && settings.id > NodeId::HOST_MAX {
         let max = NodeId::HOST_MAX;
         return refuse(&format!(
@@ -223,11 +223,11 @@ fn check_program(
 fn check_joining(settings: &Settings, election_timeout: Duration) -> Result<(), StartError> {
     if settings.joins_as.is_none() && (settings.returns || settings.replaces_after.is_some()) {
         let name = if settings.returns { "return_after_removal" } else { "replace_silent_voters" };
-        return Err(StartError::Settings(format!("{name} needs auto_join; set that too")));
+        return Err(StartError::settings(format!("{name} needs auto_join; set that too")));
     }
     let least = election_timeout.saturating_mul(2);
     match settings.replaces_after {
-        Some(after) if after < least => Err(StartError::Settings(format!(
+        Some(after) if after < least => Err(StartError::settings(format!(
             "replace_silent_voters is {after:?}, less than two election timeouts; set it to at least \
              {least:?}"
         ))),
@@ -312,12 +312,12 @@ fn transport(
     raft: &kontiki_core::Config,
 ) -> Result<kontiki_grpc::Config, StartError> {
     if let Some(reason) = &settings.wrong_secret {
-        return Err(StartError::Settings(reason.clone()));
+        return Err(StartError::settings(reason.clone()));
     }
     if let Some(address) =
         settings.address.as_ref().filter(|it| !is_address(it, settings.tls.is_some()))
     {
-        return Err(StartError::Settings(format!(
+        return Err(StartError::settings(format!(
             "this node has the invalid address {address:?}; write it as host:port"
         )));
     }
@@ -328,7 +328,7 @@ fn transport(
     config.snapshot_bytes_per_second = settings.snapshot_bytes_per_second;
     config.seeds = settings.seeds();
     config.tls = settings.tls.as_ref().map(|tls| checked(tls, raft.id)).transpose()?;
-    config.validate().map_err(|error| StartError::Settings(error.to_string()))?;
+    config.validate().map_err(|error| StartError::settings(error.to_string()))?;
     Ok(config)
 }
 
@@ -351,7 +351,7 @@ fn check_key_usages(settings: &Settings) -> Result<(), String> {
 #[cfg(feature = "tls")]
 fn checked(tls: &PeerTls, id: NodeId) -> Result<PeerTls, StartError> {
     let tls = PeerTls { node: Some(id), ..tls.clone() };
-    tls.check().map_err(|error| StartError::Settings(error.to_string()))?;
+    tls.check().map_err(|error| StartError::settings(error.to_string()))?;
     Ok(tls)
 }
 

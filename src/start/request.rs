@@ -20,7 +20,7 @@ use super::plan::{Plan, check_reachable};
 use super::servers::Servers;
 use super::settings::JoinAs;
 use crate::admission::asking::ask;
-use crate::error::{StartError, StartErrorKind as Kind, advice};
+use crate::error::{StartError, StartErrorKind as Kind};
 use crate::host::CallerService;
 
 /// The join requests of one start.
@@ -91,7 +91,7 @@ impl<'a> Requester<'a> {
         if !retry_after.is_zero() && !std::mem::replace(&mut self.has_waited, true) {
             tracing::warn!(obstacle = cause, "waiting for the group to add this node");
         }
-        Ok(RequestOutcome { error: self.error(node, need, &cause), retry_after })
+        Ok(RequestOutcome { error: self.error(node, need, &cause).for_now(), retry_after })
     }
 
     /// Asks the group to record this node's address if the member `id` was announced with another,
@@ -142,18 +142,16 @@ impl<'a> Requester<'a> {
         match need {
             Need::Replacement => Kind::DiskLost.error(format!(
                 "member {id:#} has joined with another disk, {} is empty, and no leader has replaced \
-                 the member; {cause}; {}",
-                self.plan.settings.data_dir.display(),
-                advice::NOT_REPLACED
+                 the member; {cause}; then start this node again with its empty directory",
+                self.plan.settings.data_dir.display()
             )),
             Need::Return => Kind::Removed.error(format!(
-                "the group has not added node {id:#}; {cause}; its last generation was removed, {}, {}",
-                advice::REMOVED,
-                advice::NOT_RETURNED
+                "the group has not added node {id:#}; {cause}; its last generation was removed, \
+             and removed ids cannot be used again; add this node with another id and an empty directory, \
+             or let this node ask again for its next generation"
             )),
             Need::Membership => Kind::NotMember.error(format!(
-                "the group has not added node {id:#}; {cause}; {}",
-                advice::NOT_ADDED
+                "the group has not added node {id:#}; {cause}; then let this node ask again"
             )),
         }
     }

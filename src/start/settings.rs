@@ -18,7 +18,6 @@ use kontiki_grpc::internal::is_address;
 use kontiki_grpc::{CallerLimits, PeerPort, PeerTls};
 use kontiki_platform::Platform;
 
-use super::causes::Report;
 #[cfg(not(feature = "grpc-plaintext"))]
 use super::disabled::{CallerLimits, PeerPort, PeerTls, is_address};
 #[cfg(feature = "grpc-plaintext")]
@@ -90,7 +89,6 @@ pub(super) struct Settings {
     pub(super) caller_limits: Option<CallerLimits>,
     pub(super) own_log: Option<OpenOwnLog>,
     pub(super) own_transport: Option<StartOwnTransport>,
-    pub(super) report: Report,
 }
 
 /// The settings of the engine. `None` selects the default.
@@ -152,7 +150,6 @@ impl Settings {
             caller_limits: None,
             own_log: None,
             own_transport: None,
-            report: StartError::into_textual,
         }
     }
 
@@ -213,7 +210,7 @@ impl EngineSettings {
         raft.lease = self.lease;
         raft.validate()?;
         if raft.entry_bytes_max > ENTRY_BYTES_MAX {
-            return Err(StartError::Settings(format!(
+            return Err(StartError::settings(format!(
                 "entry_bytes_max is {}, more than a message can carry; set it to at most \
                  {ENTRY_BYTES_MAX}, and split larger commands",
                 raft.entry_bytes_max

@@ -8,7 +8,8 @@
 use std::io;
 use std::path::Path;
 
-use kontiki_storage::{Disk, list_or_empty};
+use kontiki_storage::Disk;
+use kontiki_storage::internal::list_or_empty;
 
 /// The prefix of the name of the folder for a user's log.
 pub const OWN_LOG_FOLDER: &str = "kontiki-log-";

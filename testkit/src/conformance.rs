@@ -49,10 +49,6 @@ pub mod writes;
 
 pub use model::Model;
 
-/// The earlier name of [`Nonconformance`].
-#[deprecated(note = "use `Nonconformance`")]
-pub type Violation<Rule> = Nonconformance<Rule>;
-
 /// The rule of a suite that an implementation violates, and how.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Nonconformance<Rule> {

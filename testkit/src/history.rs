@@ -46,10 +46,6 @@ pub use explain::NotLinearizable;
 pub use list::ListAppend;
 pub use register::Register;
 
-/// The earlier name of [`NotLinearizable`].
-#[deprecated(note = "use `NotLinearizable`")]
-pub type Violation = NotLinearizable;
-
 /// A sequential model of the data of one key.
 pub trait Model: Sized {
     /// The state. A key starts with the default value.

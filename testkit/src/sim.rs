@@ -77,7 +77,6 @@ mod action;
 mod app;
 mod callers;
 mod checked;
-mod disk_action;
 pub(crate) mod hosting;
 mod links;
 mod liveness;
@@ -112,7 +111,6 @@ use kontiki_driver::StateMachine;
 
 pub use action::{Action, NetworkFaults};
 pub(crate) use checked::{AnyMachine, Reply};
-pub use disk_action::DiskAction;
 pub use machine::Lists;
 pub use marks::{Mark, Marks};
 pub(crate) use perform::{needs_root, subject};

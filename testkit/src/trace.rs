@@ -24,10 +24,6 @@ pub use kontiki_driver::trace::{
 pub use read::{Line, Merged, Unreadable, merge};
 pub use saved::SavedRun;
 
-/// The earlier name of [`InvalidRecord`].
-#[deprecated(note = "use `InvalidRecord`")]
-pub type Violation = InvalidRecord;
-
 /// Formats records as lines of JSON.
 pub fn to_lines<'a>(records: impl IntoIterator<Item = &'a Record>) -> String {
     let line = |record: &Record| {

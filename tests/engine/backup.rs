@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering;
 
 use kontiki::kontiki_storage::{Backup, TERM_JUMP_MIN};
 use kontiki::membership::{Change, NewMember};
-use kontiki::{BackupError, Builder, StartError, StopReason};
+use kontiki::{BackupError, Builder, StopReason};
 use tokio::time::timeout;
 
 use crate::kit::journals::{Journal, note};
@@ -134,7 +134,10 @@ async fn only_founders_with_the_same_backup_share_a_cluster_id() {
     assert!(![other_backup, no_backup, other_id].contains(&one));
     assert_ne!(other_id, 7, "the old group has the given id");
     let refused = site.founder(5).cluster_id(8).open().await;
-    assert!(matches!(refused, Err(StartError::Storage(_))), "{refused:?}");
+    assert!(
+        refused.as_ref().is_err_and(|error| error.kind() == kontiki::StartErrorKind::Backup),
+        "{refused:?}"
+    );
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

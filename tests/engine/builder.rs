@@ -8,7 +8,7 @@ use bytes::Bytes;
 use kontiki::kontiki_grpc::node_uri;
 use kontiki::machine::Handle;
 use kontiki::membership::{Change, NewMember};
-use kontiki::{Builder, Consistency, Index, Node, PeerTls, StartError, StopReason};
+use kontiki::{Builder, Consistency, Index, Node, PeerTls, StopReason};
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair, SanType};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::timeout;
@@ -88,7 +88,7 @@ async fn a_log_belongs_to_one_node_and_survives_a_restart() {
         node.propose(Bytes::from_static(text.as_bytes())).await.expect("committed");
     }
     let second = one().start_machine(List::default()).await.expect_err("the log is in use");
-    assert!(matches!(second, StartError::Storage(_)), "{second}");
+    assert!(second.kind() == kontiki::StartErrorKind::Locked, "{second}");
     assert_eq!(timeout(LIMIT, node.shutdown()).await, Ok(StopReason::Shutdown));
 
     for (other, what) in [
@@ -225,7 +225,7 @@ async fn the_log_is_truncated_after_snapshots_and_after_durable_applies() {
                 let lost = List::default();
                 lost.survives.store(true, Ordering::SeqCst);
                 let refused = one().start_machine(lost).await.expect_err("the state is lost");
-                assert!(matches!(refused, StartError::StateLost { .. }), "{refused}");
+                assert!(refused.kind() == kontiki::StartErrorKind::StateLost, "{refused}");
             }
         }
         let restarted = if survives { list.reopened() } else { List::default() };

@@ -153,6 +153,7 @@ async fn a_missing_snapshot_is_reported_with_instructions() {
     group.all_apply(201).await;
     lose_snapshots(&group).await;
     let refused = restart_empty(&mut group, one).await.expect_err("the snapshot is missing");
-    assert!(matches!(refused, StartError::Snapshot { applied: Index::ZERO, .. }), "{refused}");
+    assert_eq!(refused.kind(), kontiki::StartErrorKind::StateLost, "{refused}");
+    assert!(refused.to_string().contains("are in a snapshot"), "{refused}");
     assert!(refused.to_string().contains("restore it, or replace this node"), "{refused}");
 }

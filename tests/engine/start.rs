@@ -13,7 +13,7 @@ async fn refusal(builder: Builder) -> StartError {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn start_errors_keep_their_variants_and_tell_their_causes() {
+async fn start_errors_tell_their_causes() {
     let site = Site::new(1);
     let one = Running::start(site.founder(1).cluster_id(7)).await;
     for number in [2, 3] {
@@ -26,24 +26,19 @@ async fn start_errors_keep_their_variants_and_tell_their_causes() {
 
     let joining = |number| site.node(number).join(&site.addresses);
     let cases = [
-        (site.node(0), "Settings", Kind::Settings),
-        (site.node(2).never_found(), "Settings", Kind::NoLog),
-        (site.node(2).rolled_back(), "Settings", Kind::NoLog),
-        (site.node(2).recover(1, 0), "Settings", Kind::NoLog),
-        (site.founder(1), "Storage", Kind::Locked),
-        (site.node(2).found_from_backup(site.path("text")), "Storage", Kind::Backup),
-        (site.node(2).listen(&site.addresses[0]), "Transport", Kind::AddressInUse),
-        (site.node(2).listen("no port"), "Transport", Kind::Transport),
-        (joining(2).cluster_id(8), "Join", Kind::WrongCluster),
-        (joining(3), "Join", Kind::Removed),
+        (site.node(0), Kind::Settings),
+        (site.node(2).never_found(), Kind::NoLog),
+        (site.node(2).rolled_back(), Kind::NoLog),
+        (site.node(2).recover(1, 0), Kind::NoLog),
+        (site.founder(1), Kind::Locked),
+        (site.node(2).found_from_backup(site.path("text")), Kind::Backup),
+        (site.node(2).listen(&site.addresses[0]), Kind::AddressInUse),
+        (site.node(2).listen("no port"), Kind::Transport),
+        (joining(2).cluster_id(8), Kind::WrongCluster),
+        (joining(3), Kind::Removed),
     ];
-    for (builder, variant, kind) in cases {
-        #[expect(deprecated, reason = "programs of earlier releases use it")]
-        let typed = refusal(builder.clone().typed_errors()).await;
-        let has_kind = matches!(typed, StartError::Failed { kind: it, .. } if it == kind);
-        assert!(has_kind || kind == Kind::Settings, "{typed:?}");
+    for (builder, kind) in cases {
         let error = refusal(builder).await;
-        assert!(format!("{error:?}").starts_with(variant), "{error:?}");
         assert_eq!(error.kind(), kind, "{error}");
     }
     assert!(!site.path(2).exists());

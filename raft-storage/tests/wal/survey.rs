@@ -4,7 +4,7 @@
 use std::path::PathBuf;
 
 use kontiki_core::{Index, LogPosition, Term, Write};
-use kontiki_storage::formats::{Format, seal_segment};
+use kontiki_storage::internal::formats::{Format, seal_segment};
 use kontiki_storage::{Disk, OpenError, Recovered};
 use kontiki_testkit::disk::SimDisk;
 

@@ -22,7 +22,7 @@ use crate::config::{
 };
 use crate::server::{self, ServeError};
 use clap::{Args, CommandFactory};
-use kontiki::{StartError, StartErrorKind, StopReason};
+use kontiki::{StartErrorKind, StopReason};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tokio::io::AsyncReadExt;
 
@@ -178,9 +178,7 @@ fn failure(error: ServeError) -> Failure {
     const TO_REPLACE: &str = "For the store, run kontiki member replace";
 
     match &error {
-        ServeError::Config(_)
-        | ServeError::EtcdData { .. }
-        | ServeError::Start(StartError::Settings(_)) => Failure::usage(error),
+        ServeError::Config(_) | ServeError::EtcdData { .. } => Failure::usage(error),
         ServeError::Stopped(StopReason::Removed) => Failure::new(error).with_code(REMOVED),
         ServeError::Stopped(StopReason::WrongDisk(_)) => {
             Failure::new(format!("{error}. {TO_REPLACE}, or kontiki member add for a new node"))
@@ -190,10 +188,11 @@ fn failure(error: ServeError) -> Failure {
             Failure::new(format!("{error}. For the store, run kontiki recover")).with_code(REPLACE)
         }
         ServeError::Stopped(StopReason::RunsTwice(_))
-        | ServeError::Start(StartError::Contradiction(_))
         | ServeError::SecondCluster(_)
         | ServeError::Corrupt => Failure::new(error).with_code(REPLACE),
         ServeError::Start(cause) => match cause.kind() {
+            StartErrorKind::Settings | StartErrorKind::NoLog => Failure::usage(error),
+            StartErrorKind::Contradiction => Failure::new(error).with_code(REPLACE),
             StartErrorKind::Removed => Failure::new(error).with_code(REMOVED),
             StartErrorKind::NotMember => Failure::new(format!(
                 "{error}. For the store, add the node with kontiki member add, and start it with \

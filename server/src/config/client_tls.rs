@@ -4,18 +4,12 @@ use std::path::PathBuf;
 
 use super::{ConfigError, ServerUrl, Settings, WordList};
 
-/// The settings of a certificate with which this node acts as a client.
-const CLIENT: [&str; 2] = ["client-cert-file", "client-key-file"];
-
 /// TLS on the ports for clients and metrics.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ClientTls {
     /// The files of the server's certificate and its private key. `None`: the node generates a
     /// self-signed certificate.
     pub identity: Option<(PathBuf, PathBuf)>,
-    /// The files of the certificate and the key with which this node connects to the leader's
-    /// client port. `None`: those in `identity`.
-    pub client_identity: Option<(PathBuf, PathBuf)>,
     /// The file with the authorities of client certificates, which are then required.
     pub trusted_ca_file: Option<PathBuf>,
     /// The file with revoked client certificates.
@@ -37,12 +31,10 @@ pub(super) fn client_tls(
 ) -> Result<Option<ClientTls>, ConfigError> {
     let path = |file: &Option<String>| file.clone().filter(|it| !it.is_empty()).map(PathBuf::from);
     let words = |list: &Option<WordList>| list.clone().map_or(Vec::new(), |WordList(words)| words);
-    let is_set = |file: &Option<String>| path(file).is_some();
     let (certificate, key) = (path(&settings.cert_file), path(&settings.key_file));
     let is_auto = settings.auto_tls == Some(true);
     let tls = ClientTls {
         identity: certificate.clone().zip(key.clone()),
-        client_identity: path(&settings.client_cert_file).zip(path(&settings.client_key_file)),
         trusted_ca_file: path(&settings.trusted_ca_file),
         crl_file: path(&settings.client_crl_file),
         client_cert_auth: settings.client_cert_auth == Some(true),
@@ -56,8 +48,6 @@ pub(super) fn client_tls(
         ("trusted-ca-file", tls.trusted_ca_file.is_some()),
         ("client-cert-auth", tls.client_cert_auth),
         ("client-crl-file", tls.crl_file.is_some()),
-        ("client-cert-file", is_set(&settings.client_cert_file)),
-        ("client-key-file", is_set(&settings.client_key_file)),
         ("client-cert-allowed-cn", !tls.allowed_cns.is_empty()),
         ("client-cert-allowed-hostname", !tls.allowed_hostnames.is_empty()),
     ];
@@ -84,14 +74,8 @@ pub(super) fn client_tls(
             return Err(ConfigError::Requires { given: "key-file", missing: "cert-file" });
         }
     }
-    if let (Some(given), None) = (given.iter().find(|it| CLIENT.contains(it)), &tls.client_identity)
-    {
-        let missing = if *given == CLIENT[0] { CLIENT[1] } else { CLIENT[0] };
-        return Err(ConfigError::Requires { given, missing });
-    }
     // Without an authority, any client is accepted, which these settings are meant to prevent.
-    let needs_authority =
-        given.iter().find(|name| name.starts_with("client-") && !CLIENT.contains(name));
+    let needs_authority = given.iter().find(|name| name.starts_with("client-"));
     if let (Some(given), None) = (needs_authority, &tls.trusted_ca_file) {
         return Err(ConfigError::Requires { given, missing: "trusted-ca-file" });
     }
@@ -114,8 +98,6 @@ impl ClientTls {
             auto_tls: Some(self.identity.is_none()),
             cert_file: file(&self.identity, |(certificate, _)| certificate),
             key_file: file(&self.identity, |(_, key)| key),
-            client_cert_file: file(&self.client_identity, |(certificate, _)| certificate),
-            client_key_file: file(&self.client_identity, |(_, key)| key),
             trusted_ca_file: self.trusted_ca_file.as_ref().map(text),
             client_crl_file: self.crl_file.as_ref().map(text),
             client_cert_auth: Some(self.client_cert_auth),
@@ -141,7 +123,7 @@ mod tests {
     fn settings_survive_a_round_trip() {
         for toml in [
             "auto-tls = true",
-            "cert-file = 'c'\nkey-file = 'k'\nclient-cert-file = 'd'\nclient-key-file = 'l'",
+            "cert-file = 'c'\nkey-file = 'k'",
             "cert-file = 'c'\nkey-file = 'k'\ntrusted-ca-file = 'ca'\nclient-cert-auth = true\n\
              client-crl-file = 'crl'\nclient-cert-allowed-cn = 'a,b'\n\
              client-cert-allowed-hostname = 'c'",
@@ -158,7 +140,6 @@ mod tests {
             ("", "https://127.0.0.1:1 requires a certificate: set cert-file and key-file"),
             ("cert-file = 'c'", "cert-file requires key-file"),
             ("key-file = 'c'", "key-file requires cert-file"),
-            ("auto-tls = true\nclient-key-file = 'c'", "client-key-file requires client-cert-file"),
             (
                 "auto-tls = true\nclient-cert-auth = true",
                 "client-cert-auth requires trusted-ca-file",

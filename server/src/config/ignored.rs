@@ -56,6 +56,7 @@ const fn flag(
 }
 
 const BOLT: &str = "the storage engine is not bbolt and needs no such tuning";
+const NO_CLIENT: &str = "members do not connect to the client port";
 const GONE: &str = "etcd ignores it too";
 const V2: &str = "the etcd v2 API is not supported";
 const PROXY: &str = "proxy mode is not supported; use etcd's grpc-proxy";
@@ -84,6 +85,8 @@ pub(super) const IGNORED: &[IgnoredFlag] = &[
     flag("backend-bbolt-freelist-type", Kind::Text, "map", BOLT),
     flag("bcrypt-cost", Kind::Unsigned, "10", BCRYPT),
     flag("bootstrap-defrag-threshold-megabytes", Kind::Unsigned, "0", BOLT),
+    flag("client-cert-file", Kind::Text, "", NO_CLIENT),
+    flag("client-key-file", Kind::Text, "", NO_CLIENT),
     flag("cluster-active-size", Kind::Anything, "", GONE),
     flag("cluster-remove-delay", Kind::Anything, "", GONE),
     flag("cluster-sync-interval", Kind::Anything, "", GONE),

@@ -40,10 +40,6 @@ declare! {
         cert_file: String, "FILE";
         /// Private key of --cert-file, in PEM format [default: none]
         key_file: String, "FILE";
-        /// Certificate for the client port of a leader of an older release [default: --cert-file]
-        client_cert_file: String, "FILE";
-        /// Private key of --client-cert-file, in PEM format [default: --key-file]
-        client_key_file: String, "FILE";
         /// Generate a self-signed certificate for https:// URLs of clients
         auto_tls: bool, "BOOL" = false;
         /// Authorities of client certificates, in PEM format; clients then need one [default: none]

@@ -23,7 +23,6 @@ pub(super) mod watch;
 use std::ops::Deref;
 use std::sync::Arc;
 
-use kontiki_client::Options;
 use tokio::task::JoinSet;
 
 use super::node::backend::Backend;
@@ -51,11 +50,11 @@ pub(crate) struct Api {
 
 impl Api {
     /// Starts the tasks behind watches, leases, tokens and the overview. They end when the returned
-    /// set is dropped. `access` is for connections to the client port of a leader of an older release.
-    pub(crate) fn start(replica: Replica, logins: Logins, access: Options) -> (Self, JoinSet<()>) {
+    /// set is dropped.
+    pub(crate) fn start(replica: Replica, logins: Logins) -> (Self, JoinSet<()>) {
         let Replica { backend, lessor, checks, .. } = replica;
         let hub = Hub::new(backend.reader.clone());
-        let (lease_queries, lease_requests) = LeaseQueries::new(access);
+        let (lease_queries, lease_requests) = LeaseQueries::new();
         let lease_queries = Arc::new(lease_queries);
         let api = Self {
             backend,

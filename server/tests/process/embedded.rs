@@ -10,7 +10,7 @@ mod placement;
 mod remedies;
 
 use kontiki::membership::{Change, ChangeSet};
-use kontiki::{GroupId, StartError, StopReason};
+use kontiki::{GroupId, StartError, StartErrorKind, StopReason};
 
 use self::group::{Group, Sum, kontiki};
 use crate::kit::{Ran, until, with_deadline};
@@ -51,7 +51,7 @@ async fn status_shows_the_groups_of_a_host_and_those_that_have_failed() {
     let group = Group::planned(1);
     let host = group.founder(1).start_host(Sum::default(), |group| match group.kind() {
         "sum" => group.start(Sum::default()),
-        other => Err(StartError::Settings(format!("unknown kind {other}"))),
+        other => Err(StartError::new(StartErrorKind::Settings, format!("unknown kind {other}"))),
     });
     let host = host.await.expect("starts");
     host.create(GroupId(7), [1], "sum").await.expect("created");

@@ -7,7 +7,6 @@ use std::time::{Duration, Instant};
 
 use kontiki_server::proto::etcdserverpb::LeaseKeepAliveRequest;
 use kontiki_server::proto::etcdserverpb::lease_client::LeaseClient;
-use kontiki_server::proto::kontiki::LeasesRequest;
 use kontiki_server::proto::kontiki::admin_client::AdminClient;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
@@ -209,20 +208,6 @@ async fn a_renewal_that_reaches_no_leader_fails_and_is_logged() {
     assert_eq!(answer.expect_err("there is no leader").code(), Code::Unavailable);
     let warning = "the leader does not answer for leases";
     cluster.nodes[follower].wait_for_log(warning).await;
-}
-
-/// Followers of an older release forward renewals to this call.
-#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
-async fn the_leader_renews_leases_at_its_client_port_for_older_members() {
-    let cluster = Cluster::start().await;
-    cluster.client(0).grant_with_retry(1, 600).await;
-    let numbers = until("the leader answers", async || {
-        let leader = format!("http://{}", cluster.endpoint(cluster.leader().await));
-        let request = LeasesRequest { ids: vec![1, 2], ..LeasesRequest::default() };
-        let answer = AdminClient::connect(leader).await.ok()?.renew_leases(request).await;
-        Some(answer.ok()?.into_inner().numbers)
-    });
-    assert_eq!(numbers.await, [600, 0]);
 }
 
 /// The lease is never renewed, and each leader is killed before the lease expires.

@@ -121,7 +121,7 @@ impl Facilities {
         slots: Option<Slots>,
     ) -> Result<(Arc<Self>, Threads), StartError> {
         config.call_timeout = config.call_timeout.min(FOREVER);
-        let (mut pool, handles) = Pool::start(Work::Apply, threads).map_err(StartError::Thread)?;
+        let (mut pool, handles) = Pool::start(Work::Apply, threads).map_err(StartError::thread)?;
         if threads > 1 {
             pool.allow_spares(SPARE_THREADS_MAX);
         }
@@ -289,9 +289,9 @@ impl<R: Send + 'static> Replica<R> {
 fn start_error(failure: StartFailed) -> StartError {
     match failure {
         StartFailed::Snapshot { applied, base, reason } => {
-            StartError::Snapshot { applied, base, reason }
+            StartError::snapshot(applied, base, &reason)
         }
         StartFailed::Restore(error) => error.into(),
-        StartFailed::Contradiction(contradiction) => StartError::Contradiction(contradiction),
+        StartFailed::Contradiction(contradiction) => contradiction.into(),
     }
 }

@@ -11,7 +11,8 @@ use kontiki_core::{GroupId, Index, ReplicaId, Snapshot};
 use kontiki_driver::protocol::{SourceReader, Use};
 use kontiki_driver::{App, Runner};
 use kontiki_platform::Platform;
-use kontiki_storage::{Archive, Backup, BackupError, Restore, SnapshotFile, copy_snapshot};
+use kontiki_storage::internal::{Archive, copy_snapshot};
+use kontiki_storage::{Backup, BackupError, Restore, SnapshotFile};
 
 use super::Host;
 use crate::clock::time_for_term;
@@ -88,12 +89,15 @@ impl<R: App> Host<R> {
         self.try_backup(group, kind, &file).await?;
         let founding = founding.with_backup(checksum(&file));
         let reserved = local
+            .cluster
             .in_time(group, creating::reserve(local, group, &founding, ChosenBy::Application))
             .await?;
         if let (Reserved::Exists, _) = reserved {
             return Ok(());
         }
-        if let Presence::Absent { .. } = local.in_time(group, creating::find(local, group)).await? {
+        if let Presence::Absent { .. } =
+            local.cluster.in_time(group, creating::find(local, group)).await?
+        {
             let store =
                 local.files.log.snapshots(ReplicaId { group, member: local.cluster.this_host });
             let snapshot = first_snapshot(group, &founding, &file);
@@ -106,12 +110,12 @@ impl<R: App> Host<R> {
                 group,
                 &founding,
                 local.cluster.this_host,
-                &local.in_time(group, restore).await?,
+                &local.cluster.in_time(group, restore).await?,
             )?;
         }
         // A leader confirms a read only after it has committed an entry after the snapshot. That
         // proves that a majority has the state.
-        let replica = local.in_time(group, local.started(group)).await?;
+        let replica = local.cluster.in_time(group, local.started(group)).await?;
         let confirmed = async {
             loop {
                 match replica.link.read(Consistency::Linearizable).await {
@@ -124,7 +128,7 @@ impl<R: App> Host<R> {
                 }
             }
         };
-        local.in_time(group, confirmed).await
+        local.cluster.in_time(group, confirmed).await
     }
 
     /// Fails unless the `App` that the application chooses for this group reads the backup.
@@ -136,7 +140,7 @@ impl<R: App> Host<R> {
     ) -> Result<(), HostError> {
         let local = &self.service.local;
         let factory = local.call(|groups| Arc::clone(&groups.factory));
-        let factory = local.in_time(group, factory).await?;
+        let factory = local.cluster.in_time(group, factory).await?;
         let trial =
             Trial { group, kind: kind.into(), state: Box::new(SourceReader::new(file.clone())) };
         let verdict = self.blocking(group, move || Ok(trial.call(&*factory)?)).await?;

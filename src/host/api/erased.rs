@@ -33,7 +33,7 @@ pub(super) type Call<'a, T = ()> = Boxed<'a, Result<T, HostError>>;
 impl HostService {
     pub(super) fn create<'a>(&'a self, group: GroupId, hosts: Vec<u64>, kind: &'a str) -> Call<'a> {
         let local = &self.local;
-        Box::pin(local.in_time(group, async move {
+        Box::pin(local.cluster.in_time(group, async move {
             match self.controller.as_ref().filter(|_| hosts.is_empty()) {
                 Some(controller) => {
                     Box::pin(placement::create(local, &controller.settings, group, kind)).await
@@ -69,7 +69,7 @@ impl HostService {
         name: &'static str,
     ) -> Call<'_, Arc<Running>> {
         Box::pin(async move {
-            let replica = self.local.in_time(group, self.local.started(group)).await?;
+            let replica = self.local.cluster.in_time(group, self.local.started(group)).await?;
             if replica.service.rust_type().0 == requested {
                 return Ok(replica);
             }
@@ -87,7 +87,9 @@ impl HostService {
     }
 
     pub(super) fn arrange(&self, group: GroupId, arrangement: Arrangement) -> Call<'_> {
-        Box::pin(self.local.in_time(group, arranging::arrange(&self.local, group, arrangement)))
+        Box::pin(
+            self.local.cluster.in_time(group, arranging::arrange(&self.local, group, arrangement)),
+        )
     }
 
     pub(super) fn locate(&self, group: GroupId) -> Call<'_, GroupLocation> {
@@ -112,12 +114,12 @@ impl HostService {
             if group == GroupId::ROOT {
                 return Err(HostError::Root);
             }
-            self.local.in_time(group, creating::remove(&self.local, group)).await
+            self.local.cluster.in_time(group, creating::remove(&self.local, group)).await
         })
     }
 
     pub(super) fn accept_loss(&self, group: GroupId) -> Call<'_> {
-        Box::pin(self.local.in_time(group, recovery::accept_loss(&self.local, group)))
+        Box::pin(self.local.cluster.in_time(group, recovery::accept_loss(&self.local, group)))
     }
 
     pub(super) fn metrics(&self, groups: BTreeSet<GroupId>) -> Call<'_, String> {

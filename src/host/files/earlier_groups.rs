@@ -14,7 +14,8 @@ use std::io;
 
 use kontiki_core::GroupId;
 use kontiki_driver::transfer::checksum;
-use kontiki_storage::{Access, read_full, write_full};
+use kontiki_storage::Access;
+use kontiki_storage::internal::{read_full, write_full};
 
 use super::{FileError, StateFiles, failed};
 

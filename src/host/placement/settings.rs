@@ -71,18 +71,18 @@ impl Placement {
             ("moves_max", rules.moves_max, MOVES_MAX),
         ] {
             if !(1..=max).contains(&value) {
-                return Err(StartError::Settings(format!(
+                return Err(StartError::settings(format!(
                     "the placement has {name} = {value}; choose 1 to {max}"
                 )));
             }
         }
         if zone.len() > ZONE_BYTES_MAX {
-            return Err(StartError::Settings(format!(
+            return Err(StartError::settings(format!(
                 "the zone {zone:?} exceeds {ZONE_BYTES_MAX} bytes; shorten it"
             )));
         }
         if *gone_after < election_timeout {
-            return Err(StartError::Settings(format!(
+            return Err(StartError::settings(format!(
                 "gone_after is {gone_after:?}; set it to at least the election timeout"
             )));
         }

@@ -52,7 +52,6 @@ pub struct Group(Purpose, Options);
 /// The settings of one replica.
 #[derive(Default)]
 struct Options {
-    names_group: bool,
     trace: Option<Sink>,
 }
 
@@ -112,16 +111,6 @@ impl Group {
         }
     }
 
-    /// Lets the errors of this replica's membership changes and leadership transfers name the group.
-    /// Each error is wrapped in [`InGroup`](crate::membership::ChangeMembershipError::InGroup), so
-    /// code that matches on their variants must look inside.
-    #[deprecated(note = "the caller knows the group of its handle; add that to your own message")]
-    #[must_use]
-    pub fn named_errors(mut self) -> Self {
-        self.1.names_group = true;
-        self
-    }
-
     /// Records every event and effect of this replica's core, as [`Builder::trace`](crate::Builder::trace)
     /// does for the root. Records do not name their group, so give each group a sink of its own.
     #[must_use]
@@ -139,7 +128,7 @@ impl Group {
         let typed = typed::of::<A>();
         Ok(Started(match self.0 {
             Purpose::Launch(launch) => {
-                let machine = Runner::new(app).map_err(StartError::State)?.erase();
+                let machine = Runner::new(app).map_err(StartError::state)?.erase();
                 Outcome::Launched(Box::new(launch.start_app(typed, machine, self.1)?))
             }
             Purpose::Trial(mut trial) => {
@@ -225,7 +214,7 @@ impl Launch {
         let is_founder = self.saved.founding.membership(id.group).is_voter(id.member);
         let checked = view
             .look(|replica| replica.check_founder(self.saved.saved.log.last_index(), is_founder));
-        checked.map_err(|reason| StartError::Settings(reason.into()))?;
+        checked.map_err(|reason| StartError::settings(reason.into()))?;
         let unstarted = Service::prepare(app, view.clone(), deployment);
         view.load(&states.database, id, Use::Replica).map_err(|error| Kind::State.error(error))?;
         states.aborts.watch(id, &view);
@@ -301,8 +290,7 @@ impl Launch {
                 .driver
                 .observe(Box::new(Recorder::new(launch::trace_identity(link.clock, None), sink)));
         }
-        let mut rules = GroupRules::new(&table, cluster.root().clone(), id.group);
-        rules.names_group = options.names_group;
+        let rules = GroupRules::new(&table, cluster.root().clone(), id.group);
         link.metrics.group.get_or_init(|| id.group);
         // The founding of a restored group has the checksum of its backup.
         link.origin.get_or_init(|| cluster.id ^ id.group.0 ^ founding.fingerprint());

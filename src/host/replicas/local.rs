@@ -43,19 +43,6 @@ impl LocalHost {
         }
     }
 
-    /// Runs a call for a group with the call timeout.
-    pub(in crate::host) async fn in_time<T>(
-        &self,
-        group: GroupId,
-        call: impl Future<Output = Result<T, HostError>>,
-    ) -> Result<T, HostError> {
-        let result = self.cluster.in_time(group, call).await;
-        result.map_err(|error| match (error, self.table.running(group)) {
-            (HostError::Members(error), Some(replica)) => replica.link.name_group(error).into(),
-            (error, _) => error,
-        })
-    }
-
     /// Waits until a restored host knows which groups it lacks.
     pub(in crate::host) async fn wait_for_lost_groups(&self) -> Result<(), HostError> {
         while self.call(|it| it.host.lacks_groups()).await? {
@@ -91,7 +78,7 @@ impl LocalHost {
 
     /// Returns the service of a replica, for an operator.
     pub(crate) async fn service_of(&self, group: GroupId) -> Result<Arc<dyn Relay>, HostError> {
-        Ok(Arc::clone(&self.in_time(group, self.started(group)).await?.service))
+        Ok(Arc::clone(&self.cluster.in_time(group, self.started(group)).await?.service))
     }
 
     /// Returns the replica of a group, as soon as it has started.

@@ -19,12 +19,11 @@ pub(super) struct GroupRules {
     table: Weak<ReplicaTable>,
     root: Session,
     group: GroupId,
-    pub(super) names_group: bool,
 }
 
 impl GroupRules {
     pub(super) fn new(table: &Arc<ReplicaTable>, root: Session, group: GroupId) -> Self {
-        Self { table: Arc::downgrade(table), root, group, names_group: false }
+        Self { table: Arc::downgrade(table), root, group }
     }
 }
 
@@ -39,10 +38,6 @@ impl HostRules for GroupRules {
 
     fn hosts(&self) -> Option<Arc<Membership>> {
         Some(Arc::clone(&self.root.link().members.borrow().membership))
-    }
-
-    fn named_group(&self) -> Option<GroupId> {
-        self.names_group.then_some(self.group)
     }
 
     fn check_change(&self, set: ChangeSet) -> Boxed<'_, Result<ChangeSet, ChangeMembershipError>> {

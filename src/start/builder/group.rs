@@ -102,13 +102,6 @@ impl Builder {
         self
     }
 
-    /// The earlier name of [`rolled_back`](Self::rolled_back).
-    #[deprecated(note = "use `rolled_back`, which is for a directory that comes from a copy")]
-    #[must_use]
-    pub fn restored(self) -> Self {
-        self.rolled_back()
-    }
-
     /// Tells [`open`](Self::open) the [applied](kontiki_driver::StateMachine::applied) index in the state machine's own
     /// files. A node whose log is missing then fails before it joins its group, and so
     /// [`rejoin`](Self::rejoin) replaces no member that could not start.
@@ -221,13 +214,6 @@ impl Builder {
     pub fn found_from_backup(mut self, backup: impl Into<PathBuf>) -> Self {
         self.settings.backup = Some(backup.into());
         self
-    }
-
-    /// The earlier name of [`found_from_backup`](Self::found_from_backup).
-    #[deprecated(note = "use `found_from_backup`, which begins a new group")]
-    #[must_use]
-    pub fn restore(self, backup: impl Into<PathBuf>) -> Self {
-        self.found_from_backup(backup)
     }
 
     /// Makes the node `survivor` the only member of a new group, after the majority of the group

@@ -77,7 +77,7 @@ impl Builder {
             placement: self.settings.placement.clone(),
             on_removed: self.settings.on_removed.clone(),
         };
-        let machine = Runner::new(root).map_err(StartError::State)?.erase();
+        let machine = Runner::new(root).map_err(StartError::state)?.erase();
         let opened = self.open_for(Program::Host).await?;
         let started = opened.start_app(typed::of::<R>(), machine, Some(settings))?;
         let root = Node::new(started.handle, started.service);

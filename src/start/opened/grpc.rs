@@ -243,10 +243,10 @@ impl Opened {
             Arc::clone(&self.options.disk),
             &self.dir,
             Arc::clone(database),
-            self.aborts().map_err(self.report)?,
+            self.aborts()?,
             on_removed,
         );
-        let states = states.map_err(storage_error).map_err(self.report)?;
+        let states = states.map_err(storage_error)?;
         Ok(Hosting { factory, limits, placement, states, rejoins: self.grpc.policy.rejoins })
     }
 

@@ -35,13 +35,13 @@ impl Opened {
             return Ok(false);
         }
         match self.log.snapshots().verify(self.recovered.snapshot) {
-            Err(SnapshotError::Disk(error)) => Err(storage_error(error)).map_err(self.report),
+            Err(SnapshotError::Disk(error)) => Err(storage_error(error)),
             verified => Ok(verified.is_err()),
         }
     }
 
     /// Lets the other members send the state again if it [is lost](Self::is_state_lost), instead of
-    /// failing the start with [`StartError::StateLost`]. Does nothing otherwise.
+    /// failing the start with [`StateLost`](Kind::StateLost). Does nothing otherwise.
     ///
     /// The log is renamed to `*.damaged` and starts again. Until it has reached its former end, also
     /// across restarts, the node does not campaign, and votes only for candidates whose log reaches
@@ -55,31 +55,29 @@ impl Opened {
     /// Fails if the log cannot be read or written, or the state is lost and the log is
     /// [your own](crate::Builder::log).
     pub fn repair_lost_state(self, applied: Index) -> Result<Self, StartError> {
-        let report = self.report;
-        self.with_snapshot_for(applied, None).map_err(report)
+        self.with_snapshot_for(applied, None)
     }
 
     /// Loads the checkpoint of an app's tables. If it is lost, the app fetches it from another
     /// member.
     pub(super) fn load(mut self, machine: &Runner<dyn AnyApp>) -> Result<Self, StartError> {
-        let report = self.report;
         let Identity { node_id, incarnation, .. } = self.recovered.identity;
         let disk = with_control_reads(Arc::clone(&self.options.disk), &self.dir);
         let path = self.dir.join(FILE_NAME);
-        let open = OpenDatabase::open(Arc::clone(&disk), path, incarnation, self.table_cache_bytes)
-            .map_err(report)?;
+        let open =
+            OpenDatabase::open(Arc::clone(&disk), path, incarnation, self.table_cache_bytes)?;
         let root = ReplicaId { group: GroupId::ROOT, member: node_id };
         let resumed = open.database().resume(root, self.recovered.snapshot.index);
-        resumed.map_err(storage_error).map_err(report)?;
+        resumed.map_err(storage_error)?;
         let found = SetAside::find(disk, &self.dir, incarnation);
         let found = found.map_err(|error| format!("cannot list {}: {error}", self.dir.display()));
-        if let Some(files) = found.map_err(storage_error).map_err(report)? {
-            self.take_back_tables(&files, open.database(), root).map_err(report)?;
+        if let Some(files) = found.map_err(storage_error)? {
+            self.take_back_tables(&files, open.database(), root)?;
         }
         let loaded = machine.view().load(open.database(), root, Use::Replica);
         loaded.map_err(|error| Kind::State.error(error))?;
         self.database = Some(open);
-        self.aborts().map_err(report)?.watch(root, &machine.view());
+        self.aborts()?.watch(root, &machine.view());
         self.has_tables = machine.view().look(Replica::has_tables);
 
         if self.has_tables && self.is_state_lost(machine.applied())? {
@@ -152,7 +150,7 @@ impl Opened {
             return Err(storage_error(error));
         }
         if let (SnapshotError::Missing { .. }, Some(_)) = (&error, kept) {
-            return Err(StartError::StateLost { applied, base });
+            return Err(StartError::state_lost(applied, base));
         }
         #[cfg(feature = "grpc-plaintext")]
         self.grpc.seed_with_members(&self.recovered);
@@ -160,7 +158,7 @@ impl Opened {
         // Only the built-in log can discard its entries and keep its vote.
         let Log::BuiltIn(log) = log else {
             let reason = format!("that cannot be used ({error})");
-            return Err(StartError::Snapshot { applied, base, reason });
+            return Err(StartError::snapshot(applied, base, &reason));
         };
         tracing::error!(%error, %applied, %base, "cannot use the snapshot for the state machine");
         if let SnapshotError::Damaged(_) = error {

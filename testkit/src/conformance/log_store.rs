@@ -90,10 +90,6 @@ mod rules;
 
 pub use harness::{Failure, Harness, WrongOwner};
 
-/// The earlier name of [`Nonconformance`].
-#[deprecated(note = "use `Nonconformance<Rule>`")]
-pub type Violation = Nonconformance<Rule>;
-
 rules! {
     /// The rules for log stores.
     pub enum Rule {

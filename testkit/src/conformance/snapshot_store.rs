@@ -184,10 +184,6 @@ pub trait Harness {
     }
 }
 
-/// The earlier name of [`Nonconformance`].
-#[deprecated(note = "use `Nonconformance<Rule>`")]
-pub type Violation = Nonconformance<Rule>;
-
 rules! {
     /// The rules for snapshot stores.
     pub enum Rule {

@@ -147,10 +147,6 @@ pub struct Who {
     pub node: NodeId,
 }
 
-/// The earlier name of [`Nonconformance`].
-#[deprecated(note = "use `Nonconformance<Rule>`")]
-pub type Violation = Nonconformance<Rule>;
-
 rules! {
     /// The rules for transports.
     pub enum Rule {
@@ -184,17 +180,6 @@ impl fmt::Display for Figures {
         write!(f, "{} messages, {} of them arrived", self.sent, self.arrived)?;
         self.skipped.iter().try_for_each(|rule| write!(f, "\n  not checked: {rule}"))
     }
-}
-
-/// Works like [`check_messages`].
-///
-/// # Errors
-/// Returns the first violation.
-#[deprecated(
-    note = "this passes a transport without snapshots; use `peers::check`, or `check_messages`"
-)]
-pub fn check<H: Harness>(harness: &H) -> Result<Figures, Nonconformance<Rule>> {
-    check_messages(harness)
 }
 
 /// Checks every rule for messages. Snapshots are not checked.

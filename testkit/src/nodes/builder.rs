@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use kontiki::machine::{self, Config, Handle, Parts, StateMachine};
 use kontiki::membership::{Change, Membership};
-use kontiki::{App, Node, NodeId, StartError};
+use kontiki::{App, Node, NodeId, StartError, StartErrorKind};
 use kontiki_core::Incarnation;
 use kontiki_platform::Platform;
 use kontiki_storage::{Identity, Options, Recovered, StateKept, Wal};
@@ -189,5 +189,5 @@ fn disk_id() -> Incarnation {
 }
 
 fn storage_error(error: impl fmt::Display) -> StartError {
-    StartError::Storage(error.to_string())
+    StartError::new(StartErrorKind::Storage, error.to_string())
 }

@@ -5,7 +5,6 @@ use std::str::FromStr;
 
 use kontiki_core::{Change, NewMember, NodeId};
 
-use super::DiskAction;
 use crate::cluster::Link;
 use crate::disk::Operation;
 
@@ -66,9 +65,16 @@ pub enum Action {
     Fill(NodeId, u64),
     /// Flips a bit of the log. The number selects which.
     Rot(NodeId, u64),
-    /// Stores a [`DiskAction`].
-    #[deprecated(note = "create it with `Action::disk`, and inspect it with `Action::as_disk`")]
+    /// Overwrites a sector of the log with the contents of another. The number selects which.
     Misdirect(NodeId, u64),
+    /// Copies the disks of the node at one instant, whether it runs or not.
+    Copy(NodeId),
+    /// Puts the copy back, and starts the node as restored.
+    Restore(NodeId),
+    /// Puts the copy back, and starts the node without telling it. It first meets a node that knows
+    /// all its lost entries to be committed. If there is none, nothing is guaranteed, so the node
+    /// is told.
+    RestoreSecretly(NodeId),
     /// Replaces the disk by an empty one and restarts the node as if it were new.
     Wipe(NodeId),
     /// Moves the node's clock ahead by this many milliseconds.
@@ -100,6 +106,19 @@ pub struct NetworkFaults {
     pub latency_ms: u64,
 }
 
+impl Action {
+    /// Returns the node whose disk this action copies or overwrites.
+    pub(crate) fn overwritten_disk(&self) -> Option<NodeId> {
+        match *self {
+            Self::Misdirect(id, _)
+            | Self::Copy(id)
+            | Self::Restore(id)
+            | Self::RestoreSecretly(id) => Some(id),
+            _ => None,
+        }
+    }
+}
+
 impl fmt::Display for Action {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
@@ -120,13 +139,10 @@ impl fmt::Display for Action {
             Self::Fail(id, what, nth) => write!(f, "fail {id:?} {} {nth}", operation(*what)),
             Self::Fill(id, bytes) => write!(f, "fill {id:?} {bytes}"),
             Self::Rot(id, seed) => write!(f, "rot {id:?} {seed}"),
-            #[allow(deprecated)]
-            Self::Misdirect(id, stored) => match DiskAction::decode(*stored) {
-                DiskAction::Misdirect(seed) => write!(f, "misdirect {id:?} {seed}"),
-                DiskAction::Copy => write!(f, "copy {id:?}"),
-                DiskAction::Restore => write!(f, "restore {id:?}"),
-                DiskAction::RestoreSecretly => write!(f, "restore-secretly {id:?}"),
-            },
+            Self::Misdirect(id, seed) => write!(f, "misdirect {id:?} {seed}"),
+            Self::Copy(id) => write!(f, "copy {id:?}"),
+            Self::Restore(id) => write!(f, "restore {id:?}"),
+            Self::RestoreSecretly(id) => write!(f, "restore-secretly {id:?}"),
             Self::Wipe(id) => write!(f, "wipe {id:?}"),
             Self::Skip(id, ms) => write!(f, "skip {id:?} {ms}ms"),
             Self::Campaign(id) => write!(f, "campaign {id:?}"),
@@ -186,10 +202,10 @@ impl FromStr for Action {
             }
             "fill" => Self::Fill(who()?, count(1)?),
             "rot" => Self::Rot(who()?, count(1)?),
-            "misdirect" => Self::disk(who()?, DiskAction::decode(count(1)?)),
-            "copy" => Self::disk(who()?, DiskAction::Copy),
-            "restore" => Self::disk(who()?, DiskAction::Restore),
-            "restore-secretly" => Self::disk(who()?, DiskAction::RestoreSecretly),
+            "misdirect" => Self::Misdirect(who()?, count(1)?),
+            "copy" => Self::Copy(who()?),
+            "restore" => Self::Restore(who()?),
+            "restore-secretly" => Self::RestoreSecretly(who()?),
             "wipe" => Self::Wipe(who()?),
             "skip" => Self::Skip(who()?, millis(word(1)?)?),
             "campaign" => Self::Campaign(who()?),

@@ -10,7 +10,7 @@ use super::node::dir;
 use super::process::{Event, Process};
 use super::replica::{Job, Submission, Waiter};
 use super::simulator::{Layout, ROOT, Simulator, root_on};
-use super::{Action, DiskAction, Mark, NetworkFaults};
+use super::{Action, Mark, NetworkFaults};
 use crate::cluster::{Image, Store};
 use crate::disk::{Fault, SimDisk};
 
@@ -101,11 +101,10 @@ impl Simulator {
             }
             Action::Fill(_, bytes) => self.nodes[&id].disk.limit_growth(Some(bytes)),
             Action::Rot(_, seed) => self.rot(id, seed),
-            #[allow(deprecated)]
-            Action::Misdirect(_, stored) => match DiskAction::decode(stored) {
-                DiskAction::Misdirect(seed) => self.misdirect(id, seed),
-                step => self.rewind(id, step),
-            },
+            Action::Misdirect(_, seed) => self.misdirect(id, seed),
+            Action::Copy(_) | Action::Restore(_) | Action::RestoreSecretly(_) => {
+                self.rewind(id, &action)
+            }
             Action::Wipe(_) => self.wipe(id),
             Action::Skip(_, ms) => self.skip(id, Duration::from_millis(ms)),
             Action::Campaign(_) => self.campaign(id),
@@ -287,7 +286,7 @@ const NAMES: &[&str] = &[
 /// Returns whether an action concerns the root, which hosts do not run.
 pub(crate) fn needs_root(action: &Action) -> bool {
     use Action::{Campaign, Change, New, Transfer, Wipe};
-    action.as_disk().is_some()
+    action.overwritten_disk().is_some()
         || matches!(action, Wipe(_) | Campaign(_) | New(_) | Change(_) | Transfer(_))
 }
 
@@ -308,9 +307,11 @@ pub(crate) fn subject(action: &Action) -> Option<NodeId> {
         | Action::Wipe(id)
         | Action::Skip(id, _)
         | Action::Campaign(id)
-        | Action::New(id) => Some(*id),
-        #[allow(deprecated)]
-        Action::Misdirect(id, _) => Some(*id),
+        | Action::New(id)
+        | Action::Copy(id)
+        | Action::Restore(id)
+        | Action::RestoreSecretly(id)
+        | Action::Misdirect(id, _) => Some(*id),
         Action::Cut(_)
         | Action::Hold(_)
         | Action::Split(..)

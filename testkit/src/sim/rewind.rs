@@ -5,7 +5,7 @@ use kontiki_core::{Change, LogPosition, NodeId};
 use super::process::Event;
 use super::simulator::{ROOT, Simulator};
 use super::state_disk::State;
-use super::{Action, DiskAction, Plan, minority};
+use super::{Action, Plan, minority};
 use crate::cluster::{Dice, Store, node};
 use crate::disk::{Image, SimDisk};
 use crate::oracles::NodeView as _;
@@ -38,11 +38,11 @@ pub(super) fn add_restores(plan: &mut Plan) {
         }
         let alone_at = restored_at + dice.pick(&[0, 0, 30, 300]);
         let healed_at = alone_at + dice.pick(&[500, 3000, 3000]);
-        let restore = dice.pick(&[DiskAction::Restore, DiskAction::RestoreSecretly]);
+        let restore = dice.pick(&[Action::Restore, Action::RestoreSecretly]);
         plan.actions.extend([
-            (at, Action::disk(id, DiskAction::Copy)),
+            (at, Action::Copy(id)),
             (at, Action::Split(with_restored(&informed), stale.clone())),
-            (restored_at, Action::disk(id, restore)),
+            (restored_at, restore(id)),
             (alone_at, Action::Heal),
             (alone_at, Action::Split(with_restored(&stale), informed)),
             (healed_at, Action::Heal),
@@ -59,19 +59,19 @@ fn may_have_lost_vote(plan: &Plan, id: NodeId, until_ms: u64) -> bool {
 }
 
 impl Simulator {
-    pub(super) fn rewind(&mut self, id: NodeId, step: DiskAction) {
+    pub(super) fn rewind(&mut self, id: NodeId, step: &Action) {
         let node = &self.nodes[&id];
         if !self.expendable.contains(&id) || node.rejected.is_some() || self.may_found_again() {
             return;
         }
-        if step == DiskAction::Copy {
+        if *step == Action::Copy(id) {
             let state = node.state_disk.as_ref().map(|disk| disk.newest());
             let shadow = self.monitor(ROOT).shadow(id).store.clone();
             self.node_mut(id).copy = Some(DiskCopy { log: node.disk.image(), state, shadow });
             return;
         }
         let Some(copy) = node.copy.clone() else { return };
-        let witness = self.witness_of(id).filter(|_| step == DiskAction::RestoreSecretly);
+        let witness = self.witness_of(id).filter(|_| *step == Action::RestoreSecretly(id));
         self.crash(id, false);
         let told = if witness.is_some() { "unknowingly" } else { "and knows it" };
         self.log_event(|| format!("{id:?} is restored from a copy {told}"));

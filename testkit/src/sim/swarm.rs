@@ -260,7 +260,7 @@ impl Swarm {
                 let action = if self.dice.chance(700) {
                     Action::Rot(id, seed)
                 } else {
-                    Action::disk(id, super::DiskAction::Misdirect(seed))
+                    Action::Misdirect(id, seed)
                 };
                 let down =
                     if self.dice.chance(500) { Action::Crash(id) } else { Action::PowerCut(id) };

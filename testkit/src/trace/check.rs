@@ -24,10 +24,6 @@ use super::{Line, MessageSummary, Record, RecordKind};
 use crate::invariants::{Invariants, RuleViolation, Verdict, ensure};
 use node::Node;
 
-/// The earlier name of [`InvalidRecord`].
-#[deprecated(note = "use `InvalidRecord`")]
-pub type Violation = InvalidRecord;
-
 /// The statistics of a trace.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Figures {

@@ -57,10 +57,6 @@ use snapshots::Transfer;
 use crate::oracles::NodeView as _;
 use crate::trace::recording::Recording;
 
-/// The earlier name of [`CoreCluster`].
-#[deprecated(note = "use `CoreCluster`")]
-pub type Cluster = CoreCluster;
-
 /// The shortest and the longest duration of an operation.
 pub type Span = (Duration, Duration);
 

@@ -25,10 +25,6 @@ mod run;
 use super::hunt::catch;
 use run::Search;
 
-/// The earlier name of [`CorruptingCut`].
-#[deprecated(note = "use `CorruptingCut`")]
-pub type Violation = CorruptingCut;
-
 /// The largest number of outcomes that are all tried. If there are more, a sample is used.
 pub const OUTCOMES_MAX: u64 = 1 << 12;
 

@@ -76,10 +76,6 @@ pub use bounds::{Bounds, Disks, Opening};
 pub use configurations::{Configuration, Size, configurations};
 pub use search::{Counterexample, Figures};
 
-/// The earlier name of [`Counterexample`].
-#[deprecated(note = "use `Counterexample`")]
-pub type Violation = Counterexample;
-
 /// Explores all states within `bounds`, up to `states_max` states.
 ///
 /// ```

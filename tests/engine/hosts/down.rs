@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use kontiki::host::HostError;
 use kontiki::membership::Change;
-use kontiki::{App, Context, GroupId, Host, Node, NotExecuted, StartError};
+use kontiki::{App, Context, GroupId, Host, Node, NotExecuted, StartError, StartErrorKind};
 use kontiki_testkit::nodes::Nodes;
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, timeout};
@@ -158,7 +158,7 @@ fn a_replica_that_has_failed_with_the_wrong_app_does_not_blame_the_caller() {
 }
 
 async fn start_without_groups(site: &Site) -> Host<Root> {
-    let refuse = |_| Err(StartError::Settings("the kind is unknown".into()));
+    let refuse = |_| Err(StartError::new(StartErrorKind::Settings, "the kind is unknown"));
     site.founder(1).start_host(Root, refuse).await.expect("starts")
 }
 

@@ -8,7 +8,8 @@ use std::time::Duration;
 
 use kontiki::codec::{CodecError, decode, encode};
 use kontiki::host::{HostedMachine, MachineNode};
-use kontiki::kontiki_storage::{Archive, Disk};
+use kontiki::kontiki_storage::Disk;
+use kontiki::kontiki_storage::internal::Archive;
 use kontiki::machine::{Entry, StateMachine};
 use kontiki::sessions::{Answer, Sessions};
 use kontiki::{

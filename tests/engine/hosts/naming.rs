@@ -14,8 +14,8 @@ use crate::kit::id;
 const GROUP: GroupId = GroupId(7);
 
 /// Returns the errors of two calls about the second member that host 3 has had.
-async fn refusals(world: &World, with: fn(Group) -> Group) -> [String; 2] {
-    let start = move |group| with(group).start(Texts::default());
+async fn refusals(world: &World) -> [String; 2] {
+    let start = |group: Group| group.start(Texts::default());
     let hosts = world.start(4, move |it: Builder| it.start_host(Root, start)).await;
     let one = hosts.get(1).await;
     one.create(GROUP, [1, 2, 3], "").await.expect("created");
@@ -35,7 +35,7 @@ async fn refusals(world: &World, with: fn(Group) -> Group) -> [String; 2] {
 
 #[test]
 fn errors_name_a_member_by_its_host() {
-    for refusal in World::run(0, async |world| refusals(&world, |it| it).await) {
+    for refusal in World::run(0, async |world| refusals(&world).await) {
         assert!(refusal.starts_with("member 3 "), "{refusal}");
     }
 }
@@ -43,18 +43,10 @@ fn errors_name_a_member_by_its_host() {
 #[test]
 fn logs_name_a_member_by_its_group_and_its_host() {
     let run = World::try_run(0, async |world| {
-        refusals(&world, |it| it).await;
+        refusals(&world).await;
         panic!("only a failure has a timeline");
     });
     let timeline = run.map(drop).expect_err("it panics").timeline;
     assert_eq!(timeline.iter().find(|line| line.contains("1000000000003")), None);
     assert!(timeline.iter().any(|it| it.contains("group{id=7}") && it.contains("leader=\"3\"")));
-}
-
-#[test]
-#[expect(deprecated, reason = "programs of earlier releases use it")]
-fn named_errors_have_the_group_and_the_host() {
-    for refusal in World::run(0, async |world| refusals(&world, Group::named_errors).await) {
-        assert!(refusal.starts_with("in group 7: member 3 ") && refusal.ends_with("(on host 3)"));
-    }
 }

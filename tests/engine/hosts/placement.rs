@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use kontiki::host::{HostError, HostState, MoveReason, PlacementStatus};
 use kontiki::membership::{Change, NewMember};
-use kontiki::{Builder, GroupId, Host, Placement, StartError};
+use kontiki::{Builder, GroupId, Host, Placement, StartError, StartErrorKind};
 use kontiki_testkit::world::World;
 use tokio::time::{Instant, sleep};
 
@@ -37,7 +37,7 @@ async fn add(world: &World, host: &Host<Root>, number: u64, starts_groups: bool)
     machine.install(move |it| {
         placed(it, 3).join([&seed]).start_host(Root, move |group| match starts_groups {
             true => start_group(group),
-            false => Err(StartError::Storage("no".into())),
+            false => Err(StartError::new(StartErrorKind::Storage, "no")),
         })
     });
     machine.start().await.expect("starts");
@@ -219,7 +219,7 @@ fn a_replica_that_stays_down_is_rebuilt_on_another_host_and_deleted() {
         let three = world.machine(3);
         let seed = world.machine(1).address();
         three.install(move |builder| {
-            let refuse = |_| Err(StartError::Storage("no".into()));
+            let refuse = |_| Err(StartError::new(StartErrorKind::Storage, "no"));
             placed(builder, 3).join([&seed]).start_host(Root, refuse)
         });
         three.kill();

@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use kontiki::{Builder, Change, GroupId, Host, Node, NodeId};
+use kontiki::membership::Change;
+use kontiki::{Builder, GroupId, Host, Node, NodeId};
 use kontiki_testkit::world::{Cluster, World};
 use tokio::time::{Instant, sleep, timeout};
 

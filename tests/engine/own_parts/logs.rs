@@ -7,7 +7,8 @@ use kontiki::machine::Entry;
 use kontiki::storage::{Knowledge, LogReader, LogStore, RecoverableLog, Saved, Snapshot, Write};
 use kontiki::{App, Caller, CallerLimits, Context, Index, StartErrorKind as Kind, Table, Tables};
 use kontiki_grpc::internal::operator::{self, InspectRequest};
-use kontiki_storage::{Disk, list_or_empty};
+use kontiki_storage::Disk;
+use kontiki_storage::internal::list_or_empty;
 use kontiki_testkit::conformance::writes::{at, founders};
 use serde::{Deserialize, Serialize};
 

@@ -6,9 +6,8 @@ use std::process::ExitCode;
 use bytes::Bytes;
 use kontiki::GroupId;
 use kontiki::kontiki_grpc::internal::operator::BackupPart;
-use kontiki::kontiki_storage::{
-    Archive, Backup, BackupError, BackupWriter, Disk, RealDisk, SnapshotFile, list_or_empty,
-};
+use kontiki::kontiki_storage::internal::{Archive, list_or_empty};
+use kontiki::kontiki_storage::{Backup, BackupError, BackupWriter, Disk, RealDisk, SnapshotFile};
 use serde_json::json;
 use tokio::task::spawn_blocking;
 use tokio::time::timeout;

@@ -5,16 +5,14 @@ use tonic::{Request, Response, Status};
 use super::Api;
 use super::admin_wire::from_wire;
 use super::cluster::member_id;
-use super::lease::LeaseQuery;
 use crate::admin::inspected;
 use crate::proto::kontiki::admin_server::Admin;
 use crate::proto::kontiki::auth_change::Change;
 use crate::proto::kontiki::{
     ChangeMembersRequest, ChangeMembersResponse, GetLimitsRequest, GetLimitsResponse,
-    InspectRequest, InspectResponse, LeasesRequest, LeasesResponse, SetLimitsRequest,
-    SetLimitsResponse, TransferLeadershipRequest, TransferLeadershipResponse,
+    InspectRequest, InspectResponse, SetLimitsRequest, SetLimitsResponse,
+    TransferLeadershipRequest, TransferLeadershipResponse,
 };
-use crate::server::node::refusal;
 
 impl Admin for Api {
     async fn change_members(
@@ -39,28 +37,6 @@ impl Admin for Api {
         };
         let leader = self.transfer(to).await?;
         Ok(Response::new(TransferLeadershipResponse { leader }))
-    }
-
-    async fn renew_leases(
-        &self,
-        request: Request<LeasesRequest>,
-    ) -> Result<Response<LeasesResponse>, Status> {
-        self.require_node(&request).await?;
-        let request = request.into_inner();
-        let numbers = self.renew_here(&request.ids).await.ok_or_else(refusal::not_leader)?;
-        let signature = self.sign_answer(&LeaseQuery::Renew.encode(&request, &numbers));
-        Ok(Response::new(LeasesResponse { numbers, signature }))
-    }
-
-    async fn lease_times(
-        &self,
-        request: Request<LeasesRequest>,
-    ) -> Result<Response<LeasesResponse>, Status> {
-        self.require_node(&request).await?;
-        let request = request.into_inner();
-        let numbers = self.lease_times_here(&request.ids).await?.ok_or_else(refusal::not_leader)?;
-        let signature = self.sign_answer(&LeaseQuery::Times.encode(&request, &numbers));
-        Ok(Response::new(LeasesResponse { numbers, signature }))
     }
 
     async fn set_limits(

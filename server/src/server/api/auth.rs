@@ -18,7 +18,6 @@ mod tokens;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use bytes::Bytes;
 use tokio::time::sleep;
 use tonic::metadata::MetadataMap;
 use tonic::{Request, Status};
@@ -187,58 +186,12 @@ impl Api {
         Ok(())
     }
 
-    /// Adds the token of this node to a request for another node.
-    pub(crate) async fn sign<T>(&self, message: T) -> Result<Request<T>, Status> {
-        let mut request = Request::new(message);
-        let auth = self.reader.auth();
-        if auth.is_enabled() {
-            let secret = self.token_secret().await?;
-            let token = simple::issue_to_node(auth.revision(), &secret, self.cluster_id);
-            let token = token.parse().map_err(|_| AuthError::InvalidToken)?;
-            request.metadata_mut().insert("token", token);
-        }
-        Ok(request)
-    }
-
-    /// Checks that another node has [signed](Self::sign) a request.
-    pub(crate) async fn require_node<T: Audited>(
-        &self,
-        request: &Request<T>,
-    ) -> Result<(), Status> {
-        Client::of(request).audit(request.get_ref());
-        if !self.reader.auth().is_enabled() {
-            return Ok(());
-        }
-        let token = token(request.metadata()).ok_or(AuthError::NoUserName)?;
-        self.verify(|auth| simple::verify_node(token, auth, self.cluster_id)).await
-    }
-
-    /// Signs the answer to another node. Returns nothing while users are disabled.
-    pub(crate) fn sign_answer(&self, answer: &[u8]) -> Bytes {
-        let auth = self.reader.auth();
-        let sign = |secret| simple::sign_answer(answer, secret, self.cluster_id);
-        auth.token_secret().map(sign).unwrap_or_default()
-    }
-
-    /// Returns true if another node has [signed](Self::sign_answer) an answer, or if users are
-    /// disabled.
-    pub(crate) fn is_signed(&self, answer: &[u8], signature: &[u8]) -> bool {
-        let auth = self.reader.auth();
-        let verify = |secret| simple::is_signed(answer, signature, secret, self.cluster_id);
-        !auth.is_enabled() || auth.token_secret().is_some_and(verify)
-    }
-
-    /// Returns the user who owns a token.
+    /// Returns the user who owns a token. Another node may have issued it after changes that this
+    /// node has not applied yet.
     async fn user_of(&self, token: &str) -> Result<Caller, Status> {
         let verify = |auth: &Auth| {
             self.logins.tokens.verify(token, auth, self.cluster_id, self.clock.seconds())
         };
-        Ok(Caller::User(self.verify(verify).await?))
-    }
-
-    /// Verifies a token. Another node may have issued it after changes that this node has not
-    /// applied yet.
-    async fn verify<T>(&self, verify: impl Fn(&Auth) -> Result<T, Rejected>) -> Result<T, Status> {
         let verified = match verify(&self.reader.auth()) {
             Err(Rejected::FromTheFuture) => {
                 self.linearizable().await?;
@@ -246,6 +199,6 @@ impl Api {
             }
             verified => verified,
         };
-        verified.map_err(|_| AuthError::InvalidToken.into())
+        verified.map(Caller::User).map_err(|_| AuthError::InvalidToken.into())
     }
 }

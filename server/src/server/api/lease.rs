@@ -1,7 +1,6 @@
 //! The Lease service. Leases are granted and revoked through the log, and renewed by the lessor
 //! of the leader.
 
-mod client_port;
 mod forward;
 pub(super) mod renewals;
 

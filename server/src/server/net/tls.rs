@@ -6,11 +6,10 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use http::Extensions;
-use kontiki_client::{Options, Timeouts};
 use kontiki_tls::tokio_rustls::server::TlsStream;
 use kontiki_tls::{
-    Acceptor, Authority, ClientTls, Connector, Expiry, Identity, PeerCertificate, Pem,
-    RevocationCheck, ServerTls, TlsError,
+    Acceptor, Authority, Expiry, Identity, PeerCertificate, Pem, RevocationCheck, ServerTls,
+    TlsError,
 };
 use tempfile::NamedTempFile;
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -99,21 +98,6 @@ impl Security {
         let reason = format!("the client certificate of {name:?} has none of the allowed names");
         Err(io::Error::new(io::ErrorKind::PermissionDenied, reason))
     }
-}
-
-/// Returns the settings for connections to the client port of a leader of an older release, which
-/// has a certificate like this node's.
-pub(crate) fn access(config: &ServeConfig) -> Result<Options, ServeError> {
-    let timeouts = Timeouts { dial: config.election_timeout, ..Timeouts::default() };
-    let Some(tls) = &config.client_tls else { return Ok(timeouts.into()) };
-    let identity = match &tls.client_identity {
-        Some(files) => identity(files),
-        None => server_identity(config, tls)?,
-    };
-    let (servers, protocol) = (authority(tls), config.tls_protocol.clone());
-    let tls = ClientTls { servers, identity: Some(identity), protocol };
-    let tls = Some(Connector::new(tls).map_err(ServeError::Certificate)?);
-    Ok(Options { timeouts, tls, ..Options::default() })
 }
 
 fn identity((certificate, key): &(PathBuf, PathBuf)) -> Identity {

@@ -7,7 +7,7 @@ use std::time::Duration;
 use kontiki::kontiki_core::{Membership, NodeId};
 use kontiki::kontiki_grpc::{self, Discovered};
 use kontiki::kontiki_storage::{self, Wal};
-use kontiki::{Builder, Node, StartError};
+use kontiki::{Builder, Node, StartError, StartErrorKind};
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep};
 
@@ -36,7 +36,7 @@ impl Origin {
     pub(crate) async fn find(config: &ServeConfig) -> Result<Self, ServeError> {
         let options = kontiki_storage::Options::default();
         let identity = Wal::identity_in(&log_dir(config), &options)
-            .map_err(|error| StartError::Storage(error.to_string()))?;
+            .map_err(|error| StartError::new(StartErrorKind::Storage, error.to_string()))?;
         if let Some(identity) = identity {
             return Ok(Self::Log(identity.node_id));
         }

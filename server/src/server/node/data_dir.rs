@@ -5,7 +5,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
 use kontiki::kontiki_storage::{self, Disk, RealDisk, Wal};
-use kontiki::{NodeId, StartError};
+use kontiki::{NodeId, StartError, StartErrorKind};
 
 use crate::backup::Continuation;
 use crate::config::{ConfigError, ServeConfig};
@@ -50,7 +50,7 @@ pub fn check_initial(config: &ServeConfig) -> Result<(), ServeError> {
 
 pub(crate) fn has_log(config: &ServeConfig) -> Result<bool, ServeError> {
     Wal::exists(&log_dir(config), &kontiki_storage::Options::default())
-        .map_err(|error| StartError::Storage(error.to_string()).into())
+        .map_err(|error| StartError::new(StartErrorKind::Storage, error.to_string()).into())
 }
 
 /// Detects a lost log: the log is always created before the store.

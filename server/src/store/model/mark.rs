@@ -12,14 +12,8 @@ use super::lease::{Lease, Leases};
 use crate::proto::kontiki::{SetMember, StoreMark, SweepMark};
 use crate::store::error::StoreError;
 
-/// The newest store format that this version reads.
+/// The store format that this release writes. Format 1 has no leases or alarms, and format 2 no users.
 const FORMAT: u32 = 3;
-/// The first format with users and roles.
-const FORMAT_WITH_AUTH: u32 = 3;
-/// The first format with leases and alarms. Older versions would silently drop them.
-const FORMAT_WITH_LEASES: u32 = 2;
-/// The format of a store without leases, alarms, users and roles.
-const FORMAT_PLAIN: u32 = 1;
 
 /// The replicated metadata of the store. `compacted < revision`, and all fields reflect the entries
 /// up to `applied`.
@@ -47,17 +41,6 @@ impl Mark {
             auth: Arc::default(),
         }
     }
-
-    /// Returns the oldest format that can represent this metadata.
-    fn format(&self) -> u32 {
-        if !self.auth.is_initial() {
-            FORMAT_WITH_AUTH
-        } else if !self.leases.is_empty() || !self.alarms.is_empty() {
-            FORMAT_WITH_LEASES
-        } else {
-            FORMAT_PLAIN
-        }
-    }
 }
 
 /// Local metadata, used only by the thread that writes the tables.
@@ -72,7 +55,7 @@ pub(in crate::store) struct LocalMark {
 /// Encodes the row [`MARK`](super::format::MARK).
 pub(in crate::store) fn encode_mark(mark: &Mark, local: &LocalMark) -> Vec<u8> {
     StoreMark {
-        format: mark.format(),
+        format: FORMAT,
         applied: mark.applied.0,
         revision: mark.revision,
         compacted: mark.compacted,

@@ -334,17 +334,6 @@ fn users_survive_crashes_snapshots_and_backups() {
 }
 
 #[test]
-fn only_a_store_with_users_has_the_new_format() {
-    let mut fixture = Fixture::new(lazy());
-    let format =
-        |fixture: &Fixture| encode_mark(&fixture.reader().0.read().mark, &LocalMark::default())[1];
-    fixture.put("a", "1");
-    assert_eq!(format(&fixture), 1);
-    fixture.apply(vec![add_role("role")]);
-    assert_eq!(format(&fixture), 3);
-}
-
-#[test]
 fn users_and_roles_have_a_size_limit() {
     let mut fixture = Fixture::new(lazy());
     let name = |number: usize| format!("{number}{}", "x".repeat(1 << 20));

@@ -258,19 +258,3 @@ fn the_hash_detects_different_leases() {
     }
     assert_eq!(hash(vec![grant(7, 60), revoke(7)]), plain);
 }
-
-#[test]
-fn a_store_without_leases_keeps_the_old_format() {
-    let mut fixture = Fixture::new(lazy());
-    fixture.put("a", "1");
-    let encoded =
-        |fixture: &Fixture| encode_mark(&fixture.reader().0.read().mark, &LocalMark::default());
-    // The first field of the mark is its format.
-    assert_eq!(encoded(&fixture)[..2], [8, 1]);
-    fixture.apply(vec![grant(7, 60)]);
-    assert_eq!(encoded(&fixture)[..2], [8, 2]);
-    let (mark, _) = decode_mark(&encoded(&fixture)).expect("the read succeeds");
-    assert_eq!(mark, fixture.reader().0.read().mark);
-    fixture.apply(vec![revoke(7)]);
-    assert_eq!(encoded(&fixture)[..2], [8, 1]);
-}

@@ -6,7 +6,10 @@ use std::path::Path;
 use std::time::Duration;
 
 use kontiki::host::HostError;
-use kontiki::{App, Builder, Caller, CallerLimits, GroupId, Host, JoinAs, Placement, StartError};
+use kontiki::{
+    App, Builder, Caller, CallerLimits, GroupId, Host, JoinAs, Placement, StartError,
+    StartErrorKind,
+};
 use kontiki_testkit::world::Machine;
 
 use super::cluster::{Cluster, EVERYWHERE, OUTSIDE};
@@ -217,7 +220,7 @@ impl Cluster {
         }
         let starting = builder.start_host(self.first_state(GroupId::ROOT), move |group| {
             if self.facts().deployment.unstartable == Some((id, group.id())) {
-                return Err(StartError::Storage("its files are not mounted".into()));
+                return Err(StartError::new(StartErrorKind::Storage, "its files are not mounted"));
             }
             let sink = self.facts().traces.sink(group.id());
             let lists = self.first_state::<RELEASE>(group.id());

@@ -162,7 +162,7 @@ impl Run<'_> {
     fn fault(&mut self, action: Action, expendable: &BTreeSet<NodeId>) -> Result<(), Finding> {
         let has_root = self.world.has_root();
         match action {
-            _ if action.as_disk().is_some_and(|(id, _)| !expendable.contains(&id)) => Ok(()),
+            _ if action.overwritten_disk().is_some_and(|id| !expendable.contains(&id)) => Ok(()),
             Action::Rot(id, _) | Action::Wipe(id) if !expendable.contains(&id) => Ok(()),
             // A running host may have stopped replicas, which the restart brings back.
             Action::Restart(id) if has_root && self.world.simulator.is_running(id) => Ok(()),

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use kontiki_core::Membership;
 use kontiki_driver::codec;
 use kontiki_driver::sessions::Frame;
-use kontiki_storage::formats::Format;
+use kontiki_storage::internal::formats::Format;
 
 /// Headers are padded to a whole sector.
 const PADDING_MAX: usize = 512;

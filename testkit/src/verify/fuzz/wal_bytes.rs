@@ -5,7 +5,7 @@
 use std::path::{Path, PathBuf};
 
 use kontiki_core::{Index, LogStore};
-use kontiki_storage::formats::{Format, seal_segment};
+use kontiki_storage::internal::formats::{Format, seal_segment};
 use kontiki_storage::{Options, Recovered, Wal, inspect_on};
 
 use super::Input;

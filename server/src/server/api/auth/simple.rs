@@ -4,16 +4,16 @@
 //!   base64url( kind:1   issued at:8   verified at:8   user name   HMAC-SHA-256:32 )
 //! ```
 //! Numbers are big-endian: the time of the cluster in seconds since 1970, and the auth revision at
-//! which the password was verified. The kind is 1 for a user, and 2 for a node that forwards the
-//! renewals of its clients to the leader. The key of the HMAC is replicated. It includes the id of
-//! the cluster, so that a cluster restored from a backup does not accept the tokens of the old one.
+//! which the password was verified. The kind is 1. The key of the HMAC is replicated. It includes
+//! the id of the cluster, so that a cluster restored from a backup does not accept the tokens of
+//! the old one.
 //!
 //! A token expires when a node has not seen it for some time. Other nodes only know when it was
 //! issued; as in etcd, they may ask the client to log in again.
 
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use bytes::{Buf, BufMut, Bytes};
+use bytes::{Buf, BufMut};
 use ring::hmac;
 
 use super::tokens::Rejected;
@@ -22,64 +22,22 @@ use crate::store::{Auth, UserId};
 /// The length of the signature.
 const SIGNATURE: usize = 32;
 
-/// The first byte of signed answers.
-const ANSWER: u8 = 3;
-
-/// The holder of a token.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Holder {
-    User = 1,
-    Node = 2,
-}
+/// The first byte of a token.
+const KIND: u8 = 1;
 
 /// Returns a token for a user.
 pub(super) fn issue(user: &UserId, secret: &[u8], cluster_id: u64, now: u64) -> String {
-    let verified_at = user.verified_at.unwrap_or(0);
-    sign(Holder::User, now, verified_at, &user.name, &key(secret, cluster_id))
-}
-
-/// Returns a token for a node.
-pub(super) fn issue_to_node(revision: u64, secret: &[u8], cluster_id: u64) -> String {
-    sign(Holder::Node, 0, revision, "", &key(secret, cluster_id))
-}
-
-/// Returns the user of a token, and the time at which it was issued.
-pub(super) fn verify(token: &str, auth: &Auth, cluster_id: u64) -> Result<(UserId, u64), Rejected> {
-    decode(Holder::User, token, auth, cluster_id)
-}
-
-/// Checks the token of a node. It is valid as long as users remain enabled.
-pub(super) fn verify_node(token: &str, auth: &Auth, cluster_id: u64) -> Result<(), Rejected> {
-    decode(Holder::Node, token, auth, cluster_id).map(drop)
-}
-
-/// Signs the answer to a node. It begins with another byte than a token.
-pub(super) fn sign_answer(answer: &[u8], secret: &[u8], cluster_id: u64) -> Bytes {
-    let signature = hmac::sign(&key(secret, cluster_id), &[&[ANSWER], answer].concat());
-    Bytes::copy_from_slice(signature.as_ref())
-}
-
-/// Returns true if a node of the cluster has [signed](sign_answer) this answer.
-pub(super) fn is_signed(answer: &[u8], signature: &[u8], secret: &[u8], cluster_id: u64) -> bool {
-    hmac::verify(&key(secret, cluster_id), &[&[ANSWER], answer].concat(), signature).is_ok()
-}
-
-fn sign(holder: Holder, now: u64, verified_at: u64, name: &str, key: &hmac::Key) -> String {
-    let mut token = vec![holder as u8];
+    let mut token = vec![KIND];
     token.put_u64(now);
-    token.put_u64(verified_at);
-    token.put_slice(name.as_bytes());
-    let signature = hmac::sign(key, &token);
+    token.put_u64(user.verified_at.unwrap_or(0));
+    token.put_slice(user.name.as_bytes());
+    let signature = hmac::sign(&key(secret, cluster_id), &token);
     token.put_slice(signature.as_ref());
     URL_SAFE_NO_PAD.encode(token)
 }
 
-fn decode(
-    holder: Holder,
-    token: &str,
-    auth: &Auth,
-    cluster_id: u64,
-) -> Result<(UserId, u64), Rejected> {
+/// Returns the user of a token, and the time at which it was issued.
+pub(super) fn verify(token: &str, auth: &Auth, cluster_id: u64) -> Result<(UserId, u64), Rejected> {
     let invalid = |_| Rejected::Invalid;
     let bytes = URL_SAFE_NO_PAD.decode(token).map_err(|_| Rejected::Invalid)?;
     let (signed, signature) = bytes.split_last_chunk::<SIGNATURE>().ok_or(Rejected::Invalid)?;
@@ -95,7 +53,7 @@ fn decode(
     let secret = auth.token_secret().ok_or(missing)?;
     hmac::verify(&key(secret, cluster_id), signed, signature).map_err(|_| Rejected::Invalid)?;
     let name = std::str::from_utf8(fields).map_err(|_| Rejected::Invalid)?;
-    if kind != holder as u8 {
+    if kind != KIND {
         return Err(Rejected::Invalid);
     }
     Ok((UserId { name: name.into(), verified_at: Some(verified_at) }, issued_at))
@@ -142,10 +100,6 @@ mod tests {
         assert_eq!(verify(&token, &auth, 7), Ok((user.clone(), 1000)));
         assert_eq!(verify(&token, &auth, 8), Err(Rejected::Invalid));
         assert_eq!(verify(&issue(&user, b"another", 7, 1000), &auth, 7), Err(Rejected::Invalid));
-        assert_eq!(verify_node(&token, &auth, 7), Err(Rejected::Invalid));
-        let of_node = issue_to_node(3, SECRET, 7);
-        assert_eq!(verify_node(&of_node, &auth, 7), Ok(()));
-        assert_eq!(verify(&of_node, &auth, 7), Err(Rejected::Invalid));
 
         let bytes = URL_SAFE_NO_PAD.decode(&token).expect("a token");
         for at in 0..bytes.len() {
@@ -157,16 +111,6 @@ mod tests {
         for text in ["", "unknown.1", "ü", "===="] {
             assert_eq!(verify(text, &auth, 7), Err(Rejected::Invalid), "{text}");
         }
-    }
-
-    #[test]
-    fn only_a_node_of_the_cluster_can_sign_an_answer() {
-        let signature = sign_answer(b"answer", SECRET, 7);
-        assert!(is_signed(b"answer", &signature, SECRET, 7));
-        assert!(!is_signed(b"another", &signature, SECRET, 7));
-        assert!(!is_signed(b"answer", &signature, SECRET, 8));
-        assert!(!is_signed(b"answer", &signature, b"another", 7));
-        assert!(!is_signed(b"answer", b"", SECRET, 7));
     }
 
     #[test]

@@ -1,21 +1,16 @@
-//! Forwards queries about leases to the leader, as [questions](crate::server::api::questions). A
-//! leader of an older release takes none, and is asked at its [client port](super::client_port).
-
-use kontiki::machine::AskError;
+//! Forwards queries about leases to the leader, as [questions](crate::server::api::questions).
 
 use super::Api;
-use super::client_port::ClientPortError;
 use crate::server::api::questions::{QuestionError, Topic};
 
-/// A query about leases that only the leader can answer, with a number for each lease. The values
-/// of the variants are part of the protocol between members.
+/// A query about leases that only the leader can answer, with a number for each lease.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum LeaseQuery {
     /// Renews the leases. A number is the time to live in seconds, 0 if the lease does not exist,
     /// or negative if the leader does not know yet.
-    Renew = 0,
+    Renew,
     /// Returns the remaining seconds, or −1 if the lease does not exist.
-    Times = 1,
+    Times,
 }
 
 /// The reason why a query has no answer.
@@ -23,8 +18,6 @@ pub(crate) enum LeaseQuery {
 pub(super) enum ForwardError {
     #[error(transparent)]
     Question(#[from] QuestionError),
-    #[error(transparent)]
-    ClientPort(#[from] ClientPortError),
     #[error(
         "the leader cannot answer for the lease until it has written to its log; check the disk \
          of the leader"
@@ -43,12 +36,7 @@ impl Api {
             LeaseQuery::Renew => Topic::RenewLeases,
             LeaseQuery::Times => Topic::LeaseTimes,
         };
-        let numbers = match self.ask(topic, ids).await {
-            Err(QuestionError::Ask(AskError::Unsupported(leader))) => {
-                self.query_client_port(leader, query, ids).await?
-            }
-            answer => answer?,
-        };
+        let numbers: Vec<i64> = self.ask(topic, ids).await?;
         if numbers.len() == ids.len() { Ok(numbers) } else { Err(QuestionError::Invalid.into()) }
     }
 }

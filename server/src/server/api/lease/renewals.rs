@@ -6,12 +6,10 @@
 
 use std::time::Duration;
 
-use kontiki_client::Options;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, sleep_until, timeout_at};
 use tonic::Status;
 
-use super::client_port::LeaderClient;
 use super::forward::ForwardError;
 use super::{Api, LeaseQuery};
 use crate::server::node::backend::{no_leader, request_timeout, stopped, timed_out};
@@ -33,9 +31,6 @@ const RETRY: i64 = -1;
 pub(crate) struct LeaseQueries {
     renewals: mpsc::Sender<LeaseRequest>,
     times: mpsc::Sender<LeaseRequest>,
-    pub(super) leader: LeaderClient,
-    /// The settings for connections to the client port of a leader of an older release.
-    pub(super) access: Options,
 }
 
 /// The queued queries of clients, for [`Api::serve_leases`].
@@ -45,10 +40,10 @@ pub(crate) struct LeaseRequests {
 }
 
 impl LeaseQueries {
-    pub(crate) fn new(access: Options) -> (Self, LeaseRequests) {
+    pub(crate) fn new() -> (Self, LeaseRequests) {
         let (renewals, queued_renewals) = mpsc::channel(BATCH_MAX);
         let (times, queued_times) = mpsc::channel(BATCH_MAX);
-        let queries = Self { renewals, times, leader: LeaderClient::default(), access };
+        let queries = Self { renewals, times };
         (queries, LeaseRequests { renewals: queued_renewals, times: queued_times })
     }
 }

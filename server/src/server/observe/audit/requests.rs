@@ -23,8 +23,8 @@ use crate::proto::etcdserverpb::{
 };
 use crate::proto::kontiki::member_change::Change;
 use crate::proto::kontiki::{
-    ChangeMembersRequest, GetLimitsRequest, InspectRequest, LeasesRequest, Limits, MemberChange,
-    NewAddress, NewMember, NewPriority, SetLimitsRequest, TransferLeadershipRequest,
+    ChangeMembersRequest, GetLimitsRequest, InspectRequest, Limits, MemberChange, NewAddress,
+    NewMember, NewPriority, SetLimitsRequest, TransferLeadershipRequest,
 };
 use crate::proto::v3electionpb::{
     CampaignRequest, LeaderKey, LeaderRequest, ProclaimRequest, ResignRequest,
@@ -84,7 +84,6 @@ requests! {
     LeaseKeepAliveRequest { id as "ID" }
     LeaseTimeToLiveRequest { id as "ID", keys }
     LeaseLeasesRequest {}
-    LeasesRequest { ids }
     LeaderRequest { name }
     MemberListRequest {}
     StatusRequest {}

@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex};
 use kontiki::host::HostedMachine;
 use kontiki::machine::Handle;
 use kontiki::sessions::{Answer, Session};
-use kontiki::{Consistency, ExecuteError, GroupId, StartError};
+use kontiki::{Consistency, ExecuteError, GroupId, StartError, StartErrorKind};
 use kontiki_platform::JoinSet;
 use kontiki_testkit::world::Machine;
 
@@ -85,7 +85,7 @@ impl MachineGroup {
             let Self { cluster, nodes, .. } = group.clone();
             async move {
                 let lists = ListMachine::open(kind, Path::new("/state"))
-                    .map_err(|error| StartError::Storage(error.to_string()))?;
+                    .map_err(|error| StartError::new(StartErrorKind::Storage, error.to_string()))?;
                 let reader = lists.reader();
                 let handle = cluster.builder(id, builder).start_machine(lists).await?;
                 let node = Node { session: Session::new(&handle), handle: handle.clone(), reader };
