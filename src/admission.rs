@@ -13,7 +13,7 @@ pub(crate) mod asking;
 mod wire;
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use futures_util::future::join_all;
@@ -23,13 +23,13 @@ use kontiki_driver::life::{
 };
 use kontiki_grpc::GrpcTransport;
 use kontiki_grpc::internal::{Credentials, JoinRequest};
+use parking_lot::Mutex;
 use tokio::time::{sleep, timeout};
 
 use crate::engine::link::Link;
 use crate::error::ChangeMembershipError;
 use crate::peers::AskError;
 use crate::status::Members;
-use crate::sync::lock;
 
 /// The interval at which the connections to the other members are polled.
 const WATCH_PAUSE: Duration = Duration::from_millis(250);
@@ -157,7 +157,7 @@ impl<R: Send + 'static> Admissions<R> {
         let leader = self.link.leadership().current().leader.ok_or(Refusal::NoLeader)?;
         let transport = self.transport()?;
         let own = transport.identity().node;
-        let measured = lock(&self.silences);
+        let measured = self.silences.lock();
         let others = group.members().iter().map(|member| member.id).filter(|id| *id != own);
         let silent = others.filter(|id| !transport.is_reachable(*id));
         let silences =
@@ -187,9 +187,9 @@ impl<R: Send + 'static> Admissions<R> {
             sleep(WATCH_PAUSE).await;
             let group = self.link.members.borrow().membership.clone();
             if self.may_await_members() {
-                lock(&self.silences).clear();
+                self.silences.lock().clear();
             } else if let Ok(Liveness { mut silences, .. }) = self.liveness(&group) {
-                let mut measured = lock(&self.silences);
+                let mut measured = self.silences.lock();
                 for (_, silence) in silences.iter_mut().filter(|(id, _)| measured.contains_key(id))
                 {
                     *silence += WATCH_PAUSE;
@@ -202,7 +202,7 @@ impl<R: Send + 'static> Admissions<R> {
     /// Returns whether this node has skipped a command, or may still do so in its replay. A silent member may
     /// have acknowledged that command, so no timer may remove it.
     fn may_await_members(&self) -> bool {
-        let status = lock(&self.link.status);
+        let status = self.link.status.lock();
         status.app.as_ref().is_some_and(|app| app.has_open_skip || status.replay_target.is_some())
     }
 

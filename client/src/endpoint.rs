@@ -2,9 +2,10 @@
 //! it has failed a call.
 
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex as SyncMutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex as SyncMutex;
 use tokio::sync::Mutex;
 use tokio::time::{Instant, timeout_at};
 use tonic::transport::Channel;
@@ -61,7 +62,7 @@ impl Endpoint {
                 return Ok(connection.clone());
             }
             let liveness = Arc::default();
-            *self.last.lock().unwrap_or_else(PoisonError::into_inner) = Arc::clone(&liveness);
+            *self.last.lock() = Arc::clone(&liveness);
             let channel = self.dialer.connect(&self.url, &self.addresses, dial, &liveness).await?;
             Ok(slot.insert(Connection { channel, liveness }).clone())
         });
@@ -76,7 +77,7 @@ impl Endpoint {
     }
 
     pub(crate) fn tls_mismatch(&self) -> Option<TlsMismatch> {
-        self.last.lock().unwrap_or_else(PoisonError::into_inner).tls_mismatch.get().copied()
+        self.last.lock().tls_mismatch.get().copied()
     }
 
     /// Discards the connection unless it was already replaced. Calls in flight keep using it.
@@ -102,12 +103,12 @@ impl Endpoint {
     }
 
     fn avoid(&self) {
-        *self.silent_at.lock().unwrap_or_else(PoisonError::into_inner) = Some(Instant::now());
+        *self.silent_at.lock() = Some(Instant::now());
     }
 
     /// Returns whether the endpoint has fallen silent recently.
     pub(crate) fn is_avoided(&self) -> bool {
-        let silent_at = *self.silent_at.lock().unwrap_or_else(PoisonError::into_inner);
+        let silent_at = *self.silent_at.lock();
         silent_at.is_some_and(|at| at.elapsed() < AVOIDED_FOR)
     }
 }

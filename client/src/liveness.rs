@@ -14,10 +14,11 @@
 use std::io::{self, IoSlice};
 use std::pin::{Pin, pin};
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering::Relaxed};
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep};
@@ -75,7 +76,7 @@ impl Liveness {
     pub(crate) fn observe<S>(self: &Arc<Self>, stream: S, begun_at: Instant) -> Observed<S> {
         let (open, closed) = oneshot::channel();
         self.round_trip_us.store(0, Relaxed);
-        *self.open.lock().unwrap_or_else(PoisonError::into_inner) = Some(open);
+        *self.open.lock() = Some(open);
         Observed { stream, liveness: Arc::clone(self), begun_at: Some(begun_at), closed }
     }
 
@@ -126,7 +127,7 @@ impl Liveness {
 
     /// Fails all calls and streams of the connection.
     pub(crate) fn close(&self) {
-        self.open.lock().unwrap_or_else(PoisonError::into_inner).take();
+        self.open.lock().take();
     }
 
     /// Records a round trip. A long one is forgotten gradually.

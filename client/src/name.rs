@@ -1,9 +1,10 @@
 //! A URL in the list of a client. Each address of its host is an endpoint, as with a headless service.
 
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex as SyncMutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::{Mutex as SyncMutex, MutexGuard};
 use tokio::net::lookup_host;
 use tokio::sync::Mutex;
 use tokio::time::Instant;
@@ -32,7 +33,7 @@ impl Name {
     }
 
     pub(crate) fn endpoints(&self) -> MutexGuard<'_, Vec<Arc<Endpoint>>> {
-        self.endpoints.lock().unwrap_or_else(PoisonError::into_inner)
+        self.endpoints.lock()
     }
 
     /// Returns whether the host is a name, and not an address or a socket.

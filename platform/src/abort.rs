@@ -4,7 +4,9 @@
 use std::fs::File;
 use std::io;
 use std::path::Path;
-use std::sync::{Arc, Condvar, Mutex, PoisonError};
+use std::sync::Arc;
+
+use parking_lot::{Condvar, Mutex};
 
 use signal_hook::consts::SIGABRT;
 use signal_hook::low_level::{pipe, unregister};
@@ -35,9 +37,8 @@ impl AbortWatch {
             return Err(io::ErrorKind::Unsupported.into());
         }
         let file = File::options().append(true).open(path)?;
-        let actions = ACTIONS.lock().unwrap_or_else(PoisonError::into_inner);
-        let actions = WATCH_ENDED.wait_while(actions, |actions| actions.record.is_some());
-        let mut actions = actions.unwrap_or_else(PoisonError::into_inner);
+        let mut actions = ACTIONS.lock();
+        WATCH_ENDED.wait_while(&mut actions, |actions| actions.record.is_some());
         actions.record = Some(pipe::register(SIGABRT, file)?);
         actions.default.map(unregister);
         actions.default = flag::register_conditional_default(SIGABRT, Arc::new(true.into())).ok();
@@ -47,7 +48,7 @@ impl AbortWatch {
 
 impl Drop for AbortWatch {
     fn drop(&mut self) {
-        ACTIONS.lock().unwrap_or_else(PoisonError::into_inner).record.take().map(unregister);
+        ACTIONS.lock().record.take().map(unregister);
         WATCH_ENDED.notify_all();
     }
 }

@@ -7,10 +7,11 @@
 
 use std::convert::Infallible;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak, mpsc};
+use std::sync::{Arc, Weak, mpsc};
 use std::time::Duration;
 use std::{io, thread};
 
+use parking_lot::Mutex;
 use tokio::sync::mpsc::{self as tasks, UnboundedReceiver, UnboundedSender, unbounded_channel};
 
 use crate::task::simulate_job;
@@ -160,7 +161,7 @@ impl Threads {
     /// Waits until the threads have ended. Their panics are ignored.
     pub async fn join(self) {
         loop {
-            let Some(thread) = lock(&self.0).pop() else { return };
+            let Some(thread) = self.0.lock().pop() else { return };
             match thread {
                 Thread::Real(thread) => drop(tokio::task::spawn_blocking(|| thread.join()).await),
                 Thread::Simulated(task) => drop(task.await),
@@ -181,7 +182,7 @@ impl Workers {
                 workers.simulate_work(&*process, &jobs).await;
             })),
         };
-        let mut threads = lock(&self.threads);
+        let mut threads = self.threads.lock();
         threads.retain(|thread| match thread {
             Thread::Real(thread) => !thread.is_finished(),
             Thread::Simulated(task) => !task.is_finished(),
@@ -193,7 +194,7 @@ impl Workers {
     fn work(&self, jobs: &Mutex<mpsc::Receiver<Job>>) {
         loop {
             self.idle.fetch_add(1, Relaxed);
-            let Ok(job) = lock(jobs).recv() else { return };
+            let Ok(job) = jobs.lock().recv() else { return };
             self.on_begun();
             let report = job();
             report();
@@ -274,8 +275,4 @@ fn with_time_held(job: Job) -> Job {
         job()();
         Box::new(move || drop(release))
     })
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

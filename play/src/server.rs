@@ -13,7 +13,9 @@
 use std::collections::BTreeMap;
 use std::io;
 use std::net::TcpListener;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
+
+use parking_lot::{Mutex, MutexGuard};
 
 use axum::body::{Body, to_bytes};
 use axum::extract::{Path, Request};
@@ -131,7 +133,7 @@ fn find(source: &str) -> Answer<Arc<Film>> {
 }
 
 fn files() -> MutexGuard<'static, BTreeMap<u64, Arc<Film>>> {
-    FILES.lock().unwrap_or_else(PoisonError::into_inner)
+    FILES.lock()
 }
 
 fn refused(reason: String) -> (StatusCode, String) {

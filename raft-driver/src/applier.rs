@@ -11,10 +11,11 @@ use std::any::Any;
 use std::fmt;
 use std::io::{self, Read};
 use std::panic::{self, AssertUnwindSafe};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
-use std::sync::{Arc, Mutex, PoisonError};
 
 use kontiki_core::{Entry, Index, LogPosition, LogReader, Payload, Saved, SnapshotStore};
+use parking_lot::Mutex;
 
 use crate::clock::ReplicatedClock;
 use crate::driver::{Batch, Progress, Task};
@@ -117,7 +118,7 @@ impl<S: StateMachine, L: LogReader> Applier<S, L> {
     /// Tells this clock the time in the responses, if they are the [answers](sessions::Answer) of sessions.
     #[must_use]
     pub fn with_clock(mut self, clock: ReplicatedClock) -> Self {
-        self.replica.get_mut().unwrap_or_else(PoisonError::into_inner).clock = Some(clock);
+        self.replica.get_mut().clock = Some(clock);
         self
     }
 
@@ -128,12 +129,12 @@ impl<S: StateMachine, L: LogReader> Applier<S, L> {
 
     /// Returns the state machine.
     pub fn into_machine(self) -> S {
-        self.replica.into_inner().unwrap_or_else(PoisonError::into_inner).machine
+        self.replica.into_inner().machine
     }
 
     /// Calls `look` with the state machine, between two tasks.
     pub fn look<T>(&self, look: impl FnOnce(&S) -> T) -> T {
-        look(&self.replica.lock().unwrap_or_else(PoisonError::into_inner).machine)
+        look(&self.replica.lock().machine)
     }
 
     /// Applies a small batch on the calling thread if the state machine says that this is
@@ -147,7 +148,7 @@ impl<S: StateMachine, L: LogReader> Applier<S, L> {
         let is_quick = |replica: &MachineState<S>| {
             *first == replica.index.next() && replica.machine.is_quick(entries)
         };
-        if self.replica.try_lock().is_ok_and(|replica| is_quick(&replica)) {
+        if self.replica.try_lock().is_some_and(|replica| is_quick(&replica)) {
             Ok(self.perform(task))
         } else {
             Err(task)
@@ -157,8 +158,7 @@ impl<S: StateMachine, L: LogReader> Applier<S, L> {
     /// Performs a task. A panic of the state machine counts as its failure.
     pub fn perform<W>(&self, task: Task<W>) -> TaskResult<W, S> {
         let done = panic::catch_unwind(AssertUnwindSafe(|| {
-            // A poisoned lock is harmless: the node stops after a panic.
-            let mut replica = self.replica.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut replica = self.replica.lock();
             match task {
                 Task::Apply(batch) => replica.change(|replica| self.apply(replica, batch)),
                 Task::Install(last) => replica.change(|replica| self.install(replica, last)),

@@ -19,11 +19,12 @@
 
 mod stamps;
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Buf, Bytes};
 use kontiki_core::{Entry, Instant, Raft, RoleKind, Term};
+use parking_lot::{Mutex, MutexGuard};
 
 pub(crate) use stamps::{is_tick, stamp};
 
@@ -206,7 +207,7 @@ impl ReplicatedClock {
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

@@ -7,7 +7,6 @@
 //! HTTP/2.
 
 #[cfg(feature = "tls")]
-pub(crate) mod oddity;
 #[cfg(feature = "tls")]
 mod secret;
 #[cfg(feature = "tls")]

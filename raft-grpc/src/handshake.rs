@@ -23,10 +23,11 @@ pub(crate) mod discovery;
 mod foreign;
 mod moved;
 
+use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
-use std::sync::{Arc, Mutex, PoisonError};
 
 use http::Uri;
+use parking_lot::Mutex;
 use tokio::sync::{Semaphore, mpsc};
 use tokio::time::Instant;
 use tonic::{Request, Response, Status};
@@ -158,7 +159,7 @@ impl Handshaker {
 
     /// Returns whether to log this rejection. Repeated ones are logged once a minute.
     pub(crate) fn should_log(&self, refusal: &str) -> bool {
-        let mut refusals = self.refusals.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut refusals = self.refusals.lock();
         refusals.should_log(refusal, Instant::now())
     }
 

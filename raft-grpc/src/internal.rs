@@ -16,7 +16,6 @@ use kontiki_core::{Lane, NodeId};
 use kontiki_platform::Listener;
 
 #[cfg(feature = "tls")]
-pub use crate::config::oddity::{oddity, secret_oddity};
 pub use crate::handshake::discovery::{Found, find_groups, mark, survey};
 pub use crate::net::address::{is_address, is_wildcard};
 pub use crate::net::checked::Checked;

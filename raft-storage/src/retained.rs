@@ -10,11 +10,12 @@
 use std::collections::BTreeMap;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use kontiki_core::{
     Entry, GroupId, Index, LogReader, ReplicaId, SnapshotSource, SnapshotStore, Term, TermRuns,
 };
+use parking_lot::Mutex;
 
 use crate::backup::archive::Archive;
 use crate::backup::{BackupError, open_verified};

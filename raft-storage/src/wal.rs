@@ -16,9 +16,10 @@ pub(crate) mod take_back;
 
 use std::io;
 use std::path::Path;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use kontiki_core::{GroupWrite, Index, Knowledge, LogStore, Membership, RepairTarget, Write};
+use parking_lot::Mutex;
 
 use crate::disk::DiskError;
 use crate::error::{OpenError, WalError};

@@ -4,8 +4,10 @@
 //! queue fills, and further lines are lost and counted.
 
 use std::io::{self, Write};
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
+
+use parking_lot::{Condvar, Mutex, MutexGuard};
 
 /// The maximum size of the lines that wait for one output of the log.
 const LOG_BYTES_MAX: usize = 4 << 20;
@@ -76,16 +78,15 @@ impl Queue {
     }
 
     fn flush_until(&self, deadline: Instant) {
-        let time = deadline.saturating_duration_since(Instant::now());
         let is_busy = |lines: &mut Lines| lines.is_writing || lines.count > 0;
-        drop(self.changed().wait_timeout_while(self.lines(), time, is_busy));
+        self.changed().wait_while_until(&mut self.lines(), is_busy, deadline);
     }
 
     fn run(&self, mut write: impl FnMut(&[u8], u64) -> io::Result<()>) {
         loop {
             let is_idle = |lines: &mut Lines| lines.count == 0 && !lines.is_closed;
-            let lines = self.changed().wait_while(self.lines(), is_idle);
-            let mut lines = lines.unwrap_or_else(PoisonError::into_inner);
+            let mut lines = self.lines();
+            self.changed().wait_while(&mut lines, is_idle);
             if lines.count == 0 {
                 return;
             }
@@ -108,7 +109,7 @@ impl Queue {
     }
 
     fn lines(&self) -> MutexGuard<'_, Lines> {
-        self.0.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.0.lock()
     }
 
     fn changed(&self) -> &Condvar {
@@ -182,7 +183,7 @@ pub(crate) fn lost_log_lines() -> u64 {
 }
 
 fn logs() -> MutexGuard<'static, Vec<Queue>> {
-    LOGS.lock().unwrap_or_else(PoisonError::into_inner)
+    LOGS.lock()
 }
 
 /// The default hook would wait for standard error without a limit, and the node would never stop.

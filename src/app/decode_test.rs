@@ -11,13 +11,13 @@
 
 use std::cell::Cell;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{PoisonError, RwLock};
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt};
 use kontiki_driver::protocol::Prepared;
+use parking_lot::RwLock;
 use rustc_hash::FxHashSet;
 use tokio::time::timeout;
 
@@ -67,14 +67,14 @@ impl DecodeTests {
     }
 
     fn has_fields(&self, command: &Prepared, starts: u64) -> bool {
-        let (since, fields) = &*self.accepted.read().unwrap_or_else(PoisonError::into_inner);
+        let (since, fields) = &*self.accepted.read();
         let is_known =
             |id| *since >= starts && (fields.len() >= FIELDS_MAX || fields.contains(&id));
         command.fields().all(is_known)
     }
 
     fn accept(&self, command: &Prepared, starts: u64) {
-        let (since, fields) = &mut *self.accepted.write().unwrap_or_else(PoisonError::into_inner);
+        let (since, fields) = &mut *self.accepted.write();
         if *since < starts {
             *since = starts;
             fields.clear();

@@ -8,14 +8,15 @@
 //! other.
 
 use std::io;
+use std::sync::LazyLock;
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::{Condvar, LazyLock, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use kontiki_driver::View;
 use kontiki_driver::protocol::{AnyApp, Host, Replica};
 use kontiki_platform::{Platform, Pool, Threads, Work};
+use parking_lot::{Condvar, Mutex, MutexGuard};
 use tokio::sync::Notify;
 
 use crate::clock::Clock;
@@ -110,7 +111,7 @@ impl TokioHost {
     }
 
     fn readers(&self) -> MutexGuard<'_, Readers> {
-        self.readers.lock().unwrap_or_else(PoisonError::into_inner)
+        self.readers.lock()
     }
 }
 
@@ -143,9 +144,7 @@ impl Host for TokioHost {
         if tokio::task::try_id().is_some() {
             return; // The readers may need this thread, and the engine leaves them time anyway.
         }
-        drop(
-            self.have_read.wait_timeout_while(self.readers(), READERS_WAIT_MAX, |it| it.woken > 0),
-        );
+        self.have_read.wait_while_for(&mut self.readers(), |it| it.woken > 0, READERS_WAIT_MAX);
     }
 
     fn note_key_bytes(&self, bytes: u64) {

@@ -19,7 +19,7 @@ mod supervising;
 mod veto;
 
 use std::io;
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -358,7 +358,7 @@ impl Service {
     /// Returns the index up to which the log must be released, if a snapshot is due.
     fn uncompacted(&self, facts: &Facts) -> Option<Index> {
         let Overview { changed_at, founded_at, .. } = facts.overview;
-        let status = self.link.status.lock().unwrap_or_else(PoisonError::into_inner);
+        let status = self.link.status.lock();
         // A new member must not execute a skipped command. It gets the snapshot if the first entry is gone.
         let first = facts.last_skipped.min(Index(1));
         let released = if self.deployment.may_lack_snapshots() { Index::ZERO } else { first };

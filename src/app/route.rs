@@ -13,7 +13,6 @@ use super::service::Service;
 use crate::engine::link::Link;
 use crate::error::NotExecuted;
 use crate::handle::sessions::{Replies, Route, Unanswered};
-use crate::sync::lock;
 
 pub(super) struct ReplicaRoute {
     pub(super) link: Link<Answer>,
@@ -32,7 +31,7 @@ impl Route for ReplicaRoute {
             let noting = async { last.map(|last| service.arrivals.on_proposed(last)) };
             let proposing = Route::propose(&self.link, proposal, deadline);
             let (replies, _) = tokio::join!(biased; self.note_pauses(proposing), noting);
-            let late = *lock(&self.link.applied_late);
+            let late = *self.link.applied_late.lock();
             let open =
                 |supervisor: &Supervisor| supervisor.hold(replies, epoch, late).open(supervisor);
             let released = match service.supervision.look(open) {
@@ -68,7 +67,7 @@ impl ReplicaRoute {
             if let Ok(replies) = replies {
                 if has_paused {
                     let last = replies.indexes.iter().copied().max().unwrap_or_default();
-                    let mut late = lock(&self.link.applied_late);
+                    let mut late = self.link.applied_late.lock();
                     *late = last.max(*late);
                 }
                 return replies;

@@ -5,8 +5,8 @@
 //! the supervisor itself.
 
 use std::mem;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
 use kontiki_core::{Index, NodeId};
@@ -33,7 +33,7 @@ use crate::error::{ExecuteError, NotExecuted};
 use crate::handle::sessions::Session;
 use crate::status::AppStatus;
 use crate::sync::SyncBoxed;
-use crate::sync::{lock, watch};
+use crate::sync::watch;
 
 /// The most queries that run on one replica at once, so that other groups find threads too.
 const QUERIES_MAX: Threshold = Threshold { usual: 8, shrunk: 1 };
@@ -117,7 +117,7 @@ impl Unstarted {
     /// Starts the tasks of the service, once its state machine runs behind this link.
     pub(crate) fn start(self, link: Link<Answer>) -> Arc<Service> {
         let Self { app, view, supervision, shapes, host, deployment, has_tables } = self;
-        let mut status = link.status.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut status = link.status.lock();
         status.app = Some(AppStatus { version: app.constants().version, ..AppStatus::default() });
         let id = status.id;
         let has_lost_entries = status.repair_target.is_some() || status.awaited_voters.is_some();
@@ -125,7 +125,7 @@ impl Unstarted {
         if has_lost_entries {
             supervision.change(Supervisor::on_entries_lost);
         }
-        *lock(&link.changed_at) = Some(Index::ZERO);
+        *link.changed_at.lock() = Some(Index::ZERO);
         link.is_unfounded.store(true, Ordering::Release);
         if let Deployment::Hosted { .. } = deployment {
             // Its host does not run it yet.
@@ -208,7 +208,7 @@ impl Service {
                     (supervisor.has_open_skip(), supervisor.doubted())
                 });
                 facts.last_skipped = replica.last_skipped();
-                *lock(&self.link.changed_at) = Some(facts.overview.changed_at);
+                *self.link.changed_at.lock() = Some(facts.overview.changed_at);
                 self.link.is_unfounded.store(replica.phase() == Phase::New, Ordering::Release);
                 facts.has_background_work = replica.has_background_work();
                 self.warn_of_keys(facts, replica.key_bytes());
@@ -228,7 +228,7 @@ impl Service {
                     uncompared: replica.uncompared(),
                     has_open_skip,
                 };
-                self.link.status.lock().unwrap_or_else(PoisonError::into_inner).app = Some(app);
+                self.link.status.lock().app = Some(app);
             });
         })
         .await;
@@ -338,7 +338,7 @@ impl Service {
             return;
         }
         let is_applied = {
-            let status = self.link.status.lock().unwrap_or_else(PoisonError::into_inner);
+            let status = self.link.status.lock();
             status.applied >= status.last
         };
         self.publish().await;

@@ -10,17 +10,17 @@
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
-use std::sync::{Arc, Mutex, OnceLock};
+use std::sync::{Arc, OnceLock};
 use std::{io, iter};
 
 use kontiki_driver::protocol::{Blob, Change, Direction, Store, StoreView, StoredRows};
 use kontiki_storage::internal::read_full;
 use kontiki_storage::{Access, Disk, DiskFile, DiskLock};
+use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use super::Fault;
 use super::btree::Btree;
-use crate::sync::lock;
 
 pub(super) struct TableFile {
     health: Arc<Health>,
@@ -79,7 +79,7 @@ impl TableFile {
     }
 
     pub(super) fn exists(&self) -> bool {
-        lock(&self.view).is_some()
+        self.view.lock().is_some()
     }
 
     pub(super) fn fault(&self) -> Option<&Fault> {
@@ -99,17 +99,17 @@ impl TableFile {
 
     /// Verifies some pages on the device. Returns the next page, or `None` at the end.
     pub(super) fn scrub(&self, first: u64) -> Option<u64> {
-        let scrubbed = lock(&self.open).as_ref()?.btree.scrub(first);
+        let scrubbed = self.open.lock().as_ref()?.btree.scrub(first);
         scrubbed.map_err(|fault| self.health.fail(fault)).ok()?
     }
 
     /// Closes the file after the change in progress. Each change leaves it ready for a quick start, so
     /// redb need not write anything more.
     pub(super) fn close(&self) {
-        let mut open = lock(&self.open);
+        let mut open = self.open.lock();
         self.health.fault.get_or_init(|| Fault::Failed("its node has stopped".into()));
-        *lock(&self.view) = None;
-        *lock(&self.file) = None;
+        *self.view.lock() = None;
+        *self.file.lock() = None;
         *open = None;
     }
 
@@ -119,9 +119,9 @@ impl TableFile {
         file.sync_data()?;
         self.health.sync_dir()?;
         let btree = Btree::open(Arc::clone(&file), self.owner, self.cache_bytes, &self.health)?;
-        *lock(&self.view) = Some(btree.view());
-        *lock(&self.file) = Some(file);
-        *lock(&self.open) = Some(Open { btree, _lock });
+        *self.view.lock() = Some(btree.view());
+        *self.file.lock() = Some(file);
+        *self.open.lock() = Some(Open { btree, _lock });
         Ok(())
     }
 
@@ -135,13 +135,13 @@ impl TableFile {
         let btree = Btree::create(Arc::clone(&file), self.owner, self.cache_bytes, &self.health)?;
         disk.rename(&draft, path)?;
         self.health.sync_dir()?;
-        *lock(&self.file) = Some(file);
+        *self.file.lock() = Some(file);
         Ok(Open { btree, _lock })
     }
 
     /// Fails if the next start would not find the open file.
     fn check_name(&self) -> Result<(), Fault> {
-        let file = lock(&self.file).clone();
+        let file = self.file.lock().clone();
         match file {
             Some(file) if !file.is_at(&self.health.path)? => {
                 Err(Fault::Failed("it was removed or replaced".into()))
@@ -157,7 +157,7 @@ impl TableFile {
     }
 
     fn change<T>(&self, change: impl FnOnce(&mut Btree) -> Result<T, Fault>) -> Result<T, String> {
-        let mut open = lock(&self.open);
+        let mut open = self.open.lock();
         self.health.check()?;
         let attempt = || {
             let Open { btree, .. } = match &mut *open {
@@ -166,7 +166,7 @@ impl TableFile {
             };
             let result = change(btree)?;
             self.check_name()?;
-            let _earlier = lock(&self.view).replace(btree.view());
+            let _earlier = self.view.lock().replace(btree.view());
             self.health.wakeup.notify_waiters();
             Ok(result)
         };
@@ -176,7 +176,7 @@ impl TableFile {
 
 impl Store for TableFile {
     fn view(&self) -> Result<Arc<dyn StoreView>, String> {
-        let view = lock(&self.view).clone();
+        let view = self.view.lock().clone();
         self.health.check().map(|()| view.unwrap_or_else(|| Arc::new(NoRows)))
     }
 

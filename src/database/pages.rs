@@ -22,16 +22,16 @@ mod scrub;
 mod sums;
 
 use std::mem;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use bytes::Buf;
 use crc_fast::crc32_iscsi;
 use kontiki_driver::threshold::Threshold;
 use kontiki_storage::DiskFile;
 use kontiki_storage::internal::{read_stored, write_full};
+use parking_lot::Mutex;
 
 use super::Fault;
-use crate::sync::lock;
 pub(super) use backend::Backend;
 use sums::{Sums, Use, checksum, file_bytes, offset_of, pages_in};
 
@@ -100,40 +100,40 @@ impl Pages {
 
     /// Removes the pages from `count` on, or adds pages of zeros.
     fn resize(&self, count: u64) -> Result<(), Fault> {
-        let _writer = lock(&self.writer);
+        let _writer = self.writer.lock();
         let before = self.count()?;
         self.file.set_len(file_bytes(count))?;
-        lock(&self.sums).resize(before, count)
+        self.sums.lock().resize(before, count)
     }
 
     fn read_page(&self, number: u64, page: &mut [u8]) -> Result<(), Fault> {
         if number == 0 {
             page.fill(0);
-            page[..REDB_HEADER_BYTES].copy_from_slice(&lock(&self.writer).header);
+            page[..REDB_HEADER_BYTES].copy_from_slice(&self.writer.lock().header);
             return Ok(());
         }
         read_exact(&*self.file, page, offset_of(number))?;
         let found = checksum(number, page);
-        lock(&self.sums).verify(number, found)
+        self.sums.lock().verify(number, found)
     }
 
     /// Changes the header of redb. The next sync makes it durable.
     fn write_header(&self, offset: usize, bytes: &[u8]) {
-        let mut writer = lock(&self.writer);
+        let mut writer = self.writer.lock();
         writer.header[offset..offset + bytes.len()].copy_from_slice(bytes);
         writer.is_header_new = true;
     }
 
     fn write_page(&self, number: u64, page: &[u8]) -> Result<(), Fault> {
         let sum = checksum(number, page);
-        let mut writer = lock(&self.writer);
+        let mut writer = self.writer.lock();
         // Skip unchanged pages. Each commit writes the whole allocator of redb, of which little
         // changes.
-        if lock(&self.sums).get(number)? == (sum, Use::Written) && self.has(number, page)? {
+        if self.sums.lock().get(number)? == (sum, Use::Written) && self.has(number, page)? {
             return Ok(());
         }
         write_full(&*self.file, page, offset_of(number))?;
-        lock(&self.sums).set(number, sum, Use::Written)?;
+        self.sums.lock().set(number, sum, Use::Written)?;
         writer.unsynced_bytes += page.len();
         if writer.unsynced_bytes >= SYNC_BYTES.get() {
             writer.unsynced_bytes = 0;
@@ -151,9 +151,9 @@ impl Pages {
 
     /// Makes the pages and their sums durable, and then the header.
     fn sync(&self) -> Result<(), Fault> {
-        let mut writer = lock(&self.writer);
+        let mut writer = self.writer.lock();
         let generation = writer.generation + 1;
-        let changed = lock(&self.sums).take_changed(generation);
+        let changed = self.sums.lock().take_changed(generation);
         for (offset, sums) in changed {
             write_full(&*self.file, &sums, offset)?;
         }
@@ -168,7 +168,7 @@ impl Pages {
         sector.extend(self.owner.to_le_bytes());
         sector.extend(generation.to_le_bytes());
         sector.extend(crc32_iscsi(&sector).to_le_bytes());
-        let mut writer = lock(&self.writer);
+        let mut writer = self.writer.lock();
         write_full(&*self.file, &sector, 0)?;
         writer.sector = sector;
         writer.generation = generation;

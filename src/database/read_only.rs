@@ -7,16 +7,16 @@
 use std::collections::BTreeMap;
 use std::io;
 use std::path::Path;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use kontiki_driver::protocol::{Change, Database, Store, StoreView};
 use kontiki_storage::internal::read_full;
 use kontiki_storage::{Access, Disk, DiskFile};
+use parking_lot::Mutex;
 
 use super::Fault;
 use super::btree::Btree;
 use super::file::Health;
-use crate::sync::lock;
 
 const SECTOR_BYTES: usize = 512;
 const REFUSAL: &str = "the tables are open only for reading";
@@ -55,7 +55,7 @@ struct ReadOnly(Mutex<Btree>);
 
 impl Store for ReadOnly {
     fn view(&self) -> Result<Arc<dyn StoreView>, String> {
-        Ok(lock(&self.0).view())
+        Ok(self.0.lock().view())
     }
 
     fn write(&self, _: &mut dyn Iterator<Item = Change<'_>>) -> Result<(), String> {
@@ -87,7 +87,7 @@ impl DiskFile for Overlay {
         let buffer = &mut buffer[..count as usize];
         let stored = read_full(&*self.file, buffer, offset)?;
         buffer[stored..].fill(0);
-        for (start, sector) in lock(&self.sectors).range(offset..offset + count) {
+        for (start, sector) in self.sectors.lock().range(offset..offset + count) {
             let bytes = buffer[(start - offset) as usize..].iter_mut();
             bytes.zip(sector).for_each(|(byte, written)| *byte = *written);
         }
@@ -96,7 +96,7 @@ impl DiskFile for Overlay {
 
     fn write_at(&self, buffer: &[u8], offset: u64) -> io::Result<usize> {
         let sectors = buffer.chunks(SECTOR_BYTES).map(<[u8]>::to_vec);
-        lock(&self.sectors).extend((offset..).step_by(SECTOR_BYTES).zip(sectors));
+        self.sectors.lock().extend((offset..).step_by(SECTOR_BYTES).zip(sectors));
         Ok(buffer.len())
     }
 
@@ -105,11 +105,11 @@ impl DiskFile for Overlay {
     }
 
     fn len(&self) -> io::Result<u64> {
-        Ok(*lock(&self.len))
+        Ok(*self.len.lock())
     }
 
     fn set_len(&self, len: u64) -> io::Result<()> {
-        *lock(&self.len) = len;
+        *self.len.lock() = len;
         Ok(())
     }
 }

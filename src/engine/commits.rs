@@ -4,13 +4,12 @@
 //! those of the turns. The measurement therefore reads no clock and has no cost per entry.
 
 use std::collections::VecDeque;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use kontiki_core::{Index, Instant, Term};
 use kontiki_driver::threshold::Threshold;
-
-use crate::sync::lock;
+use parking_lot::Mutex;
 
 /// The maximum number of batches that are timed at once. Further ones are not counted.
 const BATCHES_MAX: Threshold = Threshold { usual: 1024, shrunk: 2 };
@@ -32,7 +31,7 @@ struct Counts {
 
 impl Commits {
     fn observe(&self, time: Duration) {
-        let Counts { within, count, total } = &mut *lock(&self.0);
+        let Counts { within, count, total } = &mut *self.0.lock();
         bounds().zip(within).for_each(|(bound, count)| *count += u64::from(time <= bound));
         *count += 1;
         *total += time;
@@ -40,7 +39,7 @@ impl Commits {
 
     /// Returns the number of times up to each bound, the number of all times, and their sum.
     pub(crate) fn read(&self) -> (Vec<(Duration, u64)>, u64, Duration) {
-        let Counts { within, count, total } = *lock(&self.0);
+        let Counts { within, count, total } = *self.0.lock();
         (bounds().zip(within).collect(), count, total)
     }
 }
@@ -102,7 +101,7 @@ mod tests {
     }
 
     fn count_and_sum(timer: &CommitTimer) -> (u64, f64) {
-        let Counts { count, total, .. } = *lock(&timer.histogram.0);
+        let Counts { count, total, .. } = *timer.histogram.0.lock();
         (count, total.as_secs_f64())
     }
 
@@ -116,7 +115,7 @@ mod tests {
         assert_eq!(count_and_sum(&timer), (1, 3.0));
         turn(&mut timer, 9, Some(1), 5, 5);
         assert_eq!(count_and_sum(&timer), (2, 10.0));
-        assert_eq!(lock(&timer.histogram.0).within[13..], [0, 1, 2], "up to 2, 4 and 8 s");
+        assert_eq!(timer.histogram.0.lock().within[13..], [0, 1, 2], "up to 2, 4 and 8 s");
     }
 
     #[test]

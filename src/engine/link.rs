@@ -13,13 +13,14 @@
 use std::fmt;
 use std::ops::Deref;
 use std::sync::atomic::AtomicBool;
-use std::sync::{Arc, Mutex, OnceLock, Weak};
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use kontiki_core::{ChangeSet, Entries, Index, Membership, NodeId, SnapshotStore};
 use kontiki_driver::clock::ReplicatedClock;
 use kontiki_driver::{Captured, ReadKind};
 use kontiki_platform::{Boxed, Platform};
+use parking_lot::Mutex;
 use tokio::sync::{Semaphore, SemaphorePermit, oneshot};
 use tokio::task::coop::consume_budget;
 use tokio::time::{Instant, timeout_at};
@@ -39,7 +40,6 @@ use crate::error::{
 };
 use crate::peers::Rpcs;
 use crate::status::{FencingToken, GivenId, Leadership, LeadershipWatch, Members, Status};
-use crate::sync::lock;
 use crate::sync::watch;
 use kontiki_driver::sessions::linger::Callers;
 use kontiki_driver::sessions::linger::HostLoad;
@@ -221,7 +221,7 @@ impl<R: Send + 'static> Link<R> {
     /// Returns the reason why no leader has taken a command.
     pub(crate) fn unavailable(&self) -> NotExecuted {
         let (mut ids, causes): (Vec<_>, Vec<_>) = self.metrics.refusals().into_iter().unzip();
-        let status = lock(&self.status);
+        let status = self.status.lock();
         let group = &status.members.membership;
         ids.retain(|id| group.is_voter(*id));
         let blocks = match status.leadership.leader {
@@ -241,7 +241,7 @@ impl<R: Send + 'static> Link<R> {
     /// Returns the reason why a command has waited behind others until its time was up. Commands also pile
     /// up while there is no leader, or during a replay, and that is not overload.
     pub(crate) fn delay_cause(&self) -> NotExecuted {
-        let Status { applied, committed, leadership, replay_target, .. } = *lock(&self.status);
+        let Status { applied, committed, leadership, replay_target, .. } = *self.status.lock();
         match leadership.leader {
             _ if self.stopped.borrow().is_some() => NotExecuted::Stopped,
             Some(_) if replay_target.is_some() => NotExecuted::Behind { applied, committed },
@@ -252,7 +252,7 @@ impl<R: Send + 'static> Link<R> {
 
     /// Returns the reason why a command has timed out while it waited for this replica to catch up.
     pub(crate) fn lag(&self) -> NotExecuted {
-        let Status { applied, committed, missing, .. } = *lock(&self.status);
+        let Status { applied, committed, missing, .. } = *self.status.lock();
         let committed = missing.unwrap_or(committed);
         match self.delay_cause() {
             NotExecuted::Overloaded if applied < committed => {
@@ -265,7 +265,7 @@ impl<R: Send + 'static> Link<R> {
     /// Returns the reason why a read has timed out. A node that has applied its log waits for the leader,
     /// unless the leader has answered with an index beyond that log.
     fn read_delay(&self) -> ReadError {
-        let Status { applied, last, leadership, missing, .. } = *lock(&self.status);
+        let Status { applied, last, leadership, missing, .. } = *self.status.lock();
         if applied < last || missing.is_some() || leadership.is_leader() {
             return ReadError::TimedOut;
         }
@@ -273,7 +273,7 @@ impl<R: Send + 'static> Link<R> {
     }
 
     async fn read_stale(&self, at_least: Index) -> Result<ReadPermit, ReadError> {
-        if lock(&self.remnant).is_some() {
+        if self.remnant.lock().is_some() {
             return Err(self.explain(ReadError::NoLeader { leader: None }));
         }
         let mut applied = self.applied.clone();
@@ -426,9 +426,9 @@ impl<R: Send + 'static> Link<R> {
 
     /// Returns the reason why this replica of a host is down, if it is.
     pub(crate) fn down(&self) -> Option<Box<ReplicaDown>> {
-        let failure = lock(&self.down).clone();
-        let failure = failure.filter(|down| !down.awaits_repair || lock(&self.status).is_unaided());
-        let mut down = failure.or_else(|| lock(&self.remnant).clone())?;
+        let failure = self.down.lock().clone();
+        let failure = failure.filter(|down| !down.awaits_repair || self.status.lock().is_unaided());
+        let mut down = failure.or_else(|| self.remnant.lock().clone())?;
         if let Some((hosts, host)) =
             self.host.get().and_then(|host| host.hosts()).zip(NodeId::new(down.host))
         {
@@ -450,7 +450,7 @@ impl<R: Send + 'static> Link<R> {
     }
 
     pub(crate) fn current_status(&self) -> Status {
-        let mut status = lock(&self.status).clone();
+        let mut status = self.status.lock().clone();
         status.hosts = self.host.get().and_then(|host| host.hosts());
         status.given = status.given_id(status.id);
         status.stopped = self.stopped.borrow().clone();
@@ -549,7 +549,7 @@ impl<R> Clone for Link<R> {
 
 impl<R> fmt::Debug for Link<R> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        lock(&self.status).fmt(f)
+        self.status.lock().fmt(f)
     }
 }
 

@@ -4,12 +4,11 @@
 //! All mailboxes of an engine share one [`Wakeup`], which the first item in a mailbox triggers.
 
 use std::mem;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use kontiki_core::ReplicaId;
+use parking_lot::Mutex;
 use tokio::sync::Notify;
-
-use crate::sync::lock;
 
 /// Wakes the engine, and lists the replicas that have mail.
 #[derive(Default)]
@@ -30,7 +29,7 @@ pub(crate) struct Mailbox<T> {
 impl Wakeup {
     #[cfg(all(feature = "wal", feature = "grpc-plaintext"))]
     pub(crate) fn take_replicas(&self) -> Vec<ReplicaId> {
-        mem::take(&mut lock(&self.replicas))
+        mem::take(&mut self.replicas.lock())
     }
 }
 
@@ -41,7 +40,7 @@ impl<T> Mailbox<T> {
 
     /// Adds an item. Returns false, and drops the item, if the mailbox is closed.
     pub(crate) fn send(&self, item: T) -> bool {
-        let mut guard = lock(&self.items);
+        let mut guard = self.items.lock();
         let Some(items) = &mut *guard else { return false };
         items.push(item);
         let is_first = items.len() == 1;
@@ -55,13 +54,13 @@ impl<T> Mailbox<T> {
     /// Requests a turn for the owner.
     pub(crate) fn wake(&self) {
         if let Some(owner) = self.owner {
-            lock(&self.wakeup.replicas).push(owner);
+            self.wakeup.replicas.lock().push(owner);
         }
         self.wakeup.notify.notify_one();
     }
 
     pub(crate) fn take(&self) -> Vec<T> {
-        lock(&self.items).as_mut().map(mem::take).unwrap_or_default()
+        self.items.lock().as_mut().map(mem::take).unwrap_or_default()
     }
 
     /// Moves all items to the end of `taken`.
@@ -75,6 +74,6 @@ impl<T> Mailbox<T> {
 
     /// Refuses further items, and returns those that are left.
     pub(crate) fn close(&self) -> Vec<T> {
-        lock(&self.items).take().unwrap_or_default()
+        self.items.lock().take().unwrap_or_default()
     }
 }

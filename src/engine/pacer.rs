@@ -5,12 +5,11 @@
 //! no burst. No caller is refused, and none waits longer than `wait_max`: under overload, the
 //! spacing is given up instead.
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::time::Instant;
-
-use crate::sync::lock;
 
 /// Assigns times that are at least `spacing` apart, unless that would exceed `wait_max`. Clones
 /// share the times.
@@ -31,7 +30,7 @@ impl Pacer {
     /// Returns the time of one more operation.
     pub(crate) fn reserve(&self) -> Instant {
         let Schedule { spacing, wait_max, next } = &*self.0;
-        let (now, mut next) = (Instant::now(), lock(next));
+        let (now, mut next) = (Instant::now(), next.lock());
         let at = (*next).clamp(now, now + *wait_max);
         *next = at + *spacing;
         at

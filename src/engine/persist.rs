@@ -6,15 +6,15 @@
 
 use std::convert::Infallible;
 use std::mem;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
-use std::sync::{Arc, Mutex};
 
 use kontiki_core::{GroupWrite, Knowledge, LogStore, Write};
 use kontiki_platform::{Pool, Threads, Work};
+use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
 use crate::engine::completion::{Completion, Completions};
-use crate::sync::lock;
 
 /// The queue of jobs for the log.
 pub(crate) struct Writes {
@@ -122,15 +122,15 @@ impl<S: LogStore, A> Writer<S, A> {
 
 impl<S: LogStore, A: Send + 'static> Log for Writer<S, A> {
     fn push(&self, job: Job) -> bool {
-        let mut jobs = lock(&self.jobs);
+        let mut jobs = self.jobs.lock();
         jobs.push(job);
         jobs.len() == 1
     }
 
     fn flush(&self) -> Box<dyn FnOnce() + Send> {
-        let jobs = mem::take(&mut *lock(&self.jobs));
+        let jobs = mem::take(&mut *self.jobs.lock());
         // Taken, so that a log that fails or panics is not closed as if it were intact.
-        let mut guard = lock(&self.store);
+        let mut guard = self.store.lock();
         let Some(mut store) = guard.take() else { return Box::new(|| ()) };
         let (mut writes, mut groups, mut knowledge, mut tell_groups) = (vec![], vec![], None, None);
         let mut presence = Ok(());
@@ -174,7 +174,7 @@ impl<S: LogStore, A: Send + 'static> Log for Writer<S, A> {
     }
 
     fn close(&self) {
-        if let Some(Err(error)) = lock(&self.store).take().map(S::close) {
+        if let Some(Err(error)) = self.store.lock().take().map(S::close) {
             tracing::error!(%error, "the log was not closed cleanly");
         }
     }

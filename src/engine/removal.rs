@@ -17,7 +17,6 @@ use tokio::time::{Instant, timeout};
 
 use crate::engine::link::Link;
 use crate::error::ChangeMembershipError::{self, Refused, Unknown};
-use crate::sync::lock;
 
 /// The number of election timeouts for which a removal holds commands back. One that takes longer
 /// may wait for another change, or fail, while the group could execute them.
@@ -78,7 +77,7 @@ fn predecessors(group: &Membership, first: NodeId, own: NodeId) -> Vec<NodeId> {
 
 /// Notes whether `set` removes this node, so that it takes the notice of its removal as the reply.
 pub(super) fn note_request<R>(link: &Link<R>, set: &ChangeSet) {
-    if set.changes.contains(&Change::Remove(lock(&link.status).id)) {
+    if set.changes.contains(&Change::Remove(link.status.lock().id)) {
         link.has_asked_to_leave.store(true, Ordering::Release);
     }
 }
@@ -90,7 +89,7 @@ pub(crate) async fn conclude<R: Send + 'static>(
     set: &ChangeSet,
     deadline: Instant,
 ) -> Result<Index, ChangeMembershipError> {
-    let own = lock(&link.status).id;
+    let own = link.status.lock().id;
     if !set.changes.contains(&Change::Remove(own)) {
         return Err(Unknown);
     }

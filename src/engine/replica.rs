@@ -20,12 +20,13 @@ mod tasks;
 
 use std::convert::Infallible;
 use std::mem;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, Mutex, MutexGuard};
 
 use bytes::Bytes;
 use kontiki_core::{Index, Instant, NodeId, RoleKind, SnapshotStore};
 use kontiki_driver::{Applied, Driver, Input, RequestResult, Work};
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::oneshot;
 
 use crate::engine::apply_wait::ApplyWait;
@@ -41,7 +42,6 @@ use crate::error::StopReason;
 use crate::peers::Peers;
 use crate::status::transfers::Transfers;
 use crate::status::{Leadership, Members, Status};
-use crate::sync::lock;
 use crate::sync::watch;
 use forwarded::Forwarded;
 use kontiki_driver::sessions::linger::Linger;
@@ -124,7 +124,7 @@ impl<R: Send + 'static> Replica<R> {
     }
 
     pub(crate) fn status(&self) -> MutexGuard<'_, Status> {
-        lock(&self.views.status)
+        self.views.status.lock()
     }
 
     pub(crate) fn is_shutting_down(&self) -> bool {
@@ -261,7 +261,7 @@ impl<R> Drop for Replica<R> {
             .request_permits
             .add_permits(self.taken_requests.len() + self.requests.close().len());
         self.worker.completions.close();
-        let mut status = lock(&self.views.status);
+        let mut status = self.views.status.lock();
         status.leadership =
             Leadership { role: RoleKind::Follower, leader: None, ..status.leadership };
         // Waiters learn of the end instead, when the channel closes.

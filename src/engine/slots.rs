@@ -4,13 +4,12 @@
 //! the hosts take turns. This file adds the waiting. Dropping a slot frees it for the next
 //! transfer, and a waiter that has gone away is skipped.
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use kontiki_core::NodeId;
 use kontiki_driver::host::transfers::Sending;
+use parking_lot::Mutex;
 use tokio::sync::oneshot;
-
-use crate::sync::lock;
 
 /// The slots of a host for sending snapshots. Clones share them.
 #[derive(Clone, Default)]
@@ -27,14 +26,14 @@ impl Slots {
     /// Queues a transfer to a host.
     pub(crate) fn request(&self, host: NodeId) -> oneshot::Receiver<Slot> {
         let (waiter, slot) = oneshot::channel();
-        lock(&self.0).request(host, waiter);
+        self.0.lock().request(host, waiter);
         self.grant();
         slot
     }
 
     fn grant(&self) {
         loop {
-            let Some((host, waiter)) = lock(&self.0).grant() else { return };
+            let Some((host, waiter)) = self.0.lock().grant() else { return };
             // Dropping the slot would recurse once for each waiter that is gone.
             if let Err(mut unused) = waiter.send(Slot { slots: Some(self.clone()), host }) {
                 unused.free();
@@ -45,7 +44,7 @@ impl Slots {
 
 impl Slot {
     fn free(&mut self) -> Option<Slots> {
-        self.slots.take().inspect(|slots| lock(&slots.0).release(self.host))
+        self.slots.take().inspect(|slots| slots.0.lock().release(self.host))
     }
 }
 

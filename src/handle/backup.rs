@@ -19,7 +19,6 @@ use tokio::time::{Instant, sleep};
 use crate::engine::link::{Link, Request};
 use crate::engine::reads::Consistency;
 use crate::error::{ReadError, Retry, SnapshotError, error_from};
-use crate::sync::lock;
 
 /// The pause after the first failed snapshot. It doubles after each further one.
 const FIRST_PAUSE: Duration = Duration::from_millis(10);
@@ -125,7 +124,7 @@ impl<R: Send + 'static> Link<R> {
 
     async fn build_snapshot_file(&self) -> Result<Index, SnapshotError> {
         let (answer, answered) = oneshot::channel();
-        let request = match *lock(&self.changed_at) {
+        let request = match *self.changed_at.lock() {
             Some(changed_at) => Request::ExtraSnapshotFile(changed_at, answer),
             None => Request::SnapshotFile(answer),
         };

@@ -14,16 +14,16 @@ mod earlier_groups;
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::{fmt, io};
 
 use kontiki_core::{GroupId, NodeId, ReplicaId, SavedReplica};
 use kontiki_driver::protocol::Database;
 use kontiki_storage::internal::list_or_empty;
 use kontiki_storage::{Access, Disk, GroupFiles};
+use parking_lot::Mutex;
 
 use crate::aborts::Aborts;
-use crate::sync::lock;
 
 /// The name prefix of backups that wait in the data directory to be sent to an operator.
 pub(super) const OUTGOING: &str = "outgoing-backup-";
@@ -93,12 +93,12 @@ impl StateFiles {
     /// Returns whether only a snapshot can have the state from which a replica's log continues.
     pub(crate) fn needs_snapshot(&self, replica: &SavedReplica) -> bool {
         self.database.saved_index(replica.id) < replica.saved.log.base().index
-            && !lock(&self.machines).contains(&replica.id)
+            && !self.machines.lock().contains(&replica.id)
     }
 
     /// Deletes the files of a state machine if the operator has asked for that, and another voter exists.
     pub(crate) fn begin_rebuild(&self, SavedReplica { id, saved, .. }: &SavedReplica) -> bool {
-        let is_requested = lock(&self.machines).contains(id)
+        let is_requested = self.machines.lock().contains(id)
             && saved
                 .memberships
                 .last()
@@ -114,7 +114,7 @@ impl StateFiles {
         { earlier }.try_for_each(|it| self.delete_machine(it))?;
         let dir = self.dir_of(id);
         self.disk.create_dir(&dir).map_err(failed("create", &dir))?;
-        lock(&self.machines).insert(id);
+        self.machines.lock().insert(id);
         Ok(dir)
     }
 
@@ -136,7 +136,8 @@ impl StateFiles {
     }
 
     fn machines_up_to(&self, id: ReplicaId) -> Vec<ReplicaId> {
-        lock(&self.machines)
+        self.machines
+            .lock()
             .range(..=id)
             .rev()
             .take_while(|it| it.group == id.group)
@@ -154,7 +155,7 @@ impl StateFiles {
         let removed =
             self.remove_tree(&dir).and_then(|()| self.disk.sync_dir(&self.data_dir.join(MACHINES)));
         removed.map_err(failed("remove", &dir))?;
-        lock(&self.machines).remove(&id);
+        self.machines.lock().remove(&id);
         Ok(())
     }
 

@@ -14,7 +14,7 @@ mod shares;
 use std::fmt;
 use std::future::ready;
 use std::marker::PhantomData;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use futures_util::Stream;
@@ -23,6 +23,7 @@ use kontiki_driver::life::current_id;
 use kontiki_driver::sessions::linger::Linger;
 use kontiki_driver::{App, Rejected};
 use kontiki_platform::Boxed;
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::messages::Absence;
@@ -31,7 +32,6 @@ use crate::app::calls::{self, Destination, Key};
 use crate::app::identity::AppId;
 use crate::error::{ExecuteError, NotExecuted};
 use crate::handle::sessions::Sender;
-use crate::sync::lock;
 pub use caller::{Caller, CallerBuilder, ConnectError};
 use order::HostOrder;
 pub(super) use origin::Origin;
@@ -196,7 +196,7 @@ impl<A> Destination for Remote<A> {
 impl RemoteCaller {
     /// Returns all hosts in the order in which they are tried.
     fn candidates(&self) -> impl Iterator<Item = NodeId> + use<> {
-        let first = lock(&self.order).first();
+        let first = self.order.lock().first();
         let all = self.origin.members();
         let rest = (0..all.members().len()).map(move |at| all.members()[at].id);
         first.clone().into_iter().chain(rest.filter(move |host| !first.contains(host)))
@@ -205,24 +205,24 @@ impl RemoteCaller {
     fn on_answered(&self, host: NodeId, leader: Option<NodeId>) {
         let host_of =
             |member: NodeId| if self.group == GroupId::ROOT { member } else { member.host() };
-        lock(&self.order).on_answered(host, leader.map(host_of));
+        self.order.lock().on_answered(host, leader.map(host_of));
     }
 
     fn on_late(&self, host: NodeId) {
         let all = self.candidates().collect();
-        lock(&self.order).on_late(host, all);
+        self.order.lock().on_late(host, all);
     }
 
     /// Lets all other hosts come before this one.
     fn try_last(&self, host: NodeId) {
         let all = self.candidates().collect();
-        lock(&self.order).on_failed(host, all);
+        self.order.lock().on_failed(host, all);
     }
 
     /// Asks why no reachable host has the group. An RPC that the deadline cuts short keeps the last answer.
     async fn absence(&self, deadline: Instant) -> Option<Absence> {
         let absence = self.origin.absence(self.group, deadline).await;
-        let mut elsewhere = lock(&self.elsewhere);
+        let mut elsewhere = self.elsewhere.lock();
         match absence {
             Some(Absence::Elsewhere(host)) => *elsewhere = Some(host),
             None if Instant::now() >= deadline => return elsewhere.map(Absence::Elsewhere),

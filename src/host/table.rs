@@ -7,13 +7,14 @@
 //! unless the whole host is shutting down.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex};
 
 use kontiki_core::{Founding, GroupId, ReplicaId};
 use kontiki_driver::Applied;
 use kontiki_driver::sessions::Answer;
 use kontiki_driver::transfer::Receiver;
+use parking_lot::Mutex;
 
 use crate::app::relay::Relay;
 use crate::engine::callers::Caller;
@@ -22,7 +23,6 @@ use crate::engine::link::Link;
 use crate::error::{ReplicaDown, StopReason};
 use crate::handle::Handle;
 use crate::peers::{Answerer, Notice};
-use crate::sync::lock;
 
 /// The replicas by their groups. Only the engine changes it.
 #[derive(Default)]
@@ -60,7 +60,7 @@ impl Running {
 
 impl ReplicaTable {
     pub(super) fn get(&self, group: GroupId) -> Option<Listed> {
-        lock(&self.replicas).get(&group).cloned()
+        self.replicas.lock().get(&group).cloned()
     }
 
     /// Returns the replica of a group if it has started.
@@ -69,7 +69,7 @@ impl ReplicaTable {
     }
 
     pub(super) fn groups(&self) -> Vec<GroupId> {
-        lock(&self.replicas).keys().copied().collect()
+        self.replicas.lock().keys().copied().collect()
     }
 
     /// Returns a number that changes whenever a replica is added or removed.
@@ -79,7 +79,7 @@ impl ReplicaTable {
 
     /// Returns whether the replica of a group is only left over from its removal.
     pub(super) fn is_remnant(&self, group: GroupId) -> bool {
-        self.running(group).is_some_and(|replica| lock(&replica.link.remnant).is_some())
+        self.running(group).is_some_and(|replica| replica.link.remnant.lock().is_some())
     }
 
     /// Returns exactly this replica, if it belongs to the group with this fingerprint.
@@ -100,18 +100,18 @@ impl ReplicaTable {
         if let Some(replica) = self.running(group)
             && !self.is_shutting_down.load(Ordering::Relaxed)
         {
-            *lock(&replica.link.down) = Some(ReplicaDown::stopped(replica.id, reason));
+            *replica.link.down.lock() = Some(ReplicaDown::stopped(replica.id, reason));
         }
     }
 
     /// Records that all replicas are asked to stop, and returns their links.
     pub(super) fn begin_shutdown(&self) -> Vec<Link<Answer>> {
         self.is_shutting_down.store(true, Ordering::Relaxed);
-        lock(&self.replicas).values().flatten().map(|replica| replica.link.clone()).collect()
+        self.replicas.lock().values().flatten().map(|replica| replica.link.clone()).collect()
     }
 
     pub(super) fn set(&self, group: GroupId, replica: Option<Listed>) {
-        let mut replicas = lock(&self.replicas);
+        let mut replicas = self.replicas.lock();
         let _old = match replica {
             Some(replica) => replicas.insert(group, replica),
             None => replicas.remove(&group),
@@ -121,6 +121,6 @@ impl ReplicaTable {
     }
 
     pub(super) fn clear(&self) {
-        let _old = std::mem::take(&mut *lock(&self.replicas));
+        let _old = std::mem::take(&mut *self.replicas.lock());
     }
 }

@@ -10,19 +10,19 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
-use std::sync::{Arc, Mutex, OnceLock, Weak};
+use std::sync::{Arc, OnceLock, Weak};
 
 use bytes::Bytes;
 use kontiki_core::{
     Envelope, Incarnation, Lane, NodeId, SnapshotOffer, SnapshotSink, SnapshotStore,
     SnapshotStoreError,
 };
+use parking_lot::Mutex;
 use tokio::sync::mpsc;
 
 use super::greeting::{Greeting, Records, Rejection};
 use super::{Answerer, Inbox, Notice};
 use crate::error::error_from;
-use crate::sync::lock;
 
 /// The capacity of each channel to the node.
 const QUEUE_MAX: usize = 1024;
@@ -88,7 +88,7 @@ impl Endpoint {
     /// membership, so call this method for each new connection.
     #[doc(alias = "handshake")]
     pub fn greeting(&self, peer: NodeId) -> Bytes {
-        lock(&self.0.records).greeting(peer).encode()
+        self.0.records.lock().greeting(peer).encode()
     }
 
     /// Checks the greeting of a peer. The node stops if the greeting shows that it has lost its disk, or
@@ -102,7 +102,7 @@ impl Endpoint {
             PeerRefused("the greeting is malformed; pass on the bytes of Endpoint::greeting".into())
         })?;
         self.check(&greeting)?;
-        lock(&self.0.refusals).remove(&greeting.from);
+        self.0.refusals.lock().remove(&greeting.from);
         Ok(AdmittedPeer { endpoint: self.clone(), greeting })
     }
 
@@ -145,12 +145,12 @@ impl Endpoint {
 
     /// Describes the members that were refused at their last greeting.
     pub(crate) fn refusals(&self) -> Vec<(NodeId, String)> {
-        lock(&self.0.refusals).clone().into_iter().collect()
+        self.0.refusals.lock().clone().into_iter().collect()
     }
 
     fn check(&self, greeting: &Greeting) -> Result<(), PeerRefused> {
         let Greeting { from: peer, disk: incarnation, .. } = *greeting;
-        let mut records = lock(&self.0.records);
+        let mut records = self.0.records.lock();
         let identify = || self.0.notices.try_send(Notice::Identified { peer, incarnation }).is_ok();
         let Err(Rejection { reason, stop }) = records.admit(greeting, identify) else {
             return Ok(());
@@ -160,7 +160,7 @@ impl Endpoint {
             let _ = self.0.notices.try_send(notice);
         }
         if records.is_member(peer)
-            && lock(&self.0.refusals).insert(peer, reason.clone()).as_ref() != Some(&reason)
+            && self.0.refusals.lock().insert(peer, reason.clone()).as_ref() != Some(&reason)
         {
             tracing::warn!(peer = %peer.display(), reason, "refused a peer");
         }
@@ -175,9 +175,9 @@ impl Endpoint {
     }
 
     pub(super) fn change_records(&self, change: impl FnOnce(&mut Records)) {
-        let mut records = lock(&self.0.records);
+        let mut records = self.0.records.lock();
         change(&mut records);
-        lock(&self.0.refusals).retain(|peer, _| records.is_member(*peer));
+        self.0.refusals.lock().retain(|peer, _| records.is_member(*peer));
     }
 
     pub(super) fn answer_with(&self, answerer: Answerer) {

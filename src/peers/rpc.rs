@@ -17,13 +17,14 @@
 
 use std::fmt;
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, OnceLock, Weak};
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
 use kontiki_core::NodeId;
 use kontiki_driver::clock::{Reading, ReplicatedClock};
 use kontiki_driver::threshold::Threshold;
+use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
 
@@ -33,7 +34,6 @@ use super::wire::{Refusal, ReplicaRpc, Reply, Rpc};
 use crate::clock::Clock;
 use crate::error::{Retry, error_from};
 use crate::status::LeadershipWatch;
-use crate::sync::lock;
 
 /// The maximum size of an RPC request (a question), and of its reply: 1 MiB.
 pub const QUESTION_BYTES_MAX: usize = 1 << 20;
@@ -141,7 +141,7 @@ impl Answerer {
             Some(Rpc::ForReplica(body)) => self.call(&self.0.replica, from, body).await,
             Some(Rpc::Time) => self.tell_time(),
             Some(Rpc::ForHost(body)) => {
-                let host = lock(&self.0.host).as_ref().and_then(Weak::upgrade);
+                let host = self.0.host.lock().as_ref().and_then(Weak::upgrade);
                 match host.map(|host| host(from, body)) {
                     Some(reply) => Ok(reply.await),
                     None => Err(Refusal::NotAnswering),
@@ -169,7 +169,7 @@ impl Answerer {
             _ => Err(Refusal::TooLarge),
         };
         let request = limited(request)?;
-        let function = lock(function).as_ref().and_then(Weak::upgrade);
+        let function = function.lock().as_ref().and_then(Weak::upgrade);
         let function = function.ok_or(Refusal::NotAnswering)?;
         let _permit = permits.try_acquire().map_err(|_| Refusal::Busy)?;
         let answering = function(from, request);
@@ -219,18 +219,18 @@ impl Rpcs {
 
     /// Handles the application's RPCs with `function` until it is dropped or replaced.
     pub(crate) fn answer_with(&self, function: &Arc<AnswerFn>) {
-        *lock(&self.answerer.0.function) = Some(Arc::downgrade(function));
+        *self.answerer.0.function.lock() = Some(Arc::downgrade(function));
     }
 
     /// Handles the RPCs of [`ask_replica`](Self::ask_replica) until `function` is dropped.
     pub(crate) fn answer_for_replica(&self, function: &Arc<AnswerFn>) {
-        *lock(&self.answerer.0.replica) = Some(Arc::downgrade(function));
+        *self.answerer.0.replica.lock() = Some(Arc::downgrade(function));
     }
 
     /// Handles the RPCs of other hosts until `function` is dropped.
     #[cfg(all(feature = "wal", feature = "grpc-plaintext"))]
     pub(crate) fn answer_for_host(&self, function: &Arc<AnswerFn>) {
-        *lock(&self.answerer.0.host) = Some(Arc::downgrade(function));
+        *self.answerer.0.host.lock() = Some(Arc::downgrade(function));
     }
 
     #[cfg(all(feature = "wal", feature = "grpc-plaintext"))]

@@ -40,7 +40,6 @@ use crate::handle::launch::Launch;
 #[cfg(feature = "grpc-plaintext")]
 use crate::host::{HostService, Hosting};
 use crate::scrub;
-use crate::sync::lock;
 
 /// The choice of whether the peer port serves `kontiki status`, `member` and `snapshot`.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -271,7 +270,7 @@ impl Opened {
         node.link().metrics.meters.get_or_init(|| meters.clone());
         node.link().first_id.get_or_init(|| first_id);
         node.link().origin.get_or_init(|| cluster_id);
-        lock(&node.link().status).ignored_backup = ignored_backup;
+        node.link().status.lock().ignored_backup = ignored_backup;
         let serving = attach(&node);
         let link = node.link();
         let duties = async move {

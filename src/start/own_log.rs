@@ -13,16 +13,16 @@
 //! rollback protection, or that does not read back what it was created with.
 
 use std::fmt;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use bytes::Buf;
 use kontiki_core::{HardState, Index, Knowledge, LogStore, Membership, NodeId, Saved, Write};
 use kontiki_storage::{Identity, Recovered};
+use parking_lot::Mutex;
 
 use super::causes::storage_error;
 use crate::engine::erased::{AnyReader, Described, describe};
 use crate::error::{StartError, StartErrorKind as Kind};
-use crate::sync::lock;
 
 const FORMAT: u8 = 1;
 
@@ -149,7 +149,7 @@ impl OwnLog {
     }
 
     fn log(&mut self) -> &mut dyn ErasedLog {
-        &mut **self.0.get_mut().unwrap_or_else(PoisonError::into_inner)
+        &mut **self.0.get_mut()
     }
 }
 
@@ -186,7 +186,7 @@ impl LogStore for OwnLog {
     }
 
     fn is_quick(&self) -> bool {
-        lock(&self.0).is_quick()
+        self.0.lock().is_quick()
     }
 
     fn remember(&mut self, knowledge: &Knowledge) -> Result<(), Described> {
@@ -194,7 +194,7 @@ impl LogStore for OwnLog {
     }
 
     fn knowledge(&self) -> Knowledge {
-        lock(&self.0).knowledge()
+        self.0.lock().knowledge()
     }
 
     fn check_presence(&mut self) -> Result<(), Described> {
@@ -206,11 +206,11 @@ impl LogStore for OwnLog {
     }
 
     fn reader(&self) -> AnyReader {
-        lock(&self.0).reader()
+        self.0.lock().reader()
     }
 
     fn close(self) -> Result<(), Described> {
-        self.0.into_inner().unwrap_or_else(PoisonError::into_inner).close()
+        self.0.into_inner().close()
     }
 }
 

@@ -22,7 +22,6 @@ use super::called;
 use super::facts::Discovery;
 use super::plan::Plan;
 use crate::engine::link::Link;
-use crate::sync::lock;
 
 /// A running node whose log was provisional at its start.
 #[derive(Debug)]
@@ -114,7 +113,7 @@ impl ProvisionalNode {
     }
 
     fn is_provisional<R>(&self, link: &Link<R>) -> bool {
-        lock(&link.status).last == self.last
+        link.status.lock().last == self.last
     }
 }
 

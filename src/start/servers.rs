@@ -1,14 +1,15 @@
 //! The gRPC server tasks of a node, one for each listener, and their graceful shutdown.
 
 use std::io;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use kontiki_grpc::GrpcTransport;
 use kontiki_platform::{JoinSet, Listener};
+use parking_lot::Mutex;
 use tokio::time::timeout;
 
-use crate::sync::{lock, watch};
+use crate::sync::watch;
 
 /// The longest wait for peers to close their connections when the node stops.
 const CLOSING_MAX: Duration = Duration::from_millis(500);
@@ -38,7 +39,7 @@ impl Servers {
     }
 
     pub(super) fn add(&self, transport: &GrpcTransport, listeners: Vec<PeerListener>) {
-        let Some(tasks) = &mut *lock(&self.tasks) else { return };
+        let Some(tasks) = &mut *self.tasks.lock() else { return };
         for PeerListener { listener, is_encrypted, .. } in listeners {
             let mut closing = self.closing.subscribe();
             let closed = async move { drop(closing.wait_for(|closing| *closing).await) };
@@ -47,13 +48,13 @@ impl Servers {
     }
 
     pub(super) fn is_empty(&self) -> bool {
-        lock(&self.tasks).as_ref().is_none_or(|tasks| tasks.is_empty())
+        self.tasks.lock().as_ref().is_none_or(|tasks| tasks.is_empty())
     }
 
     /// Closes the connections, by force after [`CLOSING_MAX`], and frees the addresses.
     pub(super) async fn close(self) {
         self.closing.send_replace(true);
-        let Some(mut tasks) = lock(&self.tasks).take() else { return };
+        let Some(mut tasks) = self.tasks.lock().take() else { return };
         let ended = async { while tasks.join_next().await.is_some() {} };
         if timeout(CLOSING_MAX, ended).await.is_err() {
             tracing::debug!("connections of peers are still open");

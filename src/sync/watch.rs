@@ -4,10 +4,11 @@
 //! the order in which they began to wait.
 
 use std::mem;
+use std::sync::Arc;
 use std::sync::atomic::Ordering::SeqCst;
 use std::sync::atomic::{AtomicBool, AtomicU64};
-use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard};
 
+use parking_lot::{RwLock, RwLockReadGuard};
 use tokio::sync::Notify;
 
 #[derive(Debug, Default)]
@@ -66,7 +67,7 @@ impl<T> Sender<T> {
 
     /// Wakes the receivers if `modify` returns true.
     pub(crate) fn send_if_modified(&self, modify: impl FnOnce(&mut T) -> bool) {
-        let mut value = self.0.value.write().unwrap_or_else(PoisonError::into_inner);
+        let mut value = self.0.value.write();
         if modify(&mut value) {
             self.0.version.fetch_add(1, SeqCst);
             drop(value);
@@ -138,7 +139,7 @@ impl<T> Clone for Receiver<T> {
 
 impl<T> Shared<T> {
     fn read(&self) -> RwLockReadGuard<'_, T> {
-        self.value.read().unwrap_or_else(PoisonError::into_inner)
+        self.value.read()
     }
 }
 

@@ -11,9 +11,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use kontiki_storage::{Access, Disk, DiskFile, DiskLock};
+use parking_lot::{Mutex, MutexGuard};
 
 mod device;
 mod fault;
@@ -191,7 +192,7 @@ impl SimDisk {
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     /// Starts an operation and returns the fault that applies to it.

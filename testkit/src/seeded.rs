@@ -1,10 +1,11 @@
 //! The simplest simulated machine: a seed and a time of day, without faults or a network.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use kontiki_platform::Simulated;
 use kontiki_storage::{Options, Preparation};
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use crate::Dice;
@@ -29,7 +30,7 @@ impl Seeded {
 
 impl Simulated for Seeded {
     fn random(&self) -> u64 {
-        lock(&self.dice).any()
+        self.dice.lock().any()
     }
 
     fn unix_time(&self) -> Duration {
@@ -49,8 +50,4 @@ pub(crate) fn log_options(disk: &SimDisk) -> Options {
         preparation: Preparation::Inline,
         ..Options::on(Arc::new(disk.clone()))
     }
-}
-
-pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

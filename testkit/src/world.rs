@@ -48,16 +48,16 @@ use std::any::type_name;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::marker::PhantomData;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use kontiki::{Builder, StartError, StopReason};
 use kontiki_platform::Platform;
+use parking_lot::Mutex;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep};
 
 use crate::Dice;
-use crate::seeded::lock;
 pub use faults::Fault;
 pub use machine::{End, Machine};
 pub use network::Network;
@@ -139,7 +139,7 @@ impl World {
     #[track_caller]
     pub fn machine(&self, id: u64) -> Machine {
         assert_ne!(id, 0, "there is no machine 0; ids begin at 1");
-        lock(&self.machines).entry(id).or_insert_with(|| Machine::new(&self.shared, id)).clone()
+        self.machines.lock().entry(id).or_insert_with(|| Machine::new(&self.shared, id)).clone()
     }
 
     /// Returns the machine whose task or job calls this method.
@@ -150,7 +150,7 @@ impl World {
 
     /// Returns the machines that have a program and were not removed from their group, by id.
     pub fn machines(&self) -> Vec<Machine> {
-        lock(&self.machines).values().filter(|it| it.is_in_service()).cloned().collect()
+        self.machines.lock().values().filter(|it| it.is_in_service()).cloned().collect()
     }
 
     /// Returns the network, to cut or delay its links.
@@ -188,7 +188,7 @@ impl World {
 
     /// Sets the virtual time at which the run fails as stuck. One hour by default.
     pub fn set_time_limit(&self, limit: Duration) {
-        *lock(&self.shared.time_limit) = limit;
+        *self.shared.time_limit.lock() = limit;
     }
 
     /// Ends all faults of the network and the machines, and starts the programs that do not run.

@@ -40,7 +40,7 @@ fn a_secret_that_could_be_guessed_is_refused_and_none_is_printed() {
     assert_eq!(Secret::new(commented), Err(SecretError::Comment));
     let line = "3f9a1c0be57d42688ab0f1c2d3e4a5b6+Zq/".repeat(2)[..64].to_owned();
     assert_eq!(Secret::new(format!("{line}\n{}", &line[..24])), Err(SecretError::Wrapped));
-    assert!(Secret::new("${SECRET}").expect_err("too short").to_string().contains("not expanded"));
+    assert_eq!(Secret::new("${SECRET}"), Err(SecretError::Weak));
     assert_ne!(
         Secret::new(format!("'{line}'")).expect("it may be in use"),
         Secret::new(&line).expect("valid")

@@ -4,8 +4,10 @@
 #[cfg(unix)]
 use std::os::unix::fs::MetadataExt;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
+
+use parking_lot::Mutex;
 
 use crate::{Pem, TlsError};
 
@@ -65,7 +67,7 @@ impl<T> Reloaded<T> {
     /// Returns the value for the current files, or else for the last valid ones. Changes are noticed
     /// within [`CHECK_INTERVAL`], and a failed build is retried at that interval.
     pub(crate) fn current(&self) -> Arc<T> {
-        let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut state = self.state.lock();
         if state.checked_at.elapsed() >= CHECK_INTERVAL {
             let stamps = stamps(&self.files);
             if stamps != state.stamps {

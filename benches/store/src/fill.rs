@@ -1,10 +1,11 @@
 //! Writes many keys as fast as the store accepts them.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use kontiki_server::cli::Failure;
+use parking_lot::Mutex;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
@@ -55,7 +56,7 @@ async fn write_all(
         let mut requests = Requests::new(u64::MAX - at as u64, Mix::puts(), 1, value_bytes);
         clients.spawn(async move {
             let next = || {
-                let mut keys = keys.lock().unwrap_or_else(PoisonError::into_inner);
+                let mut keys = keys.lock();
                 let taken: Vec<u64> = keys.by_ref().take(keys_per_request).collect();
                 (!taken.is_empty()).then_some(taken)
             };

@@ -1,8 +1,9 @@
 //! Counters and latencies.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
+
+use parking_lot::{Mutex, MutexGuard};
 
 use hdrhistogram::Histogram;
 
@@ -78,6 +79,6 @@ impl Stats {
 
     pub(super) fn lock(&self) -> MutexGuard<'_, Counts> {
         // Every statement leaves the counters consistent, so a panic of another thread is harmless.
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }

@@ -4,8 +4,9 @@
 //! correct immediately after a pause of the process.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::Mutex;
 use prometheus::{CounterVec, GaugeVec, Opts, Registry, TextEncoder};
 
 use crate::Client;
@@ -95,7 +96,7 @@ impl Meters {
     /// Returns the meter of an election or a lock. Beyond the limit, it is not on the page.
     pub(crate) fn meter(&self, kind: Kind, name: &str) -> Meter {
         let key = (kind, name.to_owned());
-        let mut meters = locked(&self.0);
+        let mut meters = self.0.lock();
         if meters.len() == NAMES_MAX && !meters.contains_key(&key) {
             meters.retain(|_, meter| Arc::strong_count(&meter.0) > 1);
             if meters.len() == NAMES_MAX {
@@ -120,9 +121,9 @@ impl Meters {
         let changes = CounterVec::new(options("transitions_total", help), &["kind", "name", "to"])?;
         registry.register(Box::new(changes.clone()))?;
 
-        for ((kind, name), meter) in locked(&self.0).iter() {
+        for ((kind, name), meter) in self.0.lock().iter() {
             let kind = kind.label();
-            let series = locked(&meter.0);
+            let series = meter.0.lock();
             let valid = series.held.as_ref().filter(|held| held.validity.deadline().is_some());
             let leads = u64::from(valid.is_some());
             is_leader.with_label_values(&[kind, name]).set(leads as f64);
@@ -153,7 +154,7 @@ impl Meter {
         identity: &[u8],
         validity: Arc<Validity>,
     ) -> Tenure {
-        let mut series = locked(&self.0);
+        let mut series = self.0.lock();
         series.acquisitions += 1;
         series.held = Some(Held { token, identity: label(identity), validity });
         series.observed = None;
@@ -162,7 +163,7 @@ impl Meter {
 
     /// Records the leader that this process has seen. `leader` is empty if there is none.
     pub(crate) fn observed(&self, leader: &[u8]) {
-        locked(&self.0).observed = label(leader);
+        self.0.lock().observed = label(leader);
     }
 }
 
@@ -179,7 +180,7 @@ impl Tenure {
 
     /// Changes the record of this acquisition, unless a later one has replaced it.
     fn update(&self, change: impl FnOnce(&mut Option<Held>)) {
-        let mut series = locked(&self.meter.0);
+        let mut series = self.meter.0.lock();
         if series.acquisitions == self.number {
             change(&mut series.held);
         }
@@ -195,10 +196,6 @@ impl Drop for Tenure {
 fn label(leader: &[u8]) -> Option<String> {
     let text = || String::from_utf8_lossy(leader).chars().take(LEADER_CHARS_MAX).collect();
     (!leader.is_empty()).then(text)
-}
-
-fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 #[cfg(test)]

@@ -13,8 +13,9 @@
 //! which can share the queue.
 
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
+
+use parking_lot::{Mutex, MutexGuard};
 
 use crate::ClientError;
 use crate::proto::etcdserverpb::range_request::{SortOrder, SortTarget};
@@ -159,7 +160,7 @@ impl QueueEntry {
     }
 
     fn permit(&self) -> MutexGuard<'_, Option<OwnedMutexGuard<()>>> {
-        self.permit.lock().unwrap_or_else(PoisonError::into_inner)
+        self.permit.lock()
     }
 
     /// Creates the key if `condition` holds; otherwise adopts a key that this session created

@@ -19,11 +19,12 @@
 use std::collections::HashMap;
 use std::future::{Future, poll_fn};
 use std::pin::pin;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::task::Poll;
 use std::time::Duration;
 
 use bytes::Bytes;
+use parking_lot::Mutex;
 use tokio::sync::{Mutex as AsyncMutex, Notify, OwnedMutexGuard};
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep};
@@ -246,7 +247,7 @@ impl Session {
     /// Waits until no other task of this session uses the queue key `key`.
     pub(crate) async fn permit(&self, key: &Bytes) -> Result<OwnedMutexGuard<()>, SessionLost> {
         let permit = {
-            let mut permits = locked(&self.inner.permits);
+            let mut permits = self.inner.permits.lock();
             permits.retain(|_, permit| Arc::strong_count(permit) > 1);
             permits.entry(key.clone()).or_default().clone()
         };
@@ -336,8 +337,4 @@ fn deadline(sent_at: BootInstant, ttl: Duration, margin: Duration) -> BootInstan
 
 fn seconds(ttl: i64) -> Duration {
     Duration::from_secs(u64::try_from(ttl).unwrap_or(0))
-}
-
-fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

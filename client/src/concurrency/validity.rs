@@ -1,6 +1,6 @@
 //! The time for which this process relies on a lease or on a record that it has renewed.
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use parking_lot::{Mutex, MutexGuard};
 
 use crate::concurrency::clock::BootInstant;
 
@@ -45,7 +45,7 @@ impl Validity {
     }
 
     fn times(&self) -> MutexGuard<'_, Times> {
-        let mut times = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut times = self.0.lock();
         times.deadline.take_if(|deadline| *deadline <= BootInstant::now());
         times
     }

@@ -22,9 +22,10 @@ mod store;
 use std::collections::BTreeMap;
 use std::io::{Cursor, Read};
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 
 use kontiki_core::{GroupId, Index, NodeId, ReplicaId};
+use parking_lot::Mutex;
 
 use super::rows::{Base, Contents, Frozen, Rows};
 use super::stream;
@@ -187,7 +188,7 @@ impl Database {
 
     /// Returns the replicas of a group that use the store.
     pub fn replicas_of(&self, group: GroupId) -> Vec<ReplicaId> {
-        let state = lock(&self.state);
+        let state = self.state.lock();
         let later = state.heads.range((group, NodeId::new(1).expect("not zero"))..);
         let ids = later.map(|(&(group, member), _)| ReplicaId { group, member });
         ids.take_while(|id| id.group == group).collect()
@@ -195,12 +196,12 @@ impl Database {
 
     /// Returns whether a state has changed since it was saved.
     pub fn has_unsaved(&self) -> bool {
-        !lock(&self.state).unsaved.is_empty()
+        !self.state.lock().unsaved.is_empty()
     }
 
     /// Returns whether so much was written that saving must not wait.
     pub fn is_urgent(&self) -> bool {
-        lock(&self.state).weight >= URGENT_WEIGHT.get()
+        self.state.lock().weight >= URGENT_WEIGHT.get()
     }
 
     /// Deletes the state of a replica that no longer runs.
@@ -209,31 +210,31 @@ impl Database {
     /// The store has failed.
     pub fn remove(&self, id: ReplicaId) -> Result<(), String> {
         let _writer = self.writer();
-        let _unsaved = lock(&self.state).unsaved.remove(&id);
+        let _unsaved = self.state.lock().unsaved.remove(&id);
         self.write_without_received(id, Index(u64::MAX), Some((HEADS, &key_of(id)[..], None)))?;
-        lock(&self.state).heads.remove(&(id.group, id.member));
+        self.state.lock().heads.remove(&(id.group, id.member));
         Ok(())
     }
 
     /// Returns whether [`collect`](Self::collect) has work.
     pub fn has_garbage(&self) -> bool {
-        !lock(&self.shared.garbage).is_empty()
+        !self.shared.garbage.lock().is_empty()
     }
 
     /// Deletes some rows of the states that were replaced or removed.
     #[doc(alias("garbage collection", "GC"))]
     pub fn collect(&self) {
-        let Some(space) = lock(&self.shared.garbage).pop() else { return };
+        let Some(space) = self.shared.garbage.lock().pop() else { return };
         // After an error, the next start finds the space again.
         if self.shared.store.clear(space, COLLECT_BYTES.get()) == Ok(false) {
-            lock(&self.shared.garbage).push(space);
+            self.shared.garbage.lock().push(space);
         }
     }
 
     /// Releases all replicas, and saves nothing more.
     pub fn close(&self) {
         self.abandon_flush();
-        let mut state = lock(&self.state);
+        let mut state = self.state.lock();
         state.is_closed = true;
         state.unsaved.clear();
     }
@@ -283,7 +284,7 @@ impl Database {
 
     /// Notes that a state has changed. Blocks while too much is unsaved, so hold no replica's lock.
     pub(crate) fn on_changed(&self, id: ReplicaId, replica: Box<dyn Saveable>, weight: usize) {
-        let mut state = lock(&self.state);
+        let mut state = self.state.lock();
         let was_idle = state.unsaved.is_empty();
         state.add(id, Unsaved { replica, weight, rounds: 0 });
         state.weight += weight;
@@ -300,7 +301,7 @@ impl Database {
     }
 
     fn head(&self, id: ReplicaId) -> Option<Saved> {
-        lock(&self.state).heads.get(&(id.group, id.member))?.clone()
+        self.state.lock().heads.get(&(id.group, id.member))?.clone()
     }
 
     /// Captures a state, or leaves it for a later round.
@@ -325,13 +326,13 @@ impl Database {
                         rows,
                         key: key_of(id),
                         head,
-                        replaced: lock(&self.state).received.keys_up_to(id, index),
+                        replaced: self.state.lock().received.keys_up_to(id, index),
                     });
                 }
                 Err(error) => tracing::warn!(group = %id.group, %error, "cannot save the state"),
             }
         }
-        lock(&self.state).add(id, unsaved);
+        self.state.lock().add(id, unsaved);
         (self.shared.wake)();
         None
     }
@@ -356,8 +357,4 @@ impl Prepared {
         let replaced = self.replaced.iter().map(|key| (HEADS, &key[..], None));
         rows.chain([(HEADS, &self.key[..], Some(&self.head[..]))]).chain(replaced)
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -4,9 +4,11 @@
 //! Invariant: a prefetch only fills caches. It discards each row and each error, so it changes no result.
 //! All of its reads end before it returns, so no helper keeps the store open.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
-use std::sync::{Arc, PoisonError, RwLock};
 use std::time::Duration;
+
+use parking_lot::RwLock;
 
 use super::rows::Rows;
 use super::{AsKey, KEY_BYTES_MAX, Key, Table};
@@ -70,7 +72,7 @@ impl Prefetch {
         let helper = || {
             let open = Arc::clone(&open);
             Box::new(move || {
-                let reads = open.read().unwrap_or_else(PoisonError::into_inner);
+                let reads = open.read();
                 while reads.as_ref().is_some_and(|reads| reads.read_next()) {}
             })
         };
@@ -85,7 +87,7 @@ impl Prefetch {
             start = now();
         }
         // This waits for the helpers that have begun. The others find nothing to do.
-        *open.write().unwrap_or_else(PoisonError::into_inner) = None;
+        *open.write() = None;
     }
 }
 

@@ -27,7 +27,6 @@ use rcgen::{
 };
 use ring::hkdf::{HKDF_SHA256, Salt};
 
-use super::oddity::{oddity, secret_lines, secret_oddity};
 use super::tls::{AllowedNames, CALLER_URI, MEMBER_URI, OPERATOR_URI, PeerTls};
 
 const CHARS_MIN: usize = 32;
@@ -78,13 +77,6 @@ pub enum SecretError {
          tool such as openssl rand -base64 has wrapped it, join the lines"
     )]
     Wrapped,
-    /// The text is no secret, but a placeholder or a path.
-    #[error("the secret {oddity}; pass the secret itself, or make one with: openssl rand -hex 32")]
-    #[non_exhaustive]
-    Mistaken {
-        /// The description of the text.
-        oddity: &'static str,
-    },
     /// A line is a comment or a phrase. It would be accepted as a secret, and could be guessed.
     #[error(
         "a line of the secret has a space or begins with #; remove all comments, and make the secret \
@@ -149,18 +141,14 @@ impl Secret {
             WRAPPED_CHARS.contains(&line.len())
                 && !line.chars().all(|sign| sign.is_ascii_hexdigit())
         };
-        let may_be_wrapped = secret_lines(text.as_ref()).next().is_some_and(is_full);
-        let parse = |line| match (Line::parse(line), oddity(line)) {
-            (Err(_), Some(oddity)) => Err(SecretError::Mistaken { oddity }),
-            (Err(SecretError::Weak), None) if may_be_wrapped => Err(SecretError::Wrapped),
-            (parsed, _) => parsed,
+        let text = text.as_ref().trim_start_matches('\u{feff}');
+        let lines = || text.lines().map(str::trim).filter(|line| !line.is_empty());
+        let may_be_wrapped = lines().next().is_some_and(is_full);
+        let parse = |line| match Line::parse(line) {
+            Err(SecretError::Weak) if may_be_wrapped => Err(SecretError::Wrapped),
+            parsed => parsed,
         };
-        let lines = secret_lines(text.as_ref()).map(parse).collect::<Result<Vec<_>, _>>()?;
-        if let Some(oddity) = secret_oddity(text.as_ref()) {
-            tracing::warn!(
-                "the secret {oddity}; it is used as it is, so rotate it if that is a mistake"
-            );
-        }
+        let lines = lines().map(parse).collect::<Result<Vec<_>, _>>()?;
         match lines.len() {
             0 => Err(SecretError::Weak),
             1..=LINES_MAX => Ok(Self(lines)),

@@ -10,11 +10,12 @@
 //! it must not bootstrap a second group.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use http::Uri;
 use kontiki_core::NodeId;
 use kontiki_core::handshake::{Claim, DiskMatch, Facts, Known, Verdict, decide};
+use parking_lot::{Mutex, MutexGuard};
 use tokio::time::Instant;
 
 use super::Handshaker;
@@ -74,7 +75,7 @@ impl ForeignClusters {
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

@@ -10,11 +10,12 @@
 //! while it cannot reach a majority of the voters.
 
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 
 use http::Uri;
 use kontiki_core::NodeId;
 use kontiki_platform::JoinSet;
+use parking_lot::Mutex;
 use tokio::time::sleep;
 use tonic::metadata::{MetadataMap, MetadataValue};
 
@@ -53,12 +54,12 @@ impl OwnAddress {
     }
 
     pub(crate) fn set_listed(&self, addresses: Vec<Uri>) {
-        *self.listed.lock().unwrap_or_else(PoisonError::into_inner) = addresses;
+        *self.listed.lock() = addresses;
     }
 
     /// Returns the addresses for a handshake.
     fn named(&self) -> Vec<Uri> {
-        let listed = self.listed.lock().unwrap_or_else(PoisonError::into_inner);
+        let listed = self.listed.lock();
         self.announced.get().unwrap_or(&listed).iter().take(ANNOUNCED_MAX).cloned().collect()
     }
 

@@ -5,7 +5,7 @@
 
 use std::io;
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -13,6 +13,7 @@ use http::Uri;
 use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::client::legacy::connect::dns::{GaiResolver, Name};
 use kontiki_platform::{Listener, Platform, Socket};
+use parking_lot::Mutex;
 use tokio::runtime::Handle;
 use tokio::task::JoinHandle;
 use tokio::time::timeout;
@@ -48,7 +49,7 @@ impl Runtime {
 
     /// Returns a random turn for a new name, and then the next one for each retry.
     fn next_turn(&self, address: &Uri) -> u64 {
-        let mut last = self.last_turn.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut last = self.last_turn.lock();
         let turn = if last.0 == *address { last.1.wrapping_add(1) } else { self.platform.random() };
         *last = (address.clone(), turn);
         turn

@@ -9,9 +9,10 @@
 //! whether it may have been delivered.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use bytes::Bytes;
+use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 use tokio_stream::wrappers::UnboundedReceiverStream;
 use tokio_stream::{Stream, StreamExt};
@@ -119,7 +120,7 @@ impl CallStream {
 
     /// Returns the error with which the stream has ended.
     pub(crate) fn failure(&self) -> Option<String> {
-        lock(&self.pending).failure.clone()
+        self.pending.lock().failure.clone()
     }
 
     /// Sends a call at most once, and waits for its answer without a timeout.
@@ -143,7 +144,7 @@ impl CallStream {
     }
 
     fn register(&self, caller: oneshot::Sender<Body>) -> Option<Call<'_>> {
-        let Pending { last_id, callers, .. } = &mut *lock(&self.pending);
+        let Pending { last_id, callers, .. } = &mut *self.pending.lock();
         self.is_open().then(|| {
             *last_id += 1;
             callers.insert(*last_id, caller);
@@ -159,14 +160,14 @@ impl Replies {
             let LineReply { id, body } = match self.stream.message().await {
                 Ok(reply) => reply?,
                 Err(status) => {
-                    lock(&self.pending).failure = Some(Failure::from(status).message);
+                    self.pending.lock().failure = Some(Failure::from(status).message);
                     return None;
                 }
             };
             if let Some(Body::Greeting(greeting)) = body {
                 return Some(greeting);
             }
-            let caller = lock(&self.pending).callers.remove(&id);
+            let caller = self.pending.lock().callers.remove(&id);
             if let Some((caller, body)) = caller.zip(body) {
                 drop(caller.send(body)); // Ignore the error: the call was just cancelled.
             }
@@ -177,13 +178,13 @@ impl Replies {
 impl Drop for Replies {
     fn drop(&mut self) {
         self.queue_permits.close();
-        lock(&self.pending).callers.clear();
+        self.pending.lock().callers.clear();
     }
 }
 
 impl Drop for Call<'_> {
     fn drop(&mut self) {
-        if lock(&self.stream.pending).callers.remove(&self.id).is_some() {
+        if self.stream.pending.lock().callers.remove(&self.id).is_some() {
             // Ignore the error: the stream has ended.
             drop(self.stream.queue.send((LineCall { id: self.id, payload: None }, None)));
         }
@@ -193,8 +194,4 @@ impl Drop for Call<'_> {
 /// Returns a client that takes answers of up to 2 GiB, because the response to a command must arrive.
 pub(crate) fn client(channel: &Channel) -> LinesClient<Channel> {
     LinesClient::new(channel.clone()).max_decoding_message_size(i32::MAX as usize)
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

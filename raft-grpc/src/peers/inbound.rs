@@ -16,10 +16,10 @@
 //! 4. If it does not reply, it is dead or unreachable. Admit the new session and close the earlier
 //!    streams. If the earlier process is running after all, it reconnects and is checked likewise.
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use kontiki_core::{Envelope, HostMessage, Lane};
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, sleep};
 
@@ -183,7 +183,7 @@ impl InboundStreams {
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

@@ -10,11 +10,12 @@
 //!   no node runs at the latter any more, the peer is reported as gone, so that a leader is
 //!   replaced at once.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use http::Uri;
 use kontiki_core::handshake::{DiskMatch, Known, Standing};
 use kontiki_core::{Incarnation, Lane, NodeId};
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{Notify, Semaphore, mpsc};
 use tokio::task::AbortHandle;
 use tokio::time::Instant;
@@ -419,7 +420,7 @@ impl Peer {
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 }
 

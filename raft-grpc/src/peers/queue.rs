@@ -21,11 +21,12 @@ mod limits;
 
 use std::collections::VecDeque;
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use kontiki_core::{Envelope, HostMessage, Message};
+use parking_lot::{Mutex, MutexGuard};
 use tokio::time::Instant;
 use tokio_stream::Stream;
 
@@ -155,7 +156,7 @@ impl Queue {
 
     fn lock(&self) -> MutexGuard<'_, State> {
         // The state is consistent whenever code that may panic runs.
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 }
 

@@ -11,12 +11,13 @@
 //! that the two are related, and no majority of the known voters is still connected.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use http::Uri;
 use kontiki_core::{Membership, NodeId};
 use kontiki_platform::JoinSet;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Notify;
 use tokio::time::{sleep, timeout};
 use tonic::{Code, Status};
@@ -135,7 +136,7 @@ fn describe((address, cause): (&String, &FailureCause)) -> String {
 
 impl Cluster {
     fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     /// Keeps one task for each address.

@@ -5,10 +5,11 @@
 
 use std::convert::Infallible;
 use std::future::ready;
-use std::sync::{Arc, PoisonError, RwLock, Weak};
+use std::sync::{Arc, Weak};
 use std::task::{Context, Poll};
 
 use http::{Request, Response};
+use parking_lot::RwLock;
 use tonic::Status;
 use tonic::body::Body;
 use tonic::codegen::{BoxFuture, Service};
@@ -57,7 +58,7 @@ impl PeerPort {
         &self,
         request: Request<Body>,
     ) -> Result<BoxFuture<Response<Body>, Infallible>, Status> {
-        let routes = self.routes.read().unwrap_or_else(PoisonError::into_inner).upgrade();
+        let routes = self.routes.read().upgrade();
         let routes = routes.filter(|routes| routes.handshaker.check_open().is_ok());
         let routes = routes.ok_or_else(|| HandshakeError::Stopped.into_status(None))?;
         let certificate = self.certificate(&routes.handshaker.dialer, &request);
@@ -87,7 +88,7 @@ impl PeerPort {
 impl GrpcTransport {
     /// Serves other nodes through `port`, until this transport is shut down.
     pub fn mount(&self, port: &PeerPort) {
-        *port.routes.write().unwrap_or_else(PoisonError::into_inner) = Arc::downgrade(&self.routes);
+        *port.routes.write() = Arc::downgrade(&self.routes);
     }
 }
 

@@ -8,7 +8,9 @@
 use std::collections::VecDeque;
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
+
+use parking_lot::{Mutex, MutexGuard};
 
 use crate::disk::Disk;
 
@@ -54,7 +56,7 @@ impl RemovalQueue {
     }
 
     pub(super) fn unused(&self) -> MutexGuard<'_, VecDeque<Unused>> {
-        self.unused.lock().unwrap_or_else(PoisonError::into_inner)
+        self.unused.lock()
     }
 }
 

@@ -9,9 +9,10 @@ mod batch;
 pub(crate) mod map;
 pub(crate) mod reader;
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use kontiki_core::Write;
+use parking_lot::Mutex;
 
 use crate::disk::DiskError;
 use crate::error::WalError;
@@ -21,7 +22,7 @@ use crate::files::store::Store;
 use crate::format::sector::{DATA_BYTES, SECTOR_BYTES};
 use crate::format::state::{State, Step};
 use batch::Batch;
-use map::{Map, lock};
+use map::Map;
 
 /// The state of the writer.
 #[derive(Debug)]
@@ -60,7 +61,7 @@ impl SingleLog {
         self.batch.seal(segment.salt, store.end, self.next_state.batch);
         store.write_batch(self.batch.bytes())?;
 
-        let mut map = lock(&self.map);
+        let mut map = self.map.lock();
         let mut is_marked = false;
         for step in self.batch.steps() {
             self.state.apply_new(step);
@@ -90,7 +91,7 @@ impl SingleLog {
     /// many of the files are removed before a crash. It also records that the snapshot mark is
     /// synced; without the mark, the log would start with entries that no longer exist.
     pub(crate) fn remove_compacted_segments(&mut self, store: &mut Store) -> Result<(), DiskError> {
-        let unused = lock(&self.map).take_unused();
+        let unused = self.map.lock().take_unused();
         let Some(last) = unused.last() else { return Ok(()) };
         store.meta.first_segment = last.number + 1;
         store.mark_synced(self.state.batch)?;
@@ -126,7 +127,7 @@ impl SingleLog {
             after = ?self.state.log.last(),
             "started a new segment"
         );
-        lock(&self.map).add_segment(Arc::clone(&segment));
+        self.map.lock().add_segment(Arc::clone(&segment));
         (store.end, store.segment) = (segment.start, segment);
         store.mark_synced(batch)?;
         // Use the intended size. The actual one may be smaller, because the writer can take a

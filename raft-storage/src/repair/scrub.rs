@@ -8,9 +8,10 @@
 mod snapshots;
 
 use std::collections::BTreeSet;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use kontiki_core::ReplicaId;
+use parking_lot::Mutex;
 
 use crate::disk::{OnDevice, read_stored};
 use crate::error::{Damage, SnapshotError, WalError};
@@ -18,7 +19,7 @@ use crate::files::segment::{Header, HeaderError, Segment};
 use crate::format::sector::{SECTOR_BYTES, SectorState, state_of};
 use crate::logs::shared::files::GroupFiles;
 use crate::logs::shared::segments;
-use crate::logs::single::map::{Map, lock};
+use crate::logs::single::map::Map;
 use crate::snapshots::{SnapshotFile, Snapshots};
 use snapshots::SnapshotRound;
 
@@ -128,7 +129,7 @@ impl Scrubber {
         if number == u64::MAX {
             return Ok(None);
         }
-        let unshared = lock(&self.map).full_segment(number);
+        let unshared = self.map.lock().full_segment(number);
         if let Some(segment) = unshared.or_else(|| self.files.full_segment(number)) {
             return Ok(Some(Work::Segment { segment, sector: 0, is_past_end: false }));
         }

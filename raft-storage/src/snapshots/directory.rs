@@ -5,9 +5,10 @@
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use kontiki_core::{LogPosition, Snapshot};
+use parking_lot::{Mutex, MutexGuard};
 
 use crate::disk::{Disk, DiskError, list_dir_or_empty, sync_dir};
 use crate::error::SnapshotError;
@@ -80,11 +81,11 @@ impl Directory {
     }
 
     pub(super) fn busy(&self) -> MutexGuard<'_, BTreeSet<PathBuf>> {
-        self.busy.lock().unwrap_or_else(PoisonError::into_inner)
+        self.busy.lock()
     }
 
     pub(super) fn generation(&self) -> MutexGuard<'_, u64> {
-        self.receiving.lock().unwrap_or_else(PoisonError::into_inner)
+        self.receiving.lock()
     }
 
     pub(super) fn next_generation(&self) -> u64 {

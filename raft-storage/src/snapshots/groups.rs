@@ -8,9 +8,10 @@
 use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 
 use kontiki_core::{GroupId, NodeId, ReplicaId};
+use parking_lot::{Mutex, MutexGuard};
 
 use crate::disk::{Disk, DiskError, list_or_empty, sync_dir};
 use crate::files::segment::hex_number;
@@ -81,7 +82,7 @@ impl SnapshotDirs {
     }
 
     fn open(&self) -> MutexGuard<'_, BTreeMap<ReplicaId, Weak<Directory>>> {
-        self.open.lock().unwrap_or_else(PoisonError::into_inner)
+        self.open.lock()
     }
 }
 

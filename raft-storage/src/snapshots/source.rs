@@ -4,9 +4,10 @@
 //! each block before it returns any of its data.
 
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use kontiki_core::{LogPosition, Snapshot, SnapshotSource, SnapshotStoreError};
+use parking_lot::Mutex;
 
 use crate::disk::{Access, Disk, DiskError, DiskFile, OnDevice, RealDisk, read_stored};
 use crate::error::{Damage, SnapshotError};
@@ -165,7 +166,7 @@ impl SnapshotSource for SnapshotFile {
     }
 
     fn read_at(&self, offset: u64, into: &mut [u8]) -> Result<usize, SnapshotStoreError> {
-        let mut block = self.block.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut block = self.block.lock();
         let mut done = 0;
         while done < into.len() && offset + (done as u64) < self.trailer.len_bytes {
             let at = offset + done as u64;

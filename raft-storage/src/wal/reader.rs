@@ -6,9 +6,10 @@
 //! a read. So a read tries the single-group index first. If that yields no entry and the log is
 //! shared by then, the read is repeated there. One read never mixes the two.
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use kontiki_core::{Entry, Index, LogReader};
+use parking_lot::Mutex;
 
 use crate::error::WalError;
 use crate::logs::shared::files::GroupFiles;

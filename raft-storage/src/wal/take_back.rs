@@ -13,12 +13,13 @@
 //!   term of the target (Raft §5.3, Log Matching).
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use kontiki_core::{
     Entries, Entry, GroupChange, GroupId, GroupWrite, HardState, Index, LogPosition, LogReader,
     ReplicaId, Snapshot, SnapshotMark, Ticket, Write,
 };
+use parking_lot::Mutex;
 
 use crate::error::{OpenError, SnapshotError, WalError};
 use crate::format::state::State;

@@ -10,15 +10,13 @@ use std::time::Duration;
 
 use clap::{ArgMatches, Args, Command, FromArgMatches};
 use kontiki::Secret;
-use kontiki::kontiki_grpc::internal::oddity;
 use kontiki_client::tls::{Authority, ClientTls, Connector, Identity, Pem, Protocol};
 use kontiki_client::{Client, ClientUrl, Options, Timeouts, TlsMismatch, User};
 
 use super::embedded::Group;
-use super::failure::PASSWORD_ODDITY;
 use super::secret::{self, SecretFile};
 use super::{Failure, seconds};
-use crate::cluster::process::quote;
+use crate::cluster::process::quote_flag;
 
 /// The endpoints and the time limits of a command, and how it proves who it is.
 #[derive(Clone, Debug)]
@@ -162,7 +160,7 @@ impl Connect {
             (None, Some((name, _))) => format!("--user={name}"),
             _ => format!("--user={user}"),
         }));
-        flags.iter().map(|flag| quote(flag)).collect::<Vec<_>>().join(" ")
+        flags.iter().map(|flag| quote_flag(flag)).collect::<Vec<_>>().join(" ")
     }
 }
 
@@ -221,9 +219,6 @@ impl Access {
                 (user.as_str(), password)
             }
         };
-        if let Some(oddity) = oddity(&password) {
-            PASSWORD_ODDITY.get_or_init(|| oddity);
-        }
         Ok(Some(User::new(name, password)))
     }
 }

@@ -2,15 +2,11 @@
 
 use std::fmt::{self, Display};
 use std::process::ExitCode;
-use std::sync::OnceLock;
 
 use kontiki_client::ClientError;
 use tonic::Code;
 
 use crate::output;
-
-/// The probable mistake in the password of this command, which is named if the login fails.
-pub(super) static PASSWORD_ODDITY: OnceLock<&str> = OnceLock::new();
 
 /// An error message with the exit code of the process.
 #[derive(Debug)]
@@ -78,11 +74,6 @@ impl From<ClientError> for Failure {
             ClientError::Refused(status) => match status.message() {
                 "etcdserver: user name is empty" => "; pass --user",
                 "etcdserver: user name not found" => "; pass --user, or the certificate of a user",
-                "etcdserver: authentication failed, invalid user ID or password"
-                    if let Some(oddity) = PASSWORD_ODDITY.get() =>
-                {
-                    return Self::new(format!("{error}; the password {oddity}"));
-                }
                 _ => "",
             },
             _ => "",

@@ -9,9 +9,7 @@ use clap::builder::TypedValueParser;
 use clap::error::ErrorKind;
 use clap::{Arg, Args, Command, Subcommand};
 use kontiki::Secret;
-use kontiki::kontiki_grpc::internal::secret_oddity;
 
-use super::failure::print_warning;
 use super::{Failure, show};
 
 /// The most bytes that are read from a file. The longest secret has 5 kB.
@@ -66,9 +64,6 @@ impl SecretFile {
             format!("{error}; pass the path of a text file, not the secret itself")
         })?;
         let secret = Secret::new(&text).map_err(|error| error.to_string())?;
-        if let Some(oddity) = secret_oddity(&text) {
-            print_warning(format!("the secret in {path} {oddity}; it is used as it is"));
-        }
         Ok(Self { path: path.to_owned(), secret })
     }
 }

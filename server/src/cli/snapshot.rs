@@ -162,7 +162,7 @@ async fn save(args: &SaveArgs) -> Result<ExitCode, Failure> {
         args.file.display(),
         backup.status.revision,
         backup.status.keys,
-        size(bytes.try_into().unwrap_or(i64::MAX))
+        size(bytes)
     );
     show(text.as_bytes())
 }
@@ -300,7 +300,7 @@ fn status(args: &StatusArgs) -> Result<ExitCode, Failure> {
         status.compacted.to_string(),
         status.keys.to_string(),
         status.changes.to_string(),
-        size(bytes.try_into().unwrap_or(i64::MAX)),
+        size(bytes),
     ]);
     show(table.boxed().as_bytes())
 }

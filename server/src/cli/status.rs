@@ -197,13 +197,12 @@ pub(super) fn member_table(inspected: &InspectResponse, embedded: Option<&NodeSt
 
 /// Formats how much of a needed snapshot has been sent.
 fn snapshot_progress(progress: &Progress) -> String {
-    let signed = |bytes: u64| size(bytes.try_into().unwrap_or(i64::MAX));
     match (progress.needs_snapshot, progress.snapshot_len_bytes) {
         (false, _) => String::new(),
         (true, 0) => "needed".to_owned(),
         // The length of a stream is unknown.
-        (true, len) if len <= progress.snapshot_sent_bytes => format!("{} sent", signed(len)),
-        (true, len) => format!("{} of {}", signed(progress.snapshot_sent_bytes), signed(len)),
+        (true, len) if len <= progress.snapshot_sent_bytes => format!("{} sent", size(len)),
+        (true, len) => format!("{} of {}", size(progress.snapshot_sent_bytes), size(len)),
     }
 }
 
@@ -229,7 +228,7 @@ fn status_table(answers: &[Answer]) -> Table {
             endpoint.to_string(),
             format!("{member_id:x}"),
             status.version.clone(),
-            size(status.db_size),
+            size(status.db_size.unsigned_abs()),
             (status.leader != 0 && status.leader == member_id).to_string(),
             status.is_learner.to_string(),
             status.raft_term.to_string(),
@@ -317,19 +316,9 @@ pub(super) fn member_json(
     json
 }
 
-/// Formats a number of bytes with a decimal unit, such as `20.5 kB`.
-pub(super) fn size(bytes: i64) -> String {
-    const UNITS: [&str; 4] = ["kB", "MB", "GB", "TB"];
-    if bytes < 1000 {
-        return format!("{bytes} B");
-    }
-    let mut value = bytes as f64 / 1000.0;
-    let mut unit = 0;
-    while value >= 1000.0 && unit + 1 < UNITS.len() {
-        value /= 1000.0;
-        unit += 1;
-    }
-    format!("{value:.1} {}", UNITS[unit])
+/// Shows a size with decimal units, as etcdctl does.
+pub(super) fn size(bytes: u64) -> String {
+    bytesize::ByteSize(bytes).display().si().to_string()
 }
 
 #[cfg(test)]

@@ -4,7 +4,6 @@ use std::io::stdin;
 use std::process::ExitCode;
 
 use clap::{Args, Subcommand, value_parser};
-use kontiki::kontiki_grpc::internal::oddity;
 use kontiki_client::{Client, ClientError};
 use rustix::io::ioctl_fionread;
 
@@ -261,11 +260,6 @@ fn checked(password: String) -> Result<String, Failure> {
         return Err(Failure::usage(
             "the password is empty; type one, write it to standard input, or pass --no-password to \
              kontiki user add",
-        ));
-    }
-    if let Some(oddity) = oddity(&password) {
-        print_warning(format!(
-            "the password {oddity}; it is stored as it is, so change it if that is a mistake"
         ));
     }
     Ok(password)

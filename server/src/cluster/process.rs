@@ -92,7 +92,7 @@ impl Program {
         let mut line = quote(&self.executable.display().to_string());
         for arg in &self.args {
             // Writing to a String cannot fail.
-            let _ = write!(line, " {}", quote(arg));
+            let _ = write!(line, " {}", quote_flag(arg));
         }
         line
     }
@@ -219,13 +219,16 @@ fn open_log(path: &Path) -> io::Result<(File, File)> {
     Ok((file.try_clone()?, file))
 }
 
-/// Quotes a word for the shell.
+/// Quotes a word for the shell. A word with a NUL becomes empty, because no command can have it.
 pub(crate) fn quote(word: &str) -> String {
-    let plain = |letter: char| letter.is_ascii_alphanumeric() || "-_./:=,".contains(letter);
-    if !word.is_empty() && word.chars().all(plain) {
-        word.to_owned()
-    } else {
-        format!("'{}'", word.replace('\'', r"'\''"))
+    shlex::try_quote(word).unwrap_or("''".into()).into_owned()
+}
+
+/// Quotes the value of `--name=value`, so that the name stays easy to read.
+pub(crate) fn quote_flag(flag: &str) -> String {
+    match flag.split_once('=') {
+        Some((name, value)) => format!("{}={}", quote(name), quote(value)),
+        None => quote(flag),
     }
 }
 
@@ -274,12 +277,5 @@ mod tests {
             let status = shell(script, dir.path()).wait().await.expect("waited");
             assert_eq!(describe(status), how);
         }
-    }
-
-    #[test]
-    fn quotes_words_for_the_shell() {
-        assert_eq!(quote("--name=node1"), "--name=node1");
-        assert_eq!(quote("it's here"), r"'it'\''s here'");
-        assert_eq!(quote(""), "''");
     }
 }

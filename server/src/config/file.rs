@@ -22,7 +22,8 @@ impl Settings {
     /// Fails if the file cannot be read or has no settings, if a value is invalid, or if a TOML file
     /// has an unknown key.
     pub fn from_file(path: &Path) -> Result<Self, ConfigError> {
-        let text = std::fs::read(path).map_err(|error| error.to_string()).and_then(decode);
+        let text =
+            std::fs::read(path).map_err(|error| error.to_string()).and_then(|bytes| decode(&bytes));
         let text =
             text.map_err(|reason| ConfigError::FileUnreadable { path: path.to_owned(), reason })?;
         let extension = path.extension().and_then(|extension| extension.to_str());
@@ -100,18 +101,11 @@ impl Settings {
 }
 
 /// Decodes UTF-8, or UTF-16 with a byte order mark, which PowerShell writes and etcd reads.
-fn decode(bytes: Vec<u8>) -> Result<String, String> {
-    let utf16 = |unit: fn([u8; 2]) -> u16| {
-        let (pairs, []) = bytes.as_chunks() else { return None };
-        char::decode_utf16(pairs.iter().copied().map(unit)).map(Result::ok).collect()
-    };
-    let text: Option<String> = match bytes[..] {
-        [0xff, 0xfe, ..] => utf16(u16::from_le_bytes),
-        [0xfe, 0xff, ..] => utf16(u16::from_be_bytes),
-        _ => String::from_utf8(bytes).ok(),
-    };
-    let text = text.ok_or("its encoding is unknown; save it as UTF-8")?;
-    Ok(text.trim_start_matches('\u{feff}').to_owned())
+fn decode(bytes: &[u8]) -> Result<String, String> {
+    match encoding_rs::UTF_8.decode(bytes) {
+        (text, _, false) => Ok(text.into_owned()),
+        (_, _, true) => Err("its encoding is unknown; save it as UTF-8".to_owned()),
+    }
 }
 
 /// Returns clap's message without its hints, which only apply to a command line.

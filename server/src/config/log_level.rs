@@ -7,8 +7,8 @@ use super::ConfigError;
 /// Below `info`, these libraries log every frame and poll.
 const NETWORK: [&str; 5] = ["h2", "hyper", "hyper_util", "tower", "tonic"];
 
-/// At `info`, these libraries log every file that they open, and errors that the store reports itself.
-const STORAGE: [&str; 2] = ["fjall", "lsm_tree"];
+/// At `info`, this library logs every file that it opens, and errors that the store reports itself.
+const STORAGE: &str = "lsm_tree";
 
 /// Parses a bare level, or a filter such as `debug,h2=trace`.
 pub(crate) fn log_filter(text: &str) -> Result<Targets, ConfigError> {
@@ -29,7 +29,7 @@ fn with_quiet_libraries(level: LevelFilter) -> Targets {
     Targets::new()
         .with_default(level)
         .with_targets(NETWORK.map(|library| (library, network)))
-        .with_targets(STORAGE.map(|library| (library, storage)))
+        .with_target(STORAGE, storage)
 }
 
 #[cfg(test)]
@@ -44,9 +44,9 @@ mod tests {
             ("trace", "kontiki", Level::TRACE, true),
             ("trace", "h2", Level::DEBUG, false),
             ("debug,h2=trace", "h2", Level::TRACE, true),
-            ("debug", "fjall", Level::INFO, true),
+            ("debug", "lsm_tree", Level::INFO, true),
             ("INFO", "h2", Level::INFO, true),
-            ("info", "fjall", Level::ERROR, false),
+            ("info", "lsm_tree", Level::ERROR, false),
             ("warn", "h2", Level::INFO, false),
         ];
         for (text, target, level, is_logged) in cases {

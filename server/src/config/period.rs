@@ -1,6 +1,7 @@
 //! Durations in the format of Go and etcd: `1h30m`, `10m`, `5s`, `500ms`, `0`.
 //!
-//! `jiff` has a similar format, but it refuses `.5s`, `1.5h30m` and `30s1m`, which Go accepts.
+//! No crate reads all that etcd accepts: `jiff` refuses `.5s`, `1.5h30m` and `30s1m`, and
+//! `go-parse-duration` panics on `2µs`.
 
 use std::fmt;
 use std::str::FromStr;

@@ -140,7 +140,7 @@ impl From<KvError> for Status {
 pub enum StoreError {
     /// Reading or writing the tables failed, or a file is [damaged](Self::is_damage).
     #[error("{}", describe(.0))]
-    Tables(#[from] Arc<fjall::Error>),
+    Tables(Arc<std::io::Error>),
     /// Another process has the store open.
     #[error(
         "the key-value store is in use by another process: stop it or choose another data directory"
@@ -184,16 +184,6 @@ impl StoreError {
     pub(crate) fn panicked(work: &str) -> Self {
         let error = std::io::Error::other(format!("{work} panicked; restart the node"));
         Self::Thread(Arc::new(error))
-    }
-}
-
-impl From<fjall::Error> for StoreError {
-    fn from(error: fjall::Error) -> Self {
-        match error {
-            fjall::Error::Locked => Self::InUse,
-            fjall::Error::InvalidVersion(_) => Self::UnknownFormat,
-            error => Self::Tables(Arc::new(error)),
-        }
     }
 }
 
@@ -257,12 +247,6 @@ pub enum Failure {
     /// The store failed.
     #[error(transparent)]
     Store(#[from] StoreError),
-}
-
-impl From<fjall::Error> for Failure {
-    fn from(error: fjall::Error) -> Self {
-        Self::Store(error.into())
-    }
 }
 
 impl From<Failure> for Status {

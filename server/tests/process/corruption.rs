@@ -1,6 +1,6 @@
 //! Members whose data differs. An outvoted member rebuilds its store, and members in doubt refuse clients.
 
-use fjall::{Database, KeyspaceCreateOptions};
+use lsm_tree::{AbstractTree, Config, SeqNo, SequenceNumberCounter};
 
 use crate::kit::{Cluster, Load, Node, eventually, until, web};
 
@@ -15,12 +15,15 @@ const WRITERS: usize = 3;
 /// Changes the value of a key in the store of a stopped node. The checksums stay valid, as if a
 /// defect of the node had written the value.
 fn corrupt(node: &Node, key: &str) {
-    let store = Database::builder(node.serve.data_dir.join("store")).open().expect("a store");
-    let keys = store.keyspace("keys", KeyspaceCreateOptions::default).expect("a table");
+    let (path, counter) =
+        (node.serve.data_dir.join("store/keyspaces/1"), SequenceNumberCounter::default());
+    let keys = Config::new(path, counter.clone(), counter.clone()).open().expect("a table");
+    counter.set(keys.get_highest_seqno().expect("a row") + 1);
     let row = [b"k", key.as_bytes()].concat();
-    let mut value = keys.get(&row).expect("a readable table").expect("a flushed key").to_vec();
+    let mut value =
+        keys.get(&row, SeqNo::MAX).expect("a readable table").expect("a flushed key").to_vec();
     *value.last_mut().expect("a value") ^= 1;
-    let mut changed = keys.start_ingestion().expect("a writable table");
+    let mut changed = keys.ingestion().expect("a writable table");
     changed.write(row, value).expect("a writable table");
     changed.finish().expect("a writable table");
 }

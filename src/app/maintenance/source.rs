@@ -11,13 +11,14 @@
 //!              2 │ that reason, and the `Evidence` of a replica that is not sound, in bincode
 //! ```
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use bytes::{Buf, Bytes};
 use kontiki_core::{Index, NodeId};
 use kontiki_driver::codec::{CodecError, decode, encode};
 use kontiki_driver::protocol::{Evidence, Supervisor};
 use kontiki_driver::transfer::{PATIENCE, STALL_TIMEOUT, Stream, Window, checksum};
+use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::task::JoinError;
 use tokio::time::{Instant, sleep};
@@ -27,7 +28,6 @@ use crate::engine::reads::Consistency;
 use crate::error::ReadError;
 use crate::peers::transfer::Sequence;
 use crate::peers::wire::ReplicaRpc;
-use crate::sync::lock;
 
 const GRANTED: u8 = 0;
 const REFUSED: u8 = 1;
@@ -103,7 +103,7 @@ impl Source {
         let answer = match request {
             Some(ReplicaRpc::BeginFetch(index)) => self.begin(service, from, index).await,
             Some(ReplicaRpc::FetchChunk { bytes: 0, .. }) => {
-                drop(lock(&self.transfer).take_if(|transfer| transfer.to == from));
+                drop(self.transfer.lock().take_if(|transfer| transfer.to == from));
                 Ok(Vec::new())
             }
             Some(ReplicaRpc::FetchChunk { offset, bytes }) => {
@@ -132,9 +132,9 @@ impl Source {
     pub(super) async fn expire(&self) {
         loop {
             self.has_begun.notified().await;
-            while lock(&self.transfer).is_some() {
+            while self.transfer.lock().is_some() {
                 Box::pin(sleep(STALL_TIMEOUT)).await;
-                lock(&self.transfer).take_if(|it| it.expires_at <= Instant::now());
+                self.transfer.lock().take_if(|it| it.expires_at <= Instant::now());
             }
         }
     }
@@ -148,7 +148,7 @@ impl Source {
     ) -> Result<Vec<u8>, Refusal> {
         service.link.read(Consistency::Stale { at_least }).await?;
         let expires_at = service.link.deadline();
-        match &mut *lock(&self.transfer) {
+        match &mut *self.transfer.lock() {
             Some(other) if other.to != to => {
                 return Err(Refusal::Busy);
             }
@@ -164,7 +164,7 @@ impl Source {
         self.has_begun.notify_one();
         let taken =
             service.blocking(|view| view.look(|it| Ok((it.applied(), it.snapshot()?)))).await?;
-        let (index, snapshot) = taken.inspect_err(|_: &CodecError| *lock(&self.transfer) = None)?;
+        let (index, snapshot) = taken.inspect_err(|_: &CodecError| *self.transfer.lock() = None)?;
         self.with(to, |transfer| {
             transfer.expires_at = Instant::now() + PATIENCE;
             // Another request of that member may have taken another snapshot meanwhile.
@@ -217,7 +217,8 @@ impl Source {
         to: NodeId,
         step: impl FnOnce(&mut Transfer) -> Option<T>,
     ) -> Result<T, Refusal> {
-        lock(&self.transfer)
+        self.transfer
+            .lock()
             .as_deref_mut()
             .filter(|it| it.to == to)
             .and_then(step)

@@ -12,10 +12,11 @@ use std::cmp::Ordering;
 use std::collections::BinaryHeap;
 use std::collections::binary_heap::PeekMut;
 use std::ops::Range;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
-use std::sync::{Arc, Mutex};
 
 use kontiki_driver::protocol::{Blob, Direction, StoreView, StoredRows};
+use parking_lot::Mutex;
 use redb::{
     OwnedAccessGuard, OwnedRange, ReadOnlyTable, ReadTransaction, ReadableTable,
     ReadableTableMetadata, TableDefinition,
@@ -25,7 +26,6 @@ use super::filter::KeyHash;
 use super::runs::SortedRun;
 use super::{BASE, Raw, Result, SPACE_BYTES, checked, is_large, key_in};
 use crate::database::file::Health;
-use crate::sync::lock;
 
 /// The number of consecutive tombstones at which a scan asks for their removal.
 const TOMBSTONES_MAX: usize = 16;
@@ -105,7 +105,7 @@ impl View {
     }
 
     pub(super) fn take_tombstones(&self) -> Option<Range<Vec<u8>>> {
-        lock(&self.hints.tombstones).take()
+        self.hints.tombstones.lock().take()
     }
 
     /// Returns whether a large row was looked up since the last call.
@@ -177,7 +177,7 @@ impl StoreView for View {
         let health = Arc::clone(&self.health);
         Ok(Box::new(std::iter::from_fn(move || {
             let report = |keys| {
-                *lock(&hints.tombstones) = Some(keys);
+                *hints.tombstones.lock() = Some(keys);
                 health.request_merge();
             };
             read(&health, || rows.next_live(report)).transpose()

@@ -9,7 +9,6 @@ use kontiki_storage::internal::OnDevice;
 
 use super::sums::{checksum, offset_of, wrong_checksum};
 use super::{Fault, PAGE_BYTES, Pages, read_exact};
-use crate::sync::lock;
 
 /// The number of pages in one step: 256 KiB.
 const STEP_PAGES: usize = 64;
@@ -19,17 +18,17 @@ const SKIPPED_PAGES_MAX: Threshold<u64> = Threshold { usual: 16 << 10, shrunk: 1
 impl Pages {
     /// Verifies some pages from `first` on. Returns the next page, or `None` at the end.
     pub(in crate::database) fn scrub(&self, first: u64) -> Result<Option<u64>, Fault> {
-        let writer = lock(&self.writer);
+        let writer = self.writer.lock();
         if first == 0 {
             self.compare(0, &writer.sector)?;
         }
         let count = self.count()?;
-        let is_used = |number: &u64| lock(&self.sums).of_used(*number).is_some();
+        let is_used = |number: &u64| self.sums.lock().of_used(*number).is_some();
         let ahead = first.max(1)..count.min(first + SKIPPED_PAGES_MAX.get());
         let Some(start) = ahead.clone().find(is_used).or(ahead.last()) else { return Ok(None) };
         let end = count.min(start + STEP_PAGES as u64);
         for number in first.max(1)..end {
-            let stored = lock(&self.sums).stored_before(number);
+            let stored = self.sums.lock().stored_before(number);
             stored.map_or(Ok(()), |(offset, sums)| self.compare(offset, &sums))?;
         }
 
@@ -37,7 +36,7 @@ impl Pages {
         read_exact(&OnDevice(&*self.file), &mut bytes, offset_of(start))?;
         for number in start..end {
             let page = &bytes[(offset_of(number) - offset_of(start)) as usize..][..PAGE_BYTES];
-            if lock(&self.sums).of_used(number).is_some_and(|sum| sum != checksum(number, page)) {
+            if self.sums.lock().of_used(number).is_some_and(|sum| sum != checksum(number, page)) {
                 return Err(wrong_checksum(offset_of(number)));
             }
         }

@@ -15,7 +15,6 @@ use crate::engine::callers::Caller;
 use crate::engine::completion::Completion;
 use crate::error::{ProposeError, StopReason};
 use crate::peers::{IncomingReport, Notice};
-use crate::sync::lock;
 
 impl<R: Send + 'static> Replica<R> {
     /// Handles a completed or failed operation. Returns the reason if the node must stop.
@@ -145,7 +144,7 @@ impl<R: Send + 'static> Replica<R> {
         if charges.wait > REPLY_TIME
             && let Some(link) = self.link.upgrade()
         {
-            *lock(&link.applied_late) = last;
+            *link.applied_late.lock() = last;
         }
         for answer in answers {
             if let (Caller::Propose(seat), Some(applied)) = answer {

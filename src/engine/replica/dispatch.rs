@@ -14,7 +14,6 @@ use super::Replica;
 use crate::engine::callers::Caller;
 use crate::engine::completion::Completion;
 use crate::status::Status;
-use crate::sync::lock;
 
 impl<R: Send + 'static> Replica<R> {
     /// Distributes the work of this turn. Take its writes and messages first.
@@ -69,7 +68,7 @@ impl<R: Send + 'static> Replica<R> {
     /// Updates the status, and notifies the watchers of the values that have changed.
     pub(super) fn refresh_views(&mut self) {
         let views = &self.views;
-        let mut status = lock(&views.status);
+        let mut status = views.status.lock();
         let Status { leadership, applied, is_storage_stalled: was_stalled, .. } = *status;
         let members = (status.members.index, Arc::as_ptr(&status.members.membership));
         let founders = self.driver.raft().awaited_founders();

@@ -6,8 +6,8 @@
 //! hosts) has its own, and all other groups of a host share one set. So busy groups cannot use up
 //! the root's permits, and the number of threads does not grow with the groups.
 
+use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use kontiki_core::{Knowledge, ReplicaId, Saved, SnapshotStore};
@@ -16,6 +16,7 @@ use kontiki_driver::start::{ReplicaKind, Start, StartFailed};
 use kontiki_driver::threshold::Threshold;
 use kontiki_driver::{Applier, SnapshotPolicy};
 use kontiki_platform::{Platform, Pool, Threads, Work};
+use parking_lot::Mutex;
 use tokio::sync::{Semaphore, oneshot};
 
 use super::tasks::Worker;
@@ -102,7 +103,7 @@ impl Facilities {
     /// Warns of a stalled write, once for all replicas that wait for the disk.
     pub(super) fn warn_of_stall(&self) {
         let now = self.clock.now();
-        let mut due = crate::sync::lock(&self.stall_warning_at);
+        let mut due = self.stall_warning_at.lock();
         if *due <= now {
             *due = now + STALL_WARNING_PAUSE;
             tracing::warn!(

@@ -6,7 +6,7 @@
 
 use std::future::poll_fn;
 use std::mem;
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::Arc;
 use std::task::Waker;
 use std::time::Duration;
 
@@ -20,6 +20,7 @@ use kontiki_driver::sessions::queue::{
     RETRY_AFTER, Sequence, Submission,
 };
 use kontiki_platform::Platform;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::runtime;
 use tokio::sync::{Notify, oneshot};
 use tokio::task::coop::{consume_budget, unconstrained};
@@ -30,7 +31,6 @@ use super::spans::Traced;
 use super::{Replies, Route, Unanswered};
 use crate::engine::link::deadline;
 use crate::error::{ExecuteError, NotExecuted};
-use crate::sync::lock;
 
 /// The time after a deadline in which the task tells callers on other runtimes their outcomes.
 const REPORT_MAX: Duration = Duration::from_millis(50);
@@ -129,7 +129,7 @@ impl Sender {
         let (reply, outcome) = oneshot::channel();
         let caller = Caller { reply: Some(reply), traced: Traced::queued(1) };
         let submission = Submission { commands, frames, deadline: self.time_of(deadline) };
-        let mut state = lock(&self.state);
+        let mut state = self.state.lock();
         if state.queue.submit(submission, caller) {
             self.request_poll(state);
         }
@@ -167,7 +167,7 @@ impl Sender {
             Sequence::Stream => Unanswered::refused(NotExecuted::Interrupted),
             _ => Unanswered::Waiting,
         };
-        Ticket { sender: self, id: lock(&self.state).queue.open_sequence(sequence, interruption) }
+        Ticket { sender: self, id: self.state.lock().queue.open_sequence(sequence, interruption) }
     }
 
     /// Proposes an entry until there is an answer. The state machine must tolerate duplicates. The
@@ -182,7 +182,7 @@ impl Sender {
             let mut replies = self.route.propose(Proposal::of_entry(entry.clone()), deadline).await;
             match replies.results.remove(0) {
                 Ok(answer) => {
-                    lock(&self.state).queue.session.on_answer(self.now(), answer.clock_ms);
+                    self.state.lock().queue.session.on_answer(self.now(), answer.clock_ms);
                     return Ok(answer.outcome);
                 }
                 Err(failure) => progress.on_failure(failure, deadline - Instant::now()),
@@ -196,7 +196,7 @@ impl Sender {
 
     /// Returns whether the session should learn or advance the replicated clock.
     pub(super) fn is_tick_due(&self, is_leader: bool) -> bool {
-        lock(&self.state).queue.session.is_tick_due(self.now(), is_leader)
+        self.state.lock().queue.session.is_tick_due(self.now(), is_leader)
     }
 
     fn now(&self) -> kontiki_core::Instant {
@@ -233,7 +233,7 @@ impl Sender {
     ) -> NextPoll {
         let terms = self.route.terms();
         let now = self.now();
-        let State { queue, next_poll } = &mut *lock(&self.state);
+        let State { queue, next_poll } = &mut *self.state.lock();
         for (batch, replies) in replies.drain(..) {
             queue.visit_callers(batch, |caller, positions| {
                 if let Some(traced) = &mut caller.traced {
@@ -305,7 +305,7 @@ impl Task {
 impl Drop for Leaving<'_> {
     fn drop(&mut self) {
         let Self { sender, deadline } = *self;
-        lock(&sender.state).queue.on_left(sender.now(), sender.time_of(deadline));
+        sender.state.lock().queue.on_left(sender.now(), sender.time_of(deadline));
     }
 }
 
@@ -315,7 +315,7 @@ impl Drop for Task {
             return;
         }
         let mut effects = Effects::default();
-        let mut state = lock(&self.sender.state);
+        let mut state = self.sender.state.lock();
         state.queue.abort(&mut effects);
         state.next_poll = NextPoll::Never;
         drop(state);
@@ -327,7 +327,7 @@ impl Drop for Sender {
     fn drop(&mut self) {
         // No task can be spawned while the thread ends.
         if !runtime::Handle::try_current().is_err_and(|error| error.is_thread_local_destroyed()) {
-            let mut session = mem::take(&mut lock(&self.state).queue.session);
+            let mut session = mem::take(&mut self.state.lock().queue.session);
             session.set_terms(self.now(), self.route.terms());
             self.close_session(session.close());
         }
@@ -339,7 +339,7 @@ impl Ticket<'_> {
     pub(crate) fn extend(&self, commands: Commands, deadline: Instant) {
         let caller = Caller { reply: None, traced: Traced::queued(commands.len()) };
         let deadline = self.sender.time_of(deadline);
-        let mut state = lock(&self.sender.state);
+        let mut state = self.sender.state.lock();
         state.queue.extend(
             self.id,
             Submission { commands, frames: Frames::OfApp, deadline },
@@ -350,7 +350,7 @@ impl Ticket<'_> {
 
     /// Returns the number of commands that a stream should have in the queue.
     pub(crate) fn share(&self) -> usize {
-        lock(&self.sender.state).queue.share(self.id)
+        self.sender.state.lock().queue.share(self.id)
     }
 
     /// Waits for further outcomes of `len` commands, the oldest of which has this deadline. If they are
@@ -361,9 +361,10 @@ impl Ticket<'_> {
         deadline: Instant,
     ) -> Vec<CommandResult<Unanswered>> {
         let Sender { state, home, .. } = &**self.sender;
-        let outcomes = poll_fn(|context| lock(state).queue.poll_outcomes(self.id, context.waker()));
+        let outcomes =
+            poll_fn(|context| state.lock().queue.poll_outcomes(self.id, context.waker()));
         home.in_time(outcomes, deadline).await.filter(|all| !all.is_empty()).unwrap_or_else(|| {
-            lock(state).queue.release(self.id);
+            state.lock().queue.release(self.id);
             vec![Err(Unanswered::Unknown); len]
         })
     }
@@ -371,7 +372,7 @@ impl Ticket<'_> {
 
 impl Drop for Ticket<'_> {
     fn drop(&mut self) {
-        lock(&self.sender.state).queue.release(self.id);
+        self.sender.state.lock().queue.release(self.id);
     }
 }
 

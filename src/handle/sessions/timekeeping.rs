@@ -95,7 +95,7 @@ impl Session {
     /// Returns once no reading is needed, or soon after a majority has replied: the others may be down.
     async fn ask_peers(&self) {
         let link = &self.link;
-        let own = crate::sync::lock(&link.status).id;
+        let own = link.status.lock().id;
         let group = link.members.borrow().membership.clone();
         let peers = group.members().iter().map(|member| member.id).filter(|id| *id != own);
         let mut replies: FuturesUnordered<_> = peers.map(|peer| self.ask(peer)).collect();

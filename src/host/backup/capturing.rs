@@ -12,12 +12,13 @@
 use std::collections::BTreeMap;
 use std::future::pending;
 use std::io::Read;
-use std::sync::{Arc, Mutex, Weak};
+use std::sync::{Arc, Weak};
 
 use futures_util::future::join_all;
 use kontiki_core::{GroupId, LogPosition};
 use kontiki_driver::ReadKind;
 use kontiki_driver::threshold::Threshold;
+use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, timeout_at};
 
@@ -26,7 +27,6 @@ use crate::host::error::{HostError, without_advice};
 use crate::host::messages::{BackupStep, Mark, Piece, Refusal, Reply};
 use crate::host::replicas::LocalHost;
 use crate::status::Status;
-use crate::sync::lock;
 
 /// The most backups in which a host takes part at a time.
 const BACKUPS_MAX: usize = 4;
@@ -64,11 +64,11 @@ impl Backups {
     }
 
     fn count(&self) -> usize {
-        lock(&self.attended).values().filter(|it| it.strong_count() > 0).count()
+        self.attended.lock().values().filter(|it| it.strong_count() > 0).count()
     }
 
     fn attend(&self, id: u64) -> Option<Arc<Captures>> {
-        let mut attended = lock(&self.attended);
+        let mut attended = self.attended.lock();
         attended.retain(|other, it| *other != id && it.strong_count() > 0);
         let captures = (attended.len() < BACKUPS_MAX).then(Arc::default)?;
         attended.insert(id, Arc::downgrade(&captures));
@@ -82,7 +82,7 @@ pub(in crate::host) async fn answer(
     id: u64,
     step: BackupStep,
 ) -> Result<Reply, Refusal> {
-    let captures = lock(&backups.attended).get(&id).and_then(Weak::upgrade);
+    let captures = backups.attended.lock().get(&id).and_then(Weak::upgrade);
     let mut marks = Vec::new();
     match (step, captures) {
         (BackupStep::Attend, _) => {
@@ -155,12 +155,12 @@ async fn hold(local: &LocalHost, backups: &Backups) {
 /// Returns `None` unless this host leads the group.
 async fn capture(local: &LocalHost, captures: &Captures, group: GroupId) -> Option<Mark> {
     let link = local.link_of(group).filter(|it| it.down().is_none())?;
-    let Status { leadership, last, applied, .. } = *lock(&link.status);
+    let Status { leadership, last, applied, .. } = *link.status.lock();
     if !leadership.is_leader() {
         return None;
     }
     let mark = Mark::Captured { term: leadership.term, index: last };
-    if lock(captures).get(&group).is_some_and(|it| it.mark == mark) {
+    if captures.lock().get(&group).is_some_and(|it| it.mark == mark) {
         return Some(mark);
     }
     if applied < last {
@@ -175,7 +175,7 @@ async fn capture(local: &LocalHost, captures: &Captures, group: GroupId) -> Opti
         Ok(it) if it.index == last => {
             let capture =
                 Capture { mark: mark.clone(), founding, members, state: it.state, offset: 0 };
-            lock(captures).insert(group, capture);
+            captures.lock().insert(group, capture);
             mark
         }
         Ok(_) => Mark::Busy,
@@ -189,7 +189,7 @@ async fn capture(local: &LocalHost, captures: &Captures, group: GroupId) -> Opti
 }
 
 async fn confirm(local: &LocalHost, captures: &Captures, group: GroupId) -> Option<Mark> {
-    let mark = lock(captures).get(&group)?.mark.clone();
+    let mark = captures.lock().get(&group)?.mark.clone();
     let term = mark.position()?.term;
     let link = local.link_of(group)?;
     let mut leadership = link.leadership();
@@ -207,7 +207,7 @@ fn read(
     last: LogPosition,
     offset: u64,
 ) -> Result<Piece, Refusal> {
-    let capture = lock(captures).remove(&group);
+    let capture = captures.lock().remove(&group);
     let capture = capture.filter(|it| it.mark.position() == Some(last) && it.offset == offset);
     let mut capture = capture.ok_or(Refusal::NotCaptured)?;
     let mut bytes = Vec::new();
@@ -217,6 +217,6 @@ fn read(
         return Ok(Piece { bytes: bytes.into(), end: Some((capture.founding, capture.members)) });
     }
     capture.offset += bytes.len() as u64;
-    lock(captures).insert(group, capture);
+    captures.lock().insert(group, capture);
     Ok(Piece { bytes: bytes.into(), end: None })
 }

@@ -10,17 +10,17 @@
 //! the quorum would grow, and its next failure would stop the group.
 
 use std::collections::BTreeSet;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use kontiki_core::{Change, GroupId, Member, MemberState, Membership, NewMember, NodeId};
 use kontiki_driver::host::placement::{member_for, on_host};
 use kontiki_driver::life::current_id;
+use parking_lot::Mutex;
 use tokio::time::{Instant, sleep};
 
 use super::locating::{Located, locate, own_report};
 use crate::host::error::HostError;
 use crate::host::replicas::LocalHost;
-use crate::sync::lock;
 
 /// The groups that have a replica on every host.
 pub(in crate::host) struct Everywhere {
@@ -38,7 +38,7 @@ impl Everywhere {
     /// Adds a group that exists, and waits until this host has a replica of it.
     pub(in crate::host) async fn add(self: &Arc<Self>, group: GroupId) -> Result<(), HostError> {
         let local = &self.local;
-        if lock(&self.groups).insert(group) {
+        if self.groups.lock().insert(group) {
             local.cluster.root().link().platform.spawn(Arc::clone(self).follow_root(group));
         }
         let host = local.cluster.this_host.get();
@@ -63,14 +63,14 @@ impl Everywhere {
     }
 
     pub(in crate::host) fn has(&self, group: GroupId) -> bool {
-        lock(&self.groups).contains(&group)
+        self.groups.lock().contains(&group)
     }
 
     /// Removes this host's replicas from their groups. The host asks for them again once the
     /// returned guard is dropped.
     pub(in crate::host) async fn withdraw(&self) -> Result<impl Send + '_, HostError> {
         let turn = self.turn.lock().await;
-        let groups = lock(&self.groups).clone();
+        let groups = self.groups.lock().clone();
         for replica in groups.into_iter().filter_map(|group| self.local.table.running(group)) {
             replica.handle.leave().await?;
         }

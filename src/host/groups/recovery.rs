@@ -20,7 +20,6 @@ use crate::host::messages::{Reply, Rpc};
 use crate::host::replicas::LocalHost;
 use crate::host::table::Running;
 use crate::status::Status;
-use crate::sync::lock;
 
 /// The first and the longest backoff between two searches for one replica, in election timeouts.
 /// The members that a replica knows usually repair it within the first.
@@ -120,7 +119,7 @@ fn mark_down_if_stranded(replica: &Running, elsewhere: &[NodeId]) {
         None if status.awaited_voters.is_some() => ReplicaDown::restored(replica.id, is_sole_voter),
         None => ReplicaDown::left_behind(replica.id),
     };
-    let mut down = lock(&replica.link.down);
+    let mut down = replica.link.down.lock();
     if is_stranded && status.is_unaided() && down.is_none() {
         tracing::error!(group = %verdict.group, reason = verdict.reason, "a replica cannot serve");
         *down = Some(verdict);

@@ -22,7 +22,6 @@ use crate::host::messages::{Presence, Rpc};
 use crate::host::replicas::LocalHost;
 use crate::host::table::Running;
 use crate::status::Members;
-use crate::sync::lock;
 
 /// Runs until the host stops.
 pub(in crate::host) async fn run(local: Arc<LocalHost>) {
@@ -52,9 +51,9 @@ pub(in crate::host) async fn run(local: Arc<LocalHost>) {
                 let down = ReplicaDown::remnant(replica.id);
                 tracing::warn!(group = %down.group, reason = down.reason, "a replica cannot serve");
                 remnants.insert(replica.id, index);
-                *lock(&replica.link.remnant) = Some(down);
+                *replica.link.remnant.lock() = Some(down);
             } else if remnants.remove(&replica.id).is_some() {
-                *lock(&replica.link.remnant) = None;
+                *replica.link.remnant.lock() = None;
             }
         }
     }

@@ -16,7 +16,7 @@
 
 use std::collections::BTreeMap;
 use std::mem;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
@@ -26,6 +26,7 @@ use kontiki_driver::host::planner::{
 };
 use kontiki_driver::protocol::{Directive, Registered, Registry, encode_value};
 use kontiki_driver::threshold::Threshold;
+use parking_lot::Mutex;
 use tokio::sync::{Notify, oneshot};
 use tokio::time::{Instant, sleep, timeout};
 
@@ -36,7 +37,6 @@ use crate::host::error::HostError;
 use crate::host::groups::search;
 use crate::host::messages::{Freshness, Reply, Rpc};
 use crate::status::Members;
-use crate::sync::lock;
 
 /// Rounds are an election timeout apart, and one more for this many groups, so that their share of the
 /// CPU time does not grow. After a step, they are this many times as frequent.
@@ -84,12 +84,12 @@ impl Controller {
     }
 
     pub(in crate::host) fn last_status(&self) -> Option<Arc<PlacementStatus>> {
-        lock(&self.status).clone()
+        self.status.lock().clone()
     }
 
     async fn next_status(&self) -> Option<Arc<PlacementStatus>> {
         let (waiter, status) = oneshot::channel();
-        lock(&self.waiters).push(waiter);
+        self.waiters.lock().push(waiter);
         self.is_wanted.notify_one();
         status.await.ok()
     }
@@ -167,14 +167,14 @@ impl<'a> Rounds<'a> {
 
     /// Returns whether a group has taken a step.
     async fn round(&mut self) -> Option<bool> {
-        let waiters = mem::take(&mut *lock(&self.controller.waiters));
+        let waiters = mem::take(&mut *self.controller.waiters.lock());
         let (view, steps, mut status) = self.decide(self.survey_hosts().await).await?;
         self.period =
             self.cluster.election_timeout * (1 + view.groups.len() / GROUPS_PER_TIMEOUT) as u32;
         view.add_lost(&mut status, self.find_lost(&view).await);
 
         let status = Arc::new(status);
-        let earlier = lock(&self.controller.status).replace(Arc::clone(&status));
+        let earlier = self.controller.status.lock().replace(Arc::clone(&status));
         log_gone_hosts(earlier.as_deref(), &status);
         waiters.into_iter().for_each(|waiter| drop(waiter.send(Arc::clone(&status))));
         if status.is_paused || !view.has_majority {
@@ -224,7 +224,7 @@ impl<'a> Rounds<'a> {
         let observer = Arc::clone(&self.observer);
         let rules = self.controller.settings.rules;
         let planning = link.blocking.run(move || {
-            let view = lock(&observer).view(now, surveys, root, &directives, &registered);
+            let view = observer.lock().view(now, surveys, root, &directives, &registered);
             let steps = plan(&view, rules);
             let status = view.status(&steps, directives.is_paused);
             (view, steps, status)
@@ -281,7 +281,7 @@ impl<'a> Rounds<'a> {
 
 impl Drop for Rounds<'_> {
     fn drop(&mut self) {
-        *lock(&self.controller.status) = None;
+        *self.controller.status.lock() = None;
     }
 }
 

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use kontiki_core::GroupId;
@@ -11,6 +11,7 @@ use kontiki_driver::threshold::Threshold;
 use kontiki_grpc::internal::calls::CallerTransport;
 use kontiki_grpc::{Config, PeerTls};
 use kontiki_platform::Platform;
+use parking_lot::Mutex;
 use tokio::time::{Instant, sleep};
 
 use super::origin::{Origin, POLL_PAUSE};
@@ -20,7 +21,6 @@ use crate::engine::link::FOREVER;
 use crate::error::{Retry, error_from};
 use crate::handle::sessions::Home;
 use crate::host::replicas::machine::HostedMachine;
-use crate::sync::lock;
 
 /// The most groups whose sessions a caller keeps.
 const GROUPS_MAX: Threshold = Threshold { usual: 100_000, shrunk: 2 };
@@ -125,7 +125,7 @@ impl Caller {
     }
 
     fn remote_of<A>(&self, group: GroupId, app: AppId) -> Remote<A> {
-        let mut groups = lock(&self.groups);
+        let mut groups = self.groups.lock();
         if let Some(known) = groups.get(&group).filter(|known| known.caller.app.is_named_like(app))
         {
             return known.for_app();

@@ -10,7 +10,6 @@
 //! outcome is unknown.
 
 use std::convert::identity;
-use std::sync::Mutex;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -24,6 +23,7 @@ use kontiki_driver::sessions::queue::{
 use kontiki_driver::sessions::{Answer, Outcome};
 use kontiki_driver::transfer::time_on_slow_link;
 use kontiki_platform::Boxed;
+use parking_lot::Mutex;
 use tokio::time::{Instant, timeout_at};
 
 use super::RemoteCaller;
@@ -34,7 +34,6 @@ use crate::host::cluster::NoReply;
 use crate::host::messages::run::PackedRun;
 use crate::host::messages::{Absence, Reply, Request};
 use crate::status::GivenId;
-use crate::sync::lock;
 
 /// The lifetime of the session of a caller that is no member, in call timeouts, and its least value. Such a
 /// process may exit at any time without closing its session, but no retry comes after a call timeout.
@@ -72,7 +71,7 @@ impl Route for RemoteCaller {
             let times = Mutex::default();
             let journey = Journey { caller: self, proposal, deadline, asked, times };
             let results = journey.run().await;
-            Replies { results, times: *lock(&journey.times), indexes: Vec::new() }
+            Replies { results, times: *journey.times.lock(), indexes: Vec::new() }
         })
     }
 
@@ -91,7 +90,7 @@ impl Route for RemoteCaller {
     }
 
     fn explain(&self, reason: Option<NotExecuted>) -> NotExecuted {
-        reason.unwrap_or_else(|| match &*lock(&self.last_result) {
+        reason.unwrap_or_else(|| match &*self.last_result.lock() {
             _ if self.origin.has_stopped() => NotExecuted::Stopped,
             Ok(at) if at.elapsed() < 2 * self.origin.election_timeout => NotExecuted::Overloaded,
             Ok(_) => NotExecuted::Unavailable,
@@ -106,7 +105,7 @@ impl Journey<'_> {
         let order = &self.caller.order;
         // A second copy on the wire would slow the first one down.
         let sending = time_on_slow_link(self.proposal.entries.iter().map(Bytes::len).sum());
-        let mut hedge_delay = lock(order).first_hedge_delay();
+        let mut hedge_delay = order.lock().first_hedge_delay();
         let mut rounds = FuturesUnordered::new();
         let mut is_unknown = false;
         loop {
@@ -126,10 +125,10 @@ impl Journey<'_> {
                 let mut failures = results.iter().filter_map(|result| result.as_ref().err());
                 is_unknown |= failures.any(|failure| failure.retry() == Retry::Needed);
             }
-            if let Some(&host) = lock(&self.asked).last() {
+            if let Some(&host) = self.asked.lock().last() {
                 self.caller.on_late(host);
             }
-            hedge_delay = lock(order).hedge_delay();
+            hedge_delay = order.lock().hedge_delay();
         }
     }
 
@@ -149,13 +148,13 @@ impl Journey<'_> {
             if open.is_empty() {
                 break;
             }
-            if lock(&self.asked).contains(&host) {
+            if self.asked.lock().contains(&host) {
                 passes.has_replica = true;
                 continue;
             }
-            lock(&self.asked).push(host);
+            self.asked.lock().push(host);
             let attempts = self.propose_at(host, open).await;
-            lock(&self.asked).retain(|other| *other != host);
+            self.asked.lock().retain(|other| *other != host);
             for (result, attempt) in
                 results.iter_mut().filter(|result| result.is_none()).zip(attempts)
             {
@@ -163,7 +162,7 @@ impl Journey<'_> {
             }
         }
         if results.iter().any(|result| matches!(result, Some(Ok(_)))) {
-            *lock(&caller.last_result) = Ok(Instant::now());
+            *caller.last_result.lock() = Ok(Instant::now());
         }
         if results.iter().any(Option::is_none) {
             let failure = Box::pin(self.failure_after(passes)).await;
@@ -236,7 +235,7 @@ impl Journey<'_> {
             Some(reason) => return Unanswered::postponed(reason),
         }
         let reason = cause.or(delay).unwrap_or(NotExecuted::Unavailable);
-        *lock(&self.caller.last_result) = Err(reason.clone());
+        *self.caller.last_result.lock() = Err(reason.clone());
         Unanswered::postponed(reason) // A replica may be starting or moving, so retry.
     }
 
@@ -285,7 +284,7 @@ impl Journey<'_> {
         let (attempts, leader) = match timeout_at(deadline, caller.origin.ask(host, request)).await
         {
             Ok(Ok(Reply::Proposed(attempts, leader, times))) => {
-                *lock(&self.times) = times;
+                *self.times.lock() = times;
                 (attempts, leader)
             }
             Ok(Ok(Reply::NotProposed(attempt))) => (vec![attempt; entries.len()], None),

@@ -22,7 +22,6 @@ use crate::app::querying::{CAUSE_OF_PANIC, Queried, QueryCall, WAIT_MAX};
 use crate::engine::reads::Consistency;
 use crate::error::{NotExecuted, Retry, error_from, lost, no_group};
 use crate::host::messages::{Absence, Reply, Request};
-use crate::sync::lock;
 
 /// The reason why a query has no answer. Queries change nothing, so a retry does no harm.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -122,7 +121,7 @@ impl<A: App> Remote<A> {
             name: query.name().to_owned(),
             argument: encode_value(&argument).map_err(QueryError::Codec)?.into(),
             consistency,
-            timeout: lock(&self.caller.order).hedge_delay(),
+            timeout: self.caller.order.lock().hedge_delay(),
         };
         let wait = if query.may_wait() { WAIT_MAX } else { Duration::ZERO };
         loop {
@@ -166,7 +165,7 @@ impl RemoteCaller {
         let deadline = origin.home.deadline();
         let mut failure = None;
         let mut limit = call.timeout;
-        let mut first_limit = Some(lock(&self.order).first_hedge_delay());
+        let mut first_limit = Some(self.order.lock().first_hedge_delay());
         while Instant::now() < deadline && !origin.has_stopped() {
             let mut has_replica = false;
             let mut refusal = None;

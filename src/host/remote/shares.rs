@@ -6,14 +6,13 @@
 //! some bytes to others.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use kontiki_core::{GroupId, NodeId};
 use kontiki_driver::threshold::Threshold;
 use kontiki_grpc::CallerLimits;
+use parking_lot::Mutex;
 use tokio::sync::oneshot;
-
-use crate::sync::lock;
 
 /// The size of the calls in flight to one host. Their lane carries 64 MiB at a time, so this leaves room for
 /// queries.
@@ -57,9 +56,9 @@ struct Waiter {
 impl Shares {
     /// Waits until a call may be sent. Groups take turns, and the calls of one group keep their order.
     pub(super) async fn acquire(&self, host: NodeId, group: GroupId, bytes: usize) -> Permit {
-        let connection = Arc::clone(lock(&self.0).entry(host).or_default());
+        let connection = Arc::clone(self.0.lock().entry(host).or_default());
         let (caller, granted) = oneshot::channel();
-        lock(&connection).enqueue(group, Waiter { bytes: bytes.max(CALL_BYTES_MIN), caller });
+        connection.lock().enqueue(group, Waiter { bytes: bytes.max(CALL_BYTES_MIN), caller });
         grant(&connection);
         granted.await.expect("the queue keeps the sender until it is used")
     }
@@ -108,7 +107,7 @@ impl Connection {
 }
 
 fn grant(connection: &Arc<Mutex<Connection>>) {
-    let mut locked = lock(connection);
+    let mut locked = connection.lock();
     while let Some((group, Waiter { bytes, caller })) = locked.next() {
         match caller.send(Permit { connection: Some(Arc::clone(connection)), group, bytes }) {
             Ok(()) => locked.hold(group, bytes),
@@ -120,7 +119,7 @@ fn grant(connection: &Arc<Mutex<Connection>>) {
 impl Drop for Permit {
     fn drop(&mut self) {
         let Some(connection) = self.connection.take() else { return };
-        lock(&connection).release(self.group, self.bytes);
+        connection.lock().release(self.group, self.bytes);
         grant(&connection);
     }
 }

@@ -8,19 +8,19 @@
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use kontiki_core::{Envelope, Founding, GroupId, NodeId, ReplicaId, Transport};
 use kontiki_driver::transfer::{PATIENCE, Sender};
 use kontiki_platform::Boxed;
+use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
 use crate::host::cluster::Cluster;
 use crate::host::messages::{Address, Reply, Rpc};
 use crate::host::transfer::sending::{self, NotSent};
 use crate::peers::{AskError, Asking, OutgoingSnapshot, Peers};
-use crate::sync::lock;
 
 pub(super) struct GroupPeers {
     cluster: Arc<Cluster>,
@@ -57,7 +57,7 @@ impl Peers for GroupPeers {
     fn send_snapshot(&self, outgoing: OutgoingSnapshot) {
         let (cluster, address) = (Arc::clone(&self.cluster), self.address(outgoing.peer));
         let (running, cancelled) = oneshot::channel();
-        lock(&self.transfers).insert(outgoing.peer.host(), running);
+        self.transfers.lock().insert(outgoing.peer.host(), running);
         let source = Arc::clone(&outgoing.source);
         let sender =
             Sender::new(self.member, outgoing.term, kontiki_platform::random(), source, PATIENCE);
@@ -84,7 +84,7 @@ impl Peers for GroupPeers {
     }
 
     fn cancel_snapshots(&self) {
-        lock(&self.transfers).clear();
+        self.transfers.lock().clear();
     }
 
     fn ask(&self, peer: NodeId, request: Bytes) -> Asking {

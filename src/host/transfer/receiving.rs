@@ -6,7 +6,7 @@
 //! only once that is durable. The partial data of a *stream*, a state that is sent while it is
 //! read, is deleted once the transfer has stalled.
 
-use std::sync::{Arc, Mutex, Weak};
+use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
 use futures_util::FutureExt;
@@ -14,6 +14,7 @@ use kontiki_core::{Membership, NodeId, Snapshot, SnapshotOffer};
 use kontiki_driver::host::transfers;
 use kontiki_driver::transfer::{Extent, Handled, Incident, PATIENCE, Receipt, Receiver};
 use kontiki_platform::spawn_blocking;
+use parking_lot::Mutex;
 use tokio::time::sleep;
 
 use crate::clock::Clock;
@@ -22,7 +23,6 @@ use crate::host::messages::{Offer, Refusal, Reply};
 use crate::host::table::Running;
 use crate::peers::Notice;
 use crate::peers::transfer::Sequence;
-use crate::sync::lock;
 
 /// The snapshots that a host is receiving.
 pub(in crate::host) struct Receiving {
@@ -61,7 +61,7 @@ impl Receiving {
         let group = replica.id.group;
         let incoming = Arc::new(Incoming { replica, offer, extent, sequence: Sequence::default() });
         let now = self.clock.now();
-        let admitted = lock(&self.slots).admit(now, group, &incoming.offer, Arc::clone(&incoming));
+        let admitted = self.slots.lock().admit(now, group, &incoming.offer, Arc::clone(&incoming));
         let Some(replaced) = admitted else { return Ok(Reply::Busy) };
         if extent == Extent::Stream {
             let replica = Arc::downgrade(&incoming.replica);
@@ -70,13 +70,13 @@ impl Receiving {
         let accepted = spawn_blocking(move || {
             let Incoming { replica, offer, .. } = &*incoming;
             for old in replaced.iter().filter(|old| old.offer != *offer) {
-                lock(&old.replica.receiver).interrupt(&old.offer);
+                old.replica.receiver.lock().interrupt(&old.offer);
             }
             incoming.handle(|receiver| receiver.on_offer(offer, extent, &*replica.link.snapshots))
         });
         let accepted = accepted.await.unwrap_or_else(|error| Err(Refusal::Failed(error.into())));
         if !matches!(accepted, Ok(Reply::Received(_))) {
-            lock(&self.slots).release(from.host(), transfer);
+            self.slots.lock().release(from.host(), transfer);
         }
         accepted
     }
@@ -89,7 +89,7 @@ impl Receiving {
         bytes: Bytes,
     ) -> Result<Reply, Refusal> {
         let find = || {
-            let incoming = lock(&self.slots).on_chunk(self.clock.now(), host, transfer).cloned();
+            let incoming = self.slots.lock().on_chunk(self.clock.now(), host, transfer).cloned();
             incoming.ok_or(Refusal::Transfer(Incident::Ended))
         };
         let turn = find()?.sequence.turn_of(offset);
@@ -103,7 +103,7 @@ impl Receiving {
         let received = written.await.unwrap_or_else(|error| Err(Refusal::Failed(error.into())));
         let is_incomplete = |bytes| len_bytes.is_none_or(|len| bytes < len);
         if !matches!(received, Ok(Reply::Received(bytes)) if is_incomplete(bytes)) {
-            lock(&self.slots).release(host, transfer);
+            self.slots.lock().release(host, transfer);
         }
         received
     }
@@ -112,7 +112,7 @@ impl Receiving {
 impl Incoming {
     /// Calls the receiver, which blocks.
     fn handle(&self, step: impl FnOnce(&mut Receiver) -> Handled) -> Result<Reply, Refusal> {
-        let mut receiver = lock(&self.replica.receiver);
+        let mut receiver = self.replica.receiver.lock();
         // The replica may have been removed, and nothing would delete its new state.
         if self.replica.link.stopped().now_or_never().is_some() {
             receiver.abandon(&self.offer);
@@ -146,7 +146,7 @@ async fn expire(replica: Weak<Running>, offer: Arc<SnapshotOffer>) -> Option<()>
         let replica = replica.upgrade()?;
         let offer = Arc::clone(&offer);
         let checking = spawn_blocking(move || {
-            let mut receiver = lock(&replica.receiver);
+            let mut receiver = replica.receiver.lock();
             if receiver.received(&offer) == seen {
                 receiver.abandon(&offer);
             }

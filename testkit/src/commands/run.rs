@@ -4,12 +4,12 @@ use std::collections::BTreeMap;
 use std::num::NonZeroUsize;
 use std::process::ExitCode;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Mutex, PoisonError};
 use std::thread;
 
 use clap::builder::RangedU64ValueParser;
 use clap::{Args, value_parser};
 use kontiki_testkit::sim::{self, Faults, Mark, Plan, Report, Violation};
+use parking_lot::Mutex;
 
 /// The largest number of founding nodes.
 const NODES_MAX: u64 = 15;
@@ -70,14 +70,14 @@ pub(crate) fn run(arguments: &Arguments) -> ExitCode {
                     }
                     let plan = plan_of(seed, arguments.faults.as_ref(), arguments.nodes);
                     match sim::run(&plan) {
-                        Ok(report) => lock(&sum).add(&report),
+                        Ok(report) => sum.lock().add(&report),
                         Err(violation) if arguments.keep_going => {
                             println!("seed {seed} violates a rule {violation}");
-                            lock(&sum).failed += 1;
+                            sum.lock().failed += 1;
                         }
                         Err(violation) => {
                             stop.store(true, Ordering::Relaxed);
-                            let mut failed = lock(&failed);
+                            let mut failed = failed.lock();
                             if failed.as_ref().is_none_or(|(other, _)| other.seed > plan.seed) {
                                 *failed = Some((plan, violation));
                             }
@@ -87,9 +87,9 @@ pub(crate) fn run(arguments: &Arguments) -> ExitCode {
             });
         }
     });
-    let failed = lock(&failed).take();
+    let failed = failed.lock().take();
     let Some((plan, violation)) = failed else {
-        let sum = lock(&sum);
+        let sum = sum.lock();
         sum.print();
         println!("\n{} of {} runs violate a rule", sum.failed, sum.runs + sum.failed);
         return if sum.failed == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE };
@@ -166,8 +166,4 @@ impl Sum {
             missed.iter().for_each(|text| println!("             {text}"));
         }
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> std::sync::MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

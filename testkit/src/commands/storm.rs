@@ -6,11 +6,11 @@ use std::io::{BufWriter, Write};
 use std::panic::{self, AssertUnwindSafe};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
-use std::sync::{Mutex, PoisonError};
 
 use clap::{Args, value_parser};
 use kontiki_testkit::cluster::faults;
 use kontiki_testkit::trace::{Sink, to_lines};
+use parking_lot::Mutex;
 
 /// Simulates clusters of cores without drivers. Checks safety during the faults and liveness after
 /// them.
@@ -52,7 +52,7 @@ fn record(seed: u64, path: &Path) -> super::Outcome {
     let file = file.map_err(|error| format!("cannot write {}: {error}", path.display()))?;
     let file = Mutex::new(BufWriter::new(file));
     let sink = Sink::new(move |record| {
-        let mut file = file.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut file = file.lock();
         if let Err(error) = file.write_all(to_lines([&record]).as_bytes()) {
             panic!("cannot write the trace: {error}");
         }

@@ -1,15 +1,14 @@
 //! A network of channels. It delivers messages, snapshots and questions at once, or not at all.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use kontiki::transport::{
     AdmittedPeer, AskError, Asking, Endpoint, OutgoingSnapshot, Peers, Transport,
 };
 use kontiki_core::{Envelope, NodeId, SnapshotOffer};
-
-use crate::seeded::lock;
+use parking_lot::Mutex;
 
 /// The size of the parts in which a snapshot is copied.
 const CHUNK_BYTES: usize = 64 << 10;
@@ -30,20 +29,20 @@ impl Network {
     /// Connects a new run of a node.
     pub(super) fn connect(self: Arc<Self>, endpoint: Endpoint) -> Link {
         let id = endpoint.id();
-        lock(&self.0).endpoints.insert(id, Arc::new(endpoint));
+        self.0.lock().endpoints.insert(id, Arc::new(endpoint));
         Link { network: self, id }
     }
 
     pub(super) fn cut(&self, one: NodeId, other: NodeId) {
-        lock(&self.0).cut.extend([(one, other), (other, one)]);
+        self.0.lock().cut.extend([(one, other), (other, one)]);
     }
 
     pub(super) fn isolate(&self, id: NodeId) {
-        lock(&self.0).isolated.insert(id);
+        self.0.lock().isolated.insert(id);
     }
 
     pub(super) fn heal(&self) {
-        let mut state = lock(&self.0);
+        let mut state = self.0.lock();
         state.cut.clear();
         state.isolated.clear();
         // A real transport reconnects by itself, even if its node sends nothing.
@@ -56,7 +55,7 @@ impl Network {
 
     /// Disconnects a node, and stops it without a shutdown.
     pub(super) fn crash(&self, id: NodeId) {
-        if let Some(endpoint) = lock(&self.0).endpoints.remove(&id) {
+        if let Some(endpoint) = self.0.lock().endpoints.remove(&id) {
             endpoint.report_wrong_disk("the test has cut the power of this node");
         }
     }
@@ -71,7 +70,7 @@ impl Network {
 
     /// Returns the endpoint of `to`, if both nodes run and their link is not cut.
     fn route(&self, from: NodeId, to: NodeId) -> Option<Arc<Endpoint>> {
-        let State { endpoints, cut, isolated, .. } = &*lock(&self.0);
+        let State { endpoints, cut, isolated, .. } = &*self.0.lock();
         let running = |id| endpoints.get(&id).filter(|it| !it.is_closed());
         let is_cut =
             cut.contains(&(from, to)) || isolated.contains(&from) || isolated.contains(&to);
@@ -91,7 +90,7 @@ impl Network {
         let OutgoingSnapshot { peer, term, ref source, .. } = *outgoing;
         let snapshot = source.snapshot().clone();
         let transfer = {
-            let mut state = lock(&self.0);
+            let mut state = self.0.lock();
             state.transfers += 1;
             state.transfers
         };

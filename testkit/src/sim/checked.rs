@@ -4,13 +4,14 @@
 use std::any::Any;
 use std::collections::BTreeMap;
 use std::io::{Cursor, Read};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use kontiki_core::{Entry, Index, NodeId};
 use kontiki_driver::StateMachine;
 use kontiki_driver::codec::CodecError;
 use kontiki_driver::protocol::Fingerprint;
+use parking_lot::Mutex;
 
 use super::state_disk::StateDisk;
 
@@ -31,18 +32,18 @@ pub(super) type Fields = fn(&CheckedMachine) -> Result<Fingerprint, CodecError>;
 impl StateHashes {
     /// Compares machines by these fields, instead of the bytes of their snapshots.
     pub(super) fn compare_by(&self, fields: Fields) {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).fields = Some(fields);
+        self.0.lock().fields = Some(fields);
     }
 
     fn fields(&self) -> Option<Fields> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).fields
+        self.0.lock().fields
     }
 
     /// Checks **equal state at equal index** (Raft figure 3, State Machine Safety): the same
     /// commands in the same order produce the same state on every node, also after restarts and
     /// restored snapshots.
     fn compare(&self, at: Index, own: Fingerprint, node: NodeId) -> Result<(), String> {
-        let mut known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut known = self.0.lock();
         known.compared += 1;
         let (first, by) = known.first.entry(at).or_insert_with(|| (own.clone(), node));
         let Some(path) = own.difference(first) else { return Ok(()) };
@@ -55,7 +56,7 @@ impl StateHashes {
 
     /// Returns the number of compared states.
     pub(super) fn compared(&self) -> u64 {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).compared
+        self.0.lock().compared
     }
 }
 

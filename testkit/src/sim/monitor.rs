@@ -1,13 +1,14 @@
 //! Observes the replicas of a group: their shadows, the oracles, the coverage marks and the timeline.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use kontiki_core::{
     Effect, Event, Index, Instant, Membership, Message, NodeId, Outcome, Raft, RequestId, RoleKind,
 };
 use kontiki_driver::Observer;
 use kontiki_driver::trace::RecordKind;
+use parking_lot::{Mutex, MutexGuard};
 
 use super::marks::{Mark, Marks};
 use super::shadow::Shadow;
@@ -60,7 +61,7 @@ impl Monitor {
     }
 
     pub(super) fn lock(&self) -> MutexGuard<'_, MonitorState> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     pub(super) fn observer(&self, id: NodeId) -> Box<dyn Observer> {

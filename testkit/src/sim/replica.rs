@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::io::Read;
 use std::mem;
-use std::sync::{Arc, MutexGuard};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -17,6 +17,7 @@ use kontiki_driver::{
     SnapshotJob, Task, TaskError, TaskOutput, TaskResult, Work, build_snapshot,
 };
 use kontiki_storage::{GroupReader, WalError, WalReader};
+use parking_lot::MutexGuard;
 
 use super::Mark;
 use super::checked::{CheckedMachine, Reply};

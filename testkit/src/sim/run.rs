@@ -106,7 +106,7 @@ fn run_plan(
     if let Err(Violation { reason, at }) = &result {
         timeline.push(format!("{:>9.3}s  VIOLATION: {reason}", at.as_secs_f64()));
     }
-    // The panic may have poisoned locks, so dropping the cluster may panic again.
+    // After a panic, dropping the cluster may panic again.
     let _ = panic::catch_unwind(AssertUnwindSafe(|| drop(run)));
     (result, timeline)
 }

@@ -13,7 +13,6 @@
 
 use core::time::Duration;
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::MutexGuard;
 
 use kontiki_core::{
     Config, GroupId, Instant, Lease, Membership, NodeId, Raft, ReplicaId, RoleKind,
@@ -21,6 +20,7 @@ use kontiki_core::{
 use kontiki_driver::ReadKind;
 use kontiki_driver::host::HostLimits;
 use kontiki_driver::trace::Sink;
+use parking_lot::MutexGuard;
 
 use super::checked::{AnyMachine, CheckedMachine, Reply, StateHashes};
 use super::links::Links;

@@ -9,10 +9,11 @@
 use std::collections::VecDeque;
 use std::fmt;
 use std::str::FromStr;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use kontiki_core::Index;
+use parking_lot::{Mutex, MutexGuard};
 
 use crate::cluster::Dice;
 
@@ -134,7 +135,7 @@ impl StateDisk {
     }
 
     fn lock(&self) -> MutexGuard<'_, Contents> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

@@ -3,8 +3,10 @@
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::{env, fs, io, thread};
+
+use parking_lot::{Mutex, MutexGuard};
 
 use super::model::SharedModel;
 use crate::sim::Simulator;
@@ -60,7 +62,7 @@ impl Diagram {
     }
 
     fn lock(&self) -> MutexGuard<'_, Recorded> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

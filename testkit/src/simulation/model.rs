@@ -16,11 +16,12 @@ mod hosted;
 use std::any::TypeId;
 use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::io::Read;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use kontiki_core::{Entry, Index, NodeId, Payload};
 use kontiki_driver::protocol::{Fingerprint, Response};
+use parking_lot::{Mutex, MutexGuard};
 
 use super::finding::{Finding, FindingKind};
 use super::release::{Checks, Instance, Release};
@@ -39,7 +40,7 @@ pub(super) struct SharedModel(Arc<Mutex<Model>>);
 
 impl SharedModel {
     pub(super) fn lock(&self) -> MutexGuard<'_, Model> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

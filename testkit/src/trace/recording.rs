@@ -2,11 +2,12 @@
 
 use std::collections::BTreeMap;
 use std::fmt::Display;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use kontiki_core::{Effect, Event, Instant, NodeId, Raft};
 use kontiki_driver::Observer as _;
 use kontiki_driver::trace::{Record, RecordKind, Recorder, Run, Sink};
+use parking_lot::Mutex;
 
 /// The sink of the trace, and the current run of each node.
 #[derive(Clone, Debug, Default)]
@@ -23,7 +24,7 @@ pub(crate) struct Actions(Arc<Mutex<Vec<(u64, String)>>>);
 
 impl Actions {
     pub(crate) fn to_vec(&self) -> Vec<(u64, String)> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.0.lock().clone()
     }
 }
 
@@ -35,10 +36,7 @@ impl Recording {
 
     pub(crate) fn on_action(&self, now: Instant, action: &impl Display) {
         if let Some(Actions(actions)) = &self.actions {
-            actions
-                .lock()
-                .unwrap_or_else(PoisonError::into_inner)
-                .push((now.0, action.to_string()));
+            actions.lock().push((now.0, action.to_string()));
         }
     }
 

@@ -4,9 +4,10 @@
 use std::any::Any;
 use std::ops::Range;
 use std::panic::{self, AssertUnwindSafe};
-use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::thread;
+
+use parking_lot::Mutex;
 
 /// Something that searches, seed by seed, and panics where a rule is broken.
 #[derive(Clone, Copy, Debug)]
@@ -43,7 +44,7 @@ pub fn hunt_among(harness: Harness, seeds: Range<u64>, jobs: u64) -> Option<Foun
             }
             let Err(words) = catch(|| (harness.run)(seed)) else { continue };
             first.fetch_min(seed, Ordering::SeqCst);
-            found.lock().expect("nobody panics here").push(Found { seed, words });
+            found.lock().push(Found { seed, words });
             return;
         }
     };
@@ -53,7 +54,7 @@ pub fn hunt_among(harness: Harness, seeds: Range<u64>, jobs: u64) -> Option<Foun
             scope.spawn(move || search(job));
         }
     });
-    let found = found.into_inner().expect("nobody panics here");
+    let found = found.into_inner();
     found.into_iter().min_by_key(|found| found.seed)
 }
 

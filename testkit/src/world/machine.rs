@@ -1,12 +1,13 @@
 //! A simulated machine: a disk, a program, and at most one process.
 
 use std::any::Any;
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::Arc;
 use std::time::Duration;
 use std::{fmt, mem};
 
 use kontiki::{Builder, Node, StartError, StopReason};
 use kontiki_platform::{Boxed, Platform};
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Notify;
 use tokio::task::JoinHandle;
 
@@ -14,7 +15,6 @@ use super::names::NAME_PREFIX;
 use super::process::{Process, Shared};
 use super::service::{Goal, Service, Supervised};
 use crate::disk::{Image, SimDisk};
-use crate::seeded::lock;
 
 type Program =
     dyn Fn(Builder) -> Boxed<'static, Result<Arc<dyn Supervised>, StartError>> + Send + Sync;
@@ -370,7 +370,7 @@ impl Machine {
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        lock(&self.state)
+        self.state.lock()
     }
 }
 

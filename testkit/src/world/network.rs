@@ -3,9 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::io::{self, ErrorKind};
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};
 use tokio::time::sleep;
 
@@ -14,7 +15,6 @@ use super::names::{Names, machine_of};
 use super::socket::{Endpoint, Port, Stream};
 use super::timeline::Timeline;
 use crate::Dice;
-use crate::seeded::lock;
 
 /// The longest delay of a link, which the clock can still represent.
 const DELAY_MAX: Duration = Duration::from_secs(1 << 24);
@@ -149,7 +149,7 @@ impl Network {
     }
 
     pub(super) fn state(&self) -> MutexGuard<'_, State> {
-        lock(&self.state)
+        self.state.lock()
     }
 
     pub(super) fn state_of<const N: usize>(&self, machines: [u64; N]) -> MutexGuard<'_, State> {

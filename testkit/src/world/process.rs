@@ -1,12 +1,13 @@
 //! One run of a program on a simulated machine: the platform that the engine sees.
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 use std::{fmt, io, mem};
 
 use kontiki_platform::{Boxed, Listener, Preemption, Simulated, Socket, Work};
 use kontiki_storage::Options;
+use parking_lot::Mutex;
 use tokio::sync::{Notify, SetOnce};
 use tokio::task::AbortHandle;
 use tokio::time::{Instant, sleep, timeout};
@@ -15,7 +16,7 @@ use super::network::Network;
 use super::threads::{self, Workers};
 use super::timeline::Timeline;
 use crate::disk::SimDisk;
-use crate::seeded::{self, Seeded, lock};
+use crate::seeded::{self, Seeded};
 use crate::{Dice, panics};
 
 /// The number of polls without a step of the clock at which a task counts as spinning.
@@ -97,7 +98,7 @@ impl Shared {
     /// Panics if tasks keep running without waiting, because the virtual time then stands still.
     fn count_poll(&self) {
         let now = self.timeline.elapsed();
-        let (at, count) = &mut *lock(&self.polls);
+        let (at, count) = &mut *self.polls.lock();
         *count = if mem::replace(at, now) == now { *count + 1 } else { 0 };
         assert!(*count < POLLS_MAX, "a task spins, so the time stands still; let it sleep");
     }
@@ -125,36 +126,36 @@ impl Process {
     /// Ends all tasks. None of them runs again.
     pub(super) fn end(&self) {
         let ended =
-            mem::replace(&mut *lock(&self.state), State { has_ended: true, ..State::default() });
+            mem::replace(&mut *self.state.lock(), State { has_ended: true, ..State::default() });
         ended.tasks.iter().for_each(AbortHandle::abort);
     }
 
     pub(super) fn freeze(&self) {
-        lock(&self.state).frozen.get_or_insert_default();
+        self.state.lock().frozen.get_or_insert_default();
     }
 
     pub(super) fn thaw(&self) {
-        let waiting = lock(&self.state).frozen.take();
+        let waiting = self.state.lock().frozen.take();
         waiting.into_iter().flatten().for_each(Waker::wake);
     }
 
     /// Sets the delay of later jobs on the disk, and ends that of the waiting ones.
     pub(super) fn delay_disk(&self, delay: Duration) {
-        lock(&self.state).disk_delay = delay;
+        self.state.lock().disk_delay = delay;
         self.delay_changed.notify_waiters();
     }
 
     pub(super) fn set_sync_time(&self, time: Duration) {
-        lock(&self.state).sync_time = time;
+        self.state.lock().sync_time = time;
     }
 
     pub(super) fn set_preemption_max(&self, time: Duration) {
-        lock(&self.state).preemption_max = time;
+        self.state.lock().preemption_max = time;
     }
 
     /// Keeps the thread busy for the syncs of the code that has just run.
     fn wait_for_syncs(&self) {
-        let mut state = lock(&self.state);
+        let mut state = self.state.lock();
         let total = self.disk.syncs();
         let count = total - mem::replace(&mut state.syncs, total);
         if count > 0 {
@@ -163,7 +164,7 @@ impl Process {
     }
 
     fn check_running(&self) -> io::Result<()> {
-        match lock(&self.state).has_ended {
+        match self.state.lock().has_ended {
             true => Err(io::Error::other("the process has ended")),
             false => Ok(()),
         }
@@ -189,7 +190,7 @@ impl Simulated for Process {
     }
 
     fn on_spawned(&self, task: AbortHandle) {
-        let State { tasks, has_ended, .. } = &mut *lock(&self.state);
+        let State { tasks, has_ended, .. } = &mut *self.state.lock();
         if *has_ended {
             return task.abort();
         }
@@ -205,7 +206,7 @@ impl Simulated for Process {
         context: &mut Context<'_>,
         poll: &mut dyn FnMut(&mut Context<'_>) -> Poll<()>,
     ) -> Poll<()> {
-        if let Some(waiting) = &mut lock(&self.state).frozen {
+        if let Some(waiting) = &mut self.state.lock().frozen {
             waiting.push(context.waker().clone());
             return Poll::Pending;
         }
@@ -221,7 +222,7 @@ impl Simulated for Process {
 
     fn work(&self, kind: Work) -> Boxed<'_, ()> {
         Box::pin(async move {
-            let delay = lock(&self.state).disk_delay;
+            let delay = self.state.lock().disk_delay;
             if kind != Work::Apply && !delay.is_zero() {
                 // Either outcome ends the delay.
                 let _ = timeout(delay, self.delay_changed.notified()).await;
@@ -245,7 +246,7 @@ impl Simulated for Process {
     }
 
     fn preemption(&self, point: Preemption) -> Option<Duration> {
-        let longest = lock(&self.state).preemption_max;
+        let longest = self.state.lock().preemption_max;
         if longest.is_zero() {
             return None;
         }

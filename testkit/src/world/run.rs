@@ -9,7 +9,6 @@ use tokio::time::sleep;
 
 use super::World;
 use crate::panics;
-use crate::seeded::lock;
 
 /// The environment variable that replaces the seeds of a search.
 const SEED_VARIABLE: &str = "KONTIKI_SEED";
@@ -134,13 +133,13 @@ impl World {
             Err(reason) => Err(Failure { seed, reason, timeline: timeline.lines() }),
         };
         // A program may own a clone of the world.
-        let machines = mem::take(&mut *lock(&world.machines));
+        let machines = mem::take(&mut *world.machines.lock());
         machines.values().for_each(|machine| machine.uninstall());
         result
     }
 
     async fn time_out(&self) -> String {
-        while self.elapsed() < *lock(&self.shared.time_limit) {
+        while self.elapsed() < *self.shared.time_limit.lock() {
             sleep(Duration::from_secs(1)).await;
         }
         format!(

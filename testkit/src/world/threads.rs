@@ -5,13 +5,12 @@
 
 use std::cell::Cell;
 use std::mem;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::time::{Instant, sleep_until};
-
-use crate::seeded::lock;
 
 /// The number of worker threads of a runtime, unless the test sets another.
 const WORKERS: usize = 2;
@@ -74,11 +73,11 @@ impl Workers {
     }
 
     pub(super) fn set_count(&self, count: usize) {
-        lock(&self.0).count = count;
+        self.0.lock().count = count;
     }
 
     pub(super) fn set_slowdown(&self, factor: u32) {
-        lock(&self.0).slowdown = factor;
+        self.0.lock().slowdown = factor;
     }
 
     /// Polls a task if a worker is free.
@@ -87,7 +86,7 @@ impl Workers {
         context: &mut Context<'_>,
         poll: impl FnOnce(&mut Context<'_>) -> Poll<()>,
     ) -> Poll<()> {
-        let mut state = lock(&self.0);
+        let mut state = self.0.lock();
         if state.busy >= state.count {
             state.waiting.push(context.waker().clone());
             return Poll::Pending;
@@ -98,7 +97,7 @@ impl Workers {
         SLOWDOWN.set(None);
         // A job on another thread has taken its time by now.
         if let Some(end) = BUSY_UNTIL.get() {
-            lock(&self.0).busy += 1;
+            self.0.lock().busy += 1;
             tokio::spawn(self.clone().release_at(end));
         }
         polled
@@ -106,7 +105,7 @@ impl Workers {
 
     async fn release_at(self, end: Instant) {
         sleep_until(end).await;
-        let mut state = lock(&self.0);
+        let mut state = self.0.lock();
         state.busy -= 1;
         mem::take(&mut state.waiting).into_iter().for_each(Waker::wake);
     }

@@ -2,15 +2,14 @@
 
 use std::collections::VecDeque;
 use std::hash::{DefaultHasher, Hash, Hasher};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use std::{fmt, io};
 
+use parking_lot::Mutex;
 use tokio::time::Instant;
 use tracing::subscriber::DefaultGuard;
-
-use crate::seeded::lock;
 
 /// The most lines that are kept. Older ones are dropped.
 const LINES_MAX: usize = 100_000;
@@ -46,15 +45,15 @@ impl Timeline {
 
     /// Adds an event and its time to the fingerprint.
     pub(super) fn hash(&self, event: impl Hash) {
-        (self.elapsed(), event).hash(&mut *lock(&self.hasher));
+        (self.elapsed(), event).hash(&mut *self.hasher.lock());
     }
 
     pub(super) fn fingerprint(&self) -> u64 {
-        lock(&self.hasher).finish()
+        self.hasher.lock().finish()
     }
 
     pub(super) fn lines(&self) -> Vec<String> {
-        lock(&self.lines).iter().cloned().collect()
+        self.lines.lock().iter().cloned().collect()
     }
 
     /// Attributes the following log messages to a machine.
@@ -73,7 +72,7 @@ impl Timeline {
     }
 
     fn push(&self, source: &str, text: &str) {
-        let mut lines = lock(&self.lines);
+        let mut lines = self.lines.lock();
         if lines.len() == LINES_MAX {
             lines.pop_front();
         }

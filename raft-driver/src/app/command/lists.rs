@@ -7,10 +7,11 @@
 //! the cores at each call, so each thread keeps a copy of the last lists that it has read.
 
 use std::cell::RefCell;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
+use parking_lot::{Mutex, MutexGuard};
 
 use super::Prepared;
 use super::response::{Response, Unchecked};
@@ -107,6 +108,6 @@ impl ShapeLists {
     }
 
     fn lock(&self) -> MutexGuard<'_, Lists> {
-        self.0.lists.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lists.lock()
     }
 }

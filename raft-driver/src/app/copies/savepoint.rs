@@ -17,11 +17,12 @@
 mod copy;
 
 use std::mem;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use kontiki_core::Index;
+use parking_lot::{Mutex, MutexGuard};
 
 use super::pauses::Pauses;
 use super::standby::{Batch, Standby};
@@ -334,7 +335,7 @@ impl Savepoint {
     }
 
     fn successor(&self) -> MutexGuard<'_, Option<Box<Successor>>> {
-        self.successor.lock().unwrap_or_else(PoisonError::into_inner)
+        self.successor.lock()
     }
 }
 

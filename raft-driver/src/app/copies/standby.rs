@@ -26,11 +26,12 @@ mod copies;
 mod queue;
 
 use std::io::Read;
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
 use kontiki_core::Index;
+use parking_lot::{Condvar, Mutex, MutexGuard};
 
 use super::steps::Steps;
 use crate::app::any::{AnyApp, AppType};
@@ -148,7 +149,8 @@ impl Standby {
     /// Returns a copy of the state after the last batch. The caller has locked the replica.
     pub(crate) fn copy(&self) -> Result<Box<dyn AnyApp>, CodecError> {
         while self.do_next_job(None) {}
-        lock(&self.copies)
+        self.copies
+            .lock()
             .duplicate()
             .map_err(|reason| CodecError::new(format!("{reason}; start without `App::STANDBY`")))
     }
@@ -171,9 +173,9 @@ impl Standby {
         let time_max = queue.time_for_next_batch();
         let must_wait = |queue: &mut Queue| queue.holds_back(time_max, state_bytes);
         let has_waited = must_wait(&mut queue);
-        let waited = self.has_progressed.wait_while(queue, must_wait);
-        let is_over_limit =
-            !waited.unwrap_or_else(PoisonError::into_inner).has_room(0, state_bytes);
+        self.has_progressed.wait_while(&mut queue, must_wait);
+        let is_over_limit = !queue.has_room(0, state_bytes);
+        drop(queue);
         if is_over_limit {
             self.work(view);
         }
@@ -183,7 +185,7 @@ impl Standby {
     /// Runs the jobs that are queued now. If one was a capture, catches up, exchanges the copies,
     /// and compares them.
     pub(crate) fn work(self: &Arc<Self>, view: &impl OwnerLock) {
-        let _turn = lock(&self.turn);
+        let _turn = self.turn.lock();
         self.queue().has_worker = true;
         let _worker = Worker(self);
         let host = view.host();
@@ -192,7 +194,7 @@ impl Standby {
             self.do_next_job(host.as_deref());
             self.report(view);
             count = count.saturating_sub(1);
-            let is_done = || !lock(&self.copies).has_captured();
+            let is_done = || !self.copies.lock().has_captured();
             if count == 0 && (is_done() || self.try_exchange(view)) {
                 return self.report(view);
             }
@@ -201,7 +203,7 @@ impl Standby {
 
     /// Runs the next job. Returns false if there is none.
     fn do_next_job(&self, host: Option<&dyn Host>) -> bool {
-        let mut copies = lock(&self.copies);
+        let mut copies = self.copies.lock();
         let mut queue = self.queue();
         let Some(job) = queue.pop() else { return false };
         queue.is_paused |= copies.is_encoded();
@@ -247,7 +249,7 @@ impl Standby {
     ) -> Option<MutexGuard<'_, Copies>> {
         let serving = replica.state_beside(self)?;
         while self.do_next_job(None) {}
-        let mut copies = lock(&self.copies);
+        let mut copies = self.copies.lock();
         copies.exchange(serving);
         Some(copies)
     }
@@ -260,7 +262,7 @@ impl Standby {
     }
 
     fn queue(&self) -> MutexGuard<'_, Queue> {
-        lock(&self.queue)
+        self.queue.lock()
     }
 }
 
@@ -269,8 +271,4 @@ impl Drop for Worker<'_> {
         self.0.queue().has_worker = false;
         self.0.has_progressed.notify_all();
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -8,9 +8,10 @@
 use std::fmt;
 use std::io::Read;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
-use std::sync::{Arc, PoisonError, RwLock, RwLockWriteGuard, TryLockError, Weak};
+use std::sync::{Arc, Weak};
 
 use kontiki_core::{Entry, Index};
+use parking_lot::{RwLock, RwLockWriteGuard};
 
 use crate::app::App;
 use crate::app::any::AnyApp;
@@ -65,16 +66,12 @@ impl<A: ?Sized> View<A> {
 impl<A: ?Sized> View<A> {
     /// Calls `look` with the replica. Blocks while it is being changed.
     pub fn look<T>(&self, look: impl FnOnce(&Replica<A>) -> T) -> T {
-        look(&self.0.replica.read().unwrap_or_else(PoisonError::into_inner))
+        look(&self.0.replica.read())
     }
 
     /// Calls `look` with the replica, or returns it if the replica is being changed.
     pub fn try_look<T, F: FnOnce(&Replica<A>) -> T>(&self, look: F) -> Result<T, F> {
-        let replica = match self.0.replica.try_read() {
-            Ok(replica) => replica,
-            Err(TryLockError::Poisoned(replica)) => replica.into_inner(),
-            Err(TryLockError::WouldBlock) => return Err(look),
-        };
+        let Some(replica) = self.0.replica.try_read() else { return Err(look) };
         if replica.is_reserved {
             return Err(look);
         }
@@ -101,7 +98,7 @@ impl<A: ?Sized> View<A> {
 
     /// Changes the replica. Blocks while it is being read or changed.
     pub fn change<T>(&self, change: impl FnOnce(&mut Replica<A>) -> T) -> T {
-        with_lock(self.0.replica.write().unwrap_or_else(PoisonError::into_inner), change)
+        with_lock(self.0.replica.write(), change)
     }
 }
 
@@ -219,7 +216,7 @@ impl<A: AnyApp + ?Sized> StateMachine for Runner<A> {
 impl View<dyn AnyApp> {
     /// Gives the replica a weak reference to its own lock.
     fn set_weak_view(&self) {
-        let mut replica = self.0.replica.write().unwrap_or_else(PoisonError::into_inner);
+        let mut replica = self.0.replica.write();
         replica.view = Some(WeakView(Arc::downgrade(&self.0)));
     }
 
@@ -230,7 +227,7 @@ impl View<dyn AnyApp> {
             replica.is_reserved = is_quick && !entries.is_empty();
             is_quick
         };
-        self.0.replica.try_write().is_ok_and(|replica| with_lock(replica, reserve))
+        self.0.replica.try_write().is_some_and(|replica| with_lock(replica, reserve))
     }
 
     fn preview(&self, entries: &mut dyn Iterator<Item = Entry>) {

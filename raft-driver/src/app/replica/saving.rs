@@ -14,9 +14,10 @@
 use std::io::Read;
 use std::mem;
 use std::panic::{self, AssertUnwindSafe};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use kontiki_core::{Index, ReplicaId};
+use parking_lot::{Mutex, MutexGuard};
 
 use super::Replica;
 use super::runner::View;
@@ -65,7 +66,7 @@ struct Saver<A: ?Sized> {
 
 impl Durable {
     fn index(&self) -> MutexGuard<'_, Option<Index>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

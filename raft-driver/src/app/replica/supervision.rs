@@ -3,9 +3,10 @@
 //! The supervisor has its own lock, so that polls and responses do not wait for a long command. The replica may take that
 //! lock while it holds the lock of its state, but no thread takes them in the other order.
 
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::Arc;
 
 use kontiki_core::Index;
+use parking_lot::RwLock;
 
 use super::Replica;
 use crate::app::group::Phase;
@@ -19,11 +20,11 @@ pub struct Supervision(Arc<RwLock<Supervisor>>);
 
 impl Supervision {
     pub fn look<T>(&self, look: impl FnOnce(&Supervisor) -> T) -> T {
-        look(&self.0.read().unwrap_or_else(PoisonError::into_inner))
+        look(&self.0.read())
     }
 
     pub fn change<T>(&self, change: impl FnOnce(&mut Supervisor) -> T) -> T {
-        change(&mut self.0.write().unwrap_or_else(PoisonError::into_inner))
+        change(&mut self.0.write())
     }
 }
 

@@ -8,7 +8,7 @@
 use kontiki_core::{Index, ReplicaId};
 
 use super::head::{HEADS, Head, key_of, key_of_received};
-use super::{ALL_KEYS, Database, Direction, StoreView, lock};
+use super::{ALL_KEYS, Database, Direction, StoreView};
 use crate::threshold::Threshold;
 
 /// The size of the rows that are copied in one transaction.
@@ -74,7 +74,7 @@ impl Database {
         let row = [&Head { space: space.number, ..head }.encode(), image].concat();
         let _writer = self.writer();
         self.write_without_received(id, head.index, Some((HEADS, &key_of(id), Some(&row))))?;
-        lock(&self.state).heads.insert((id.group, id.member), Some((head.index, space)));
+        self.state.lock().heads.insert((id.group, id.member), Some((head.index, space)));
         Ok(())
     }
 }

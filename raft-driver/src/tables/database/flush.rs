@@ -11,9 +11,11 @@
 
 use std::mem;
 use std::ops::ControlFlow;
-use std::sync::{Arc, MutexGuard};
+use std::sync::Arc;
 
-use super::{Database, Prepared, Saving, lock};
+use parking_lot::MutexGuard;
+
+use super::{Database, Prepared, Saving};
 
 /// The checkpoint in progress.
 #[derive(Default)]
@@ -38,7 +40,7 @@ impl Database {
         let mut has_begun = false;
         move || {
             if mem::replace(&mut has_begun, true) {
-                return self.advance(&mut lock(&self.writer));
+                return self.advance(&mut self.writer.lock());
             }
             let mut flush = self.writer();
             *flush = self.freeze(saving);
@@ -48,14 +50,14 @@ impl Database {
 
     /// Completes the checkpoint in progress, and excludes others.
     pub(super) fn writer(&self) -> MutexGuard<'_, Flush> {
-        let mut flush = lock(&self.writer);
+        let mut flush = self.writer.lock();
         while self.advance(&mut flush).is_continue() {}
         flush
     }
 
     /// Releases the replicas of a checkpoint that is between two steps. Never waits for a step.
     pub(super) fn abandon_flush(&self) {
-        if let Ok(mut flush) = self.writer.try_lock() {
+        if let Some(mut flush) = self.writer.try_lock() {
             *flush = Flush::Idle;
         }
     }
@@ -73,7 +75,7 @@ impl Database {
     }
 
     fn freeze(&self, saving: Saving) -> Flush {
-        let mut state = lock(&self.state);
+        let mut state = self.state.lock();
         let unsaved = mem::take(&mut state.unsaved);
         state.weight = 0;
         drop(state);
@@ -93,7 +95,7 @@ impl Database {
     fn on_written(&self, prepared: Vec<Prepared>, written: &Result<(), String>) {
         for Prepared { id, replica, index, rows, .. } in prepared {
             if written.is_ok() {
-                let mut state = lock(&self.state);
+                let mut state = self.state.lock();
                 state.heads.insert((id.group, id.member), Some((index, rows.space)));
                 state.received.forget_up_to(id, index);
             }

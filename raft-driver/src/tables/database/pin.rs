@@ -17,9 +17,11 @@
 //! it drops its old versions, and its reader gets an error.
 
 use std::ops::Range;
-use std::sync::{Arc, Mutex, Weak};
+use std::sync::{Arc, Weak};
 
-use super::{Change, Database, Direction, Prepared, Space, SpaceView, StoreView, lock};
+use parking_lot::Mutex;
+
+use super::{Change, Database, Direction, Prepared, Space, SpaceView, StoreView};
 use crate::tables::rows::{Blob, Source};
 use crate::threshold::Threshold;
 use crate::transfer::reserve_bytes;
@@ -65,7 +67,10 @@ impl Pin {
     pub(crate) fn new(space: Arc<Space>) -> Arc<Self> {
         let reserve_bytes = reserve_bytes(space.shared.store.free_bytes().unwrap_or(0));
         let pin = Arc::new(Self { space, reserve_bytes, state: Mutex::default() });
-        lock(&pin.space.shared.pins)
+        pin.space
+            .shared
+            .pins
+            .lock()
             .entry(pin.space.number)
             .or_default()
             .push(Arc::downgrade(&pin));
@@ -74,7 +79,7 @@ impl Pin {
 
     pub(crate) fn view(&self) -> Result<RowsView, String> {
         // The lock keeps a checkpoint from abandoning the pin before the view is taken.
-        let state = lock(&self.state);
+        let state = self.state.lock();
         if state.is_abandoned {
             return Err(format!(
                 "reading the tables was abandoned to keep {} bytes of the disk free; free some \
@@ -89,25 +94,25 @@ impl Pin {
 
     /// Notes that the rows up to this key will not be read again.
     pub(crate) fn pass(&self, key: Option<Blob>) {
-        lock(&self.state).passed = key;
+        self.state.lock().passed = key;
         self.abandon_unless_space_for(0);
     }
 
     pub(crate) fn is_abandoned(&self) -> bool {
-        lock(&self.state).is_abandoned
+        self.state.lock().is_abandoned
     }
 
     fn abandon_unless_space_for(&self, bytes: usize) {
         let free = self.space.shared.store.free_bytes();
         if free.is_some_and(|free| free < self.reserve_bytes + bytes as u64) {
-            *lock(&self.state) = State { is_abandoned: true, ..State::default() };
+            *self.state.lock() = State { is_abandoned: true, ..State::default() };
         }
     }
 }
 
 impl Drop for Pin {
     fn drop(&mut self) {
-        let mut pins = lock(&self.space.shared.pins);
+        let mut pins = self.space.shared.pins.lock();
         let others = pins.entry(self.space.number).or_default();
         others.retain(|pin| pin.strong_count() > 0);
         if others.is_empty() {
@@ -150,7 +155,7 @@ impl Database {
     pub(super) fn old_versions(&self, states: &[Prepared]) -> Result<OldVersions, String> {
         let mut versions = OldVersions::default();
         for state in states {
-            let pins = lock(&self.shared.pins).get(&state.rows.space.number).cloned();
+            let pins = self.shared.pins.lock().get(&state.rows.space.number).cloned();
             for pin in pins.iter().flatten().filter_map(Weak::upgrade) {
                 self.keep_for(&pin, state, &mut versions)?;
             }
@@ -164,7 +169,7 @@ impl Database {
         saved: &Prepared,
         versions: &mut OldVersions,
     ) -> Result<(), String> {
-        let mut state = lock(&pin.state);
+        let mut state = pin.state.lock();
         if state.is_abandoned {
             return Ok(());
         }

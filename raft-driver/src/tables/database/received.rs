@@ -20,7 +20,7 @@ use std::sync::{Arc, Weak};
 use kontiki_core::{Index, ReplicaId, Snapshot};
 
 use super::head::{HEADS, Head, key_of, key_of_received};
-use super::{Change, Database, Space, lock};
+use super::{Change, Database, Space};
 use crate::tables::rows::{Base, Contents, Size};
 
 /// A complete state that a peer has sent.
@@ -72,7 +72,7 @@ impl Database {
     /// The store has failed.
     pub fn resume(&self, id: ReplicaId, marked: Index) -> Result<(), String> {
         let _writer = self.writer();
-        let Some(found) = lock(&self.state).received.found.get(&id).cloned() else { return Ok(()) };
+        let Some(found) = self.state.lock().received.found.get(&id).cloned() else { return Ok(()) };
         let is_needed = |(index, _): &(Index, _)| *index == marked && self.saved_index(id) < marked;
         let adopted = found.into_iter().find(is_needed);
         let head = match adopted {
@@ -83,7 +83,7 @@ impl Database {
         let head = head.as_deref().map(|head| (HEADS, &key[..], Some(head)));
         self.write_without_received(id, Index(u64::MAX), head)?;
         if adopted.is_some() {
-            lock(&self.state).heads.insert((id.group, id.member), adopted);
+            self.state.lock().heads.insert((id.group, id.member), adopted);
         }
         Ok(())
     }
@@ -98,7 +98,7 @@ impl Database {
         self.shared.store.write(&mut iter::once((HEADS, &key[..], Some(&row[..]))))?;
 
         let received = Arc::new(received);
-        let mut state = lock(&self.state);
+        let mut state = self.state.lock();
         state.heads.entry((id.group, id.member)).or_default();
         state.received.in_use.retain(|(_, received)| received.strong_count() > 0);
         state.received.in_use.push((id, Arc::downgrade(&received)));
@@ -107,13 +107,13 @@ impl Database {
     }
 
     pub(crate) fn newest_received(&self, id: ReplicaId) -> Option<Arc<Received>> {
-        let state = lock(&self.state);
+        let state = self.state.lock();
         let mut own = state.received.stored.range((id, Index::ZERO)..=(id, Index(u64::MAX)));
         own.next_back().map(|(_, received)| Arc::clone(received))
     }
 
     pub(crate) fn received_at(&self, id: ReplicaId, index: Index) -> Option<Arc<Received>> {
-        let state = lock(&self.state);
+        let state = self.state.lock();
         let own = state.received.in_use.iter().rev().filter(|(owner, _)| *owner == id);
         let mut alive = own.filter_map(|(_, received)| received.upgrade());
         alive.find(|received| received.snapshot.last.index == index)
@@ -122,7 +122,7 @@ impl Database {
     /// Deletes the received states of a replica that end before this index.
     pub(crate) fn retain_received(&self, id: ReplicaId, first: Index) -> Result<(), String> {
         let last = Index(first.0.saturating_sub(1));
-        if lock(&self.state).received.keys_up_to(id, last).is_empty() {
+        if self.state.lock().received.keys_up_to(id, last).is_empty() {
             return Ok(());
         }
         let _writer = self.writer();
@@ -136,10 +136,10 @@ impl Database {
         last: Index,
         change: Option<Change<'_>>,
     ) -> Result<(), String> {
-        let keys = lock(&self.state).received.keys_up_to(id, last);
+        let keys = self.state.lock().received.keys_up_to(id, last);
         let removals = keys.iter().map(|key| (HEADS, &key[..], None));
         self.shared.store.write(&mut removals.chain(change))?;
-        lock(&self.state).received.forget_up_to(id, last);
+        self.state.lock().received.forget_up_to(id, last);
         Ok(())
     }
 }

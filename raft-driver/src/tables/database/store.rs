@@ -95,7 +95,7 @@ impl Space {
 
 impl Drop for Space {
     fn drop(&mut self) {
-        super::lock(&self.shared.garbage).push(self.number);
+        self.shared.garbage.lock().push(self.number);
         (self.shared.wake)();
     }
 }

@@ -3,9 +3,9 @@
 //! The messages are lost with their stream.
 
 use std::convert::Infallible;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use kontiki_core::{HostMessage, Lane, NodeId};
+use parking_lot::Mutex;
 use tokio::sync::{Notify, mpsc};
 use tokio::time::Instant;
 
@@ -74,7 +74,7 @@ impl Backlog {
 
     /// Delivers `messages` now, or queues those that fit for [`deliver`](Self::deliver).
     pub(crate) fn accept(&self, messages: Vec<HostMessage>) {
-        let mut queue = lock(&self.queue);
+        let mut queue = self.queue.lock();
         if queue.is_empty()
             && let Ok(permit) = self.channel.try_reserve()
         {
@@ -86,7 +86,7 @@ impl Backlog {
             dropped += usize::from(!queue.push(message, now, &self.limits));
         }
         self.queued.notify_one();
-        if dropped > 0 && lock(&self.log_limiter).should_log("overload", now) {
+        if dropped > 0 && self.log_limiter.lock().should_log("overload", now) {
             tracing::warn!(peer = %self.peer.display(), dropped, "groups are overloaded; messages dropped");
         }
     }
@@ -95,17 +95,13 @@ impl Backlog {
     pub(crate) async fn deliver(&self) -> Infallible {
         loop {
             self.queued.notified().await;
-            while !lock(&self.queue).is_empty() {
+            while !self.queue.lock().is_empty() {
                 // Choose the messages after the wait, so that the latest notes go first.
                 match self.channel.reserve().await {
-                    Ok(permit) => permit.send(lock(&self.queue).take(&self.limits)),
-                    Err(_) => lock(&self.queue).drop_all(),
+                    Ok(permit) => permit.send(self.queue.lock().take(&self.limits)),
+                    Err(_) => self.queue.lock().drop_all(),
                 }
             }
         }
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

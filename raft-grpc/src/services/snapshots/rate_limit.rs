@@ -4,9 +4,9 @@
 //! waits for the start of that interval. Idle time earns no credit, so there are no bursts. A low
 //! rate also shrinks the chunks, to about an eighth of a second each.
 
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::time::{Instant, sleep_until};
 
 /// A rate limit shared by all transfers.
@@ -42,7 +42,7 @@ impl RateLimit {
     }
 
     fn reserve(&self, bytes: u64, rate: u64, now: Instant) -> Instant {
-        let mut next = self.next.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut next = self.next.lock();
         // Idle time does not allow a burst later.
         let start = next.map_or(now, |next| next.max(now));
         *next = Some(start + Duration::from_secs_f64(bytes as f64 / rate.max(1) as f64));

@@ -20,7 +20,7 @@ use crate::logs::shared::files::GroupFiles;
 use crate::logs::shared::slot::{Group, Replica, Slot};
 use crate::logs::shared::writer::SharedLog;
 use crate::logs::shared::{catalog_file, segments};
-use crate::logs::single::map::{Map, lock};
+use crate::logs::single::map::Map;
 use crate::logs::single::{SingleLog, reader};
 use crate::snapshots::groups::{self, dir_of};
 
@@ -60,7 +60,7 @@ impl SharedLog {
         store.mark_synced(log.catalog.batch)?;
 
         files.serve_root();
-        let old = std::mem::replace(&mut *lock(&single.map), Map::starting_after(Index::ZERO));
+        let old = std::mem::replace(&mut *single.map.lock(), Map::starting_after(Index::ZERO));
         store.preallocator.remove(old.into_segments().map(|segment| segment.path.clone()));
         tracing::info!(dir = %store.dir.display(), "converted the log for several groups");
         Ok(log)

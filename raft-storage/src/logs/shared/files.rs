@@ -7,13 +7,14 @@
 use std::cmp::Reverse;
 use std::panic::AssertUnwindSafe;
 use std::path::Path;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use kontiki_core::{
     Entry, GroupId, Index, LogPosition, LogReader, ReplicaId, Snapshot, SnapshotOffer,
     SnapshotSink, SnapshotSource, SnapshotStore, SnapshotStoreError,
 };
+use parking_lot::{Mutex, MutexGuard};
 
 use crate::disk::Disk;
 use crate::error::{Damage, WalError};
@@ -119,7 +120,7 @@ impl GroupFiles {
     }
 
     pub(crate) fn index(&self) -> MutexGuard<'_, EntryIndex> {
-        self.0.index.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.index.lock()
     }
 
     pub(crate) fn snapshot_dirs(&self) -> &SnapshotDirs {

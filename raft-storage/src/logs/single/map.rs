@@ -6,7 +6,7 @@
 //! gets a new anchor, so a reader that starts at an anchor never encounters truncated entries.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use kontiki_core::{Index, TermRuns};
 
@@ -149,9 +149,4 @@ impl Map {
             truncations: self.truncations,
         })
     }
-}
-
-/// Locks the map. Ignores poisoning, because the map is consistent after every statement.
-pub(crate) fn lock(map: &Mutex<Map>) -> MutexGuard<'_, Map> {
-    map.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -2,17 +2,16 @@
 //! are, and sees only durable batches. It verifies the checksums of the entries that it returns. A
 //! read ends early if the log is truncated meanwhile, so it never mixes two versions of the log.
 
-use std::sync::Mutex;
-
 use bytes::Bytes;
 use kontiki_core::{Entry, Index, LogPosition};
+use parking_lot::Mutex;
 
 use crate::disk::DiskError;
 use crate::error::{Damage, WalError};
 use crate::files::segment::Segment;
 use crate::files::stream::{Stop, Stream};
 use crate::format::frame::Kind;
-use crate::logs::single::map::{EntrySpan, Map, lock};
+use crate::logs::single::map::{EntrySpan, Map};
 
 /// The state of one call to [`read`].
 struct Read<'a> {
@@ -46,7 +45,7 @@ pub(crate) fn read(
     };
     let mut truncations = None;
     while read.is_incomplete() {
-        let span = lock(map).span(read.next);
+        let span = map.lock().span(read.next);
         let Some(span) = span else {
             // The end of the log is an error only if no entry was read.
             return if read.next == first { missing_entry(map, first) } else { Ok(()) };
@@ -61,7 +60,7 @@ pub(crate) fn read(
 
 /// Returns the result for a missing entry: `Ok` if a snapshot has replaced it, an error otherwise.
 fn missing_entry(map: &Mutex<Map>, index: Index) -> Result<(), WalError> {
-    let (first, last) = lock(map).range();
+    let (first, last) = map.lock().range();
     if index < first { Ok(()) } else { Err(WalError::Absent { index, first, last }) }
 }
 

@@ -41,7 +41,6 @@ use crate::files::store::Store;
 use crate::format::sector::{SECTOR_BYTES, is_zero};
 use crate::format::state::{State, Step};
 use crate::logs::single::SingleLog;
-use crate::logs::single::map::lock;
 use crate::options::{OnDamage, Options};
 use crate::repair::single::log_end::{self, LogEnd};
 use crate::repair::tail::ReplayedSegment;
@@ -332,7 +331,7 @@ impl SingleLog {
         let hard_state =
             HardState { term: repair.term_and_vote.term, vote: repair.term_and_vote.vote, ..old };
         // The first available entry may be later than the base in the log's state.
-        let base = lock(&self.map).range().0.prev();
+        let base = self.map.lock().range().0.prev();
         let base = self.state.log.term_at(base).map(|term| LogPosition { term, index: base });
         let base = base.unwrap_or(self.state.log.base());
         let is_new = |last| last != self.state.snapshot || base != self.state.log.base();

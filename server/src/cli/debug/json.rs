@@ -1,7 +1,7 @@
 //! Writes MessagePack as JSON while it is read, so that a state of any size needs little memory.
 
 use std::fmt::{self, Write as _};
-use std::io::{self, Read, Write};
+use std::io::{self, Read};
 
 use kontiki::codec::unpack;
 use serde::de::{DeserializeSeed, Deserializer, Error, MapAccess, SeqAccess, Visitor};
@@ -18,11 +18,7 @@ pub(super) fn of_bytes(bytes: &[u8]) -> Value {
     if let Some(text) = str::from_utf8(bytes).ok().filter(is_text) {
         return text.into();
     }
-    let mut hex = String::with_capacity(2 * bytes.len());
-    for byte in bytes {
-        write!(hex, "{byte:02x}").expect("a string takes any text");
-    }
-    json!({ "hex": hex })
+    json!({ "hex": hex::encode(bytes) })
 }
 
 /// Returns the replicated clock in seconds.

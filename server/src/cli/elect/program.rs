@@ -2,10 +2,9 @@
 
 use std::ffi::{OsStr, OsString};
 use std::io;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::Command;
 
-use rustix::fs::{Access, access};
 use rustix::io::Errno;
 use rustix::process::{Pid, Signal};
 use serde::{Deserialize, Serialize};
@@ -34,20 +33,11 @@ pub(super) struct StartError {
 /// Fails if `program` is no executable file. Otherwise, a candidate that waits would notice that
 /// only when it has to take over.
 pub(super) fn check(program: &OsStr) -> Result<(), StartError> {
-    let paths: Vec<PathBuf> = match std::env::var_os("PATH") {
-        _ if program.as_encoded_bytes().contains(&b'/') => vec![program.into()],
-        Some(path) => std::env::split_paths(&path).map(|it| it.join(program)).collect(),
-        // The C library has a default.
-        None => return Ok(()),
-    };
-    let mut error = io::ErrorKind::NotFound;
-    for path in paths.iter().filter(|path| path.is_file()) {
-        match access(path, Access::EXEC_OK) {
-            Ok(()) => return Ok(()),
-            Err(errno) => error = errno.kind(),
-        }
-    }
-    Err(StartError::new(program, &error.into()))
+    which::which(program).map(drop).map_err(|_| {
+        let is_file = program.as_encoded_bytes().contains(&b'/') && Path::new(program).is_file();
+        let kind = if is_file { io::ErrorKind::PermissionDenied } else { io::ErrorKind::NotFound };
+        StartError::new(program, &kind.into())
+    })
 }
 
 /// Starts the program with the process group and the standard streams of this process. The caller must

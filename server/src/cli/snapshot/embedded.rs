@@ -175,5 +175,5 @@ fn members(backup: &Backup) -> Vec<String> {
 }
 
 fn state_size(backup: &Backup) -> String {
-    size(backup.len_bytes.try_into().unwrap_or(i64::MAX))
+    size(backup.len_bytes)
 }

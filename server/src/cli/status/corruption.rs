@@ -31,7 +31,7 @@ fn endpoints(answers: &[Answer], members: &[&InspectedMember]) -> Vec<String> {
 
 /// `kontiki member replace` would need other URLs, because it adds the new member first.
 fn advice(InspectedMember { id, name, peer_urls, .. }: &InspectedMember, flags: &str) -> String {
-    let urls = quote(&format!("--peer-urls={}", peer_urls.join(",")));
+    let urls = format!("--peer-urls={}", quote(&peer_urls.join(",")));
     let end_of_flags = if name.starts_with('-') { "-- " } else { "" };
     format!(
         "the data of member {name} ({id:x}) is corrupt; stop it, run these commands, and start it \

@@ -84,7 +84,7 @@ pub(super) fn table(answers: &[Answer]) -> Table {
             node.applied.to_string(),
             cell(|app| app.version.to_string()),
             cell(|app| app.active_version.to_string()),
-            cell(|app| size(app.state_bytes.try_into().unwrap_or(i64::MAX))),
+            cell(|app| size(app.state_bytes)),
             cell(|app| app.divergence.is_some().to_string()),
             node.plaintext.join(","),
             node.ignored_backup.clone().unwrap_or_default(),

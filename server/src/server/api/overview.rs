@@ -10,11 +10,11 @@
 mod reports;
 
 use std::collections::{BTreeMap, VecDeque};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use kontiki::NodeId;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::time::{MissedTickBehavior, interval, timeout};
 
 use super::Api;
@@ -69,7 +69,7 @@ pub(crate) struct LeaderChange {
 
 impl Overview {
     pub(crate) fn history(&self) -> MutexGuard<'_, History> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

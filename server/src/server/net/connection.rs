@@ -16,13 +16,14 @@ use std::future::pending;
 use std::io;
 use std::net::SocketAddr;
 use std::pin::pin;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use http::{Request, Response};
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use hyper_util::server::conn::auto::Builder;
 use kontiki_tls::RevocationCheck;
+use parking_lot::{Mutex, MutexGuard};
 use slab::Slab;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 use tokio::task::JoinSet;
@@ -275,7 +276,7 @@ impl Connections {
             let peer = Peer { address, certificate: None };
             audit(&peer, &error.to_string());
         }
-        let mut logged_at = self.refusal_logged_at.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut logged_at = self.refusal_logged_at.lock();
         if is_closed || logged_at.is_some_and(|at| at.elapsed() < REFUSAL_LOG_INTERVAL) {
             tracing::debug!(%error, "client connection refused");
         } else {
@@ -285,7 +286,7 @@ impl Connections {
     }
 
     fn all(&self) -> MutexGuard<'_, Slab<Arc<Activity>>> {
-        self.all.lock().unwrap_or_else(PoisonError::into_inner)
+        self.all.lock()
     }
 }
 
@@ -305,7 +306,7 @@ struct Entry<'a> {
 
 impl Drop for Entry<'_> {
     fn drop(&mut self) {
-        self.all.lock().unwrap_or_else(PoisonError::into_inner).remove(self.key);
+        self.all.lock().remove(self.key);
     }
 }
 

@@ -12,10 +12,10 @@
 //! Times are microseconds since 1970.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant, UNIX_EPOCH};
 
 use kontiki::NodeId;
+use parking_lot::{Mutex, MutexGuard};
 
 /// The time for which the leader uses the report of a member.
 const REPORT_AGE_MAX: Duration = Duration::from_secs(5);
@@ -73,7 +73,7 @@ impl ClusterClock {
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

@@ -10,11 +10,12 @@
 
 mod timers;
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use kontiki::status::LeadershipWatch;
 use kontiki::{Consistency, Term};
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Notify;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, sleep_until};
@@ -238,9 +239,7 @@ impl Lessor {
     }
 
     fn timers(&self) -> MutexGuard<'_, Option<LeaseTimers>> {
-        // Ignore poisoning. A half-finished change can only extend leases until the next leader
-        // takes over.
-        self.0.timers.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.timers.lock()
     }
 }
 

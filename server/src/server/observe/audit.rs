@@ -13,9 +13,10 @@ mod file;
 mod requests;
 
 use std::borrow::Cow;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use http::Request;
+use parking_lot::Mutex;
 use serde::Serialize;
 use serde_json::Value;
 use tonic::{Code, Status};
@@ -116,12 +117,12 @@ impl Entry {
             Some(Caller::Anonymous | Caller::Node) | None => None,
         };
         let known = KnownRequest { user, is_read: request.is_read(), shown: request.show() };
-        *self.request.lock().unwrap_or_else(PoisonError::into_inner) = Some(known);
+        *self.request.lock() = Some(known);
     }
 
     /// Logs the request with its result. A stream can have several requests.
     pub(crate) fn end(&self, status: &Status) {
-        let mut known = self.request.lock().unwrap_or_else(PoisonError::into_inner).take();
+        let mut known = self.request.lock().take();
         let is_wanted = known.as_ref().is_some_and(|it| !it.is_read || self.log.has_reads);
         if !is_wanted && !is_refusal(status.code()) {
             return;

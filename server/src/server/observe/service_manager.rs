@@ -1,10 +1,5 @@
 //! Reports the state of the node to a service manager such as systemd; see sd_notify(3).
 
-use std::ffi::OsStr;
-use std::io;
-#[cfg(target_os = "linux")]
-use std::os::linux::net::SocketAddrExt;
-use std::os::unix::net::{SocketAddr, UnixDatagram};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -17,36 +12,31 @@ const EXTENSION_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The service manager of this process. Without one, the methods do nothing. Clones share it.
 #[derive(Clone, Default)]
-pub(crate) struct ServiceManager(Option<Arc<Link>>);
-
-struct Link {
-    socket: UnixDatagram,
-    address: SocketAddr,
-    is_stopping: AtomicBool,
+pub(crate) struct ServiceManager {
+    is_listening: Arc<AtomicBool>,
 }
 
 impl ServiceManager {
     /// Returns the manager that `NOTIFY_SOCKET` names.
     pub(crate) fn from_environment() -> Self {
-        let name = std::env::var_os("NOTIFY_SOCKET").filter(|name| !name.is_empty());
-        let link = name.and_then(|name| Link::to(&name).inspect_err(warn).ok());
-        Self(link.map(Arc::new))
+        let exists = std::env::var_os("NOTIFY_SOCKET").is_some_and(|name| !name.is_empty());
+        Self { is_listening: Arc::new(exists.into()) }
     }
 
     pub(crate) fn exists(&self) -> bool {
-        self.0.is_some()
+        self.is_listening.load(Ordering::Relaxed)
     }
 
     /// Shows a line of text in the status of the service.
     pub(crate) fn status(&self, text: &str) {
-        self.send(&format!("STATUS={text}"));
+        self.send(text, None);
     }
 
     /// Runs a step of the start, which the manager does not interrupt however long it takes.
     pub(crate) async fn busy<T>(&self, text: &str, step: impl Future<Output = T>) -> T {
         let extend = async {
             loop {
-                self.send(&format!("STATUS={text}\nEXTEND_TIMEOUT_USEC={}", EXTENSION.as_micros()));
+                self.send(text, Some(&format!("EXTEND_TIMEOUT_USEC={}", EXTENSION.as_micros())));
                 sleep(EXTENSION_INTERVAL).await;
             }
         };
@@ -58,39 +48,28 @@ impl ServiceManager {
     }
 
     pub(crate) fn ready(&self) {
-        self.send("READY=1\nSTATUS=serving clients");
+        self.send("serving clients", Some("READY=1"));
     }
 
     /// Announces the end of the process. Later reports are dropped.
     pub(crate) fn stopping(&self) {
-        self.send("STOPPING=1\nSTATUS=stopping");
-        self.0.iter().for_each(|link| link.is_stopping.store(true, Ordering::Relaxed));
+        self.send("stopping", Some("STOPPING=1"));
+        self.is_listening.store(false, Ordering::Relaxed);
     }
 
-    fn send(&self, message: &str) {
-        if let Some(link) = &self.0
-            && !link.is_stopping.load(Ordering::Relaxed)
-            && let Err(error) = link.socket.send_to_addr(message.as_bytes(), &link.address)
+    #[cfg(target_os = "linux")]
+    fn send(&self, status: &str, assignment: Option<&str>) {
+        use libsystemd::daemon::{NotifyState, notify};
+
+        let mut states = vec![NotifyState::Status(status.to_owned())];
+        states.extend(assignment.map(|it| NotifyState::Other(it.to_owned())));
+        if self.exists()
+            && let Err(error) = notify(false, &states)
         {
-            warn(&error);
+            tracing::warn!(%error, "cannot notify the service manager; check NOTIFY_SOCKET");
         }
     }
-}
 
-impl Link {
-    fn to(name: &OsStr) -> io::Result<Self> {
-        let address = match name.as_encoded_bytes() {
-            #[cfg(target_os = "linux")]
-            [b'@', name @ ..] => SocketAddr::from_abstract_name(name)?,
-            _ => SocketAddr::from_pathname(name)?,
-        };
-        let socket = UnixDatagram::unbound()?;
-        // Messages wait for a busy manager, but not so long that the node loses its leadership.
-        socket.set_write_timeout(Some(Duration::from_millis(100)))?;
-        Ok(Self { socket, address, is_stopping: AtomicBool::new(false) })
-    }
-}
-
-fn warn(error: &io::Error) {
-    tracing::warn!(%error, "cannot notify the service manager; check NOTIFY_SOCKET");
+    #[cfg(not(target_os = "linux"))]
+    fn send(&self, _status: &str, _assignment: Option<&str>) {}
 }

@@ -5,7 +5,7 @@
 //! from a client can become a megabyte.
 
 use std::io::{self, Read, Write};
-use std::sync::{Arc, LazyLock, Mutex, PoisonError};
+use std::sync::{Arc, LazyLock};
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use flate2::Compression;
@@ -15,6 +15,7 @@ use futures_util::stream::try_unfold;
 use http::{HeaderValue, Request, Response};
 use http_body::Frame;
 use http_body_util::{BodyExt, StreamBody};
+use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 use tonic::Status;
@@ -119,7 +120,7 @@ impl Gzip {
 
     fn charge(&self, plain: Bytes) -> Result<Bytes, Status> {
         if plain.len() > SMALL_BYTES_MAX {
-            self.charge.lock().unwrap_or_else(PoisonError::into_inner).add(plain.len())?;
+            self.charge.lock().add(plain.len())?;
         }
         Ok(plain)
     }

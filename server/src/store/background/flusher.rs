@@ -4,11 +4,12 @@
 //! callers and exits.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError, RwLock, RwLockReadGuard};
+use std::sync::{Arc, RwLock, RwLockReadGuard};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use kontiki::Index;
+use parking_lot::{Condvar, Mutex, MutexGuard};
 use tokio::sync::watch;
 
 use super::flush::flush;
@@ -208,8 +209,7 @@ impl Shared {
             if control.is_stopping {
                 return Err(StoreError::Closed);
             }
-            let waited = self.changed.wait_timeout(control, FAILURE_POLL);
-            control = waited.unwrap_or_else(PoisonError::into_inner).0;
+            self.changed.wait_for(&mut control, FAILURE_POLL);
         }
     }
 
@@ -219,7 +219,7 @@ impl Shared {
     }
 
     fn control(&self) -> MutexGuard<'_, Control> {
-        self.control.lock().unwrap_or_else(PoisonError::into_inner)
+        self.control.lock()
     }
 
     /// Blocks until there is a task. Flushes and sweeps take turns, so that neither starves.
@@ -240,8 +240,7 @@ impl Shared {
             } else if std::mem::take(&mut control.is_view_requested) {
                 return Task::View;
             }
-            let waited = self.changed.wait_timeout(control, left);
-            control = waited.unwrap_or_else(PoisonError::into_inner).0;
+            self.changed.wait_for(&mut control, left);
         }
     }
 }

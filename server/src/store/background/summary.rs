@@ -5,9 +5,10 @@
 
 use std::collections::BTreeMap;
 use std::ops::{Deref, DerefMut};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLockWriteGuard};
+use std::sync::{Arc, RwLockWriteGuard};
 
 use kontiki::Index;
+use parking_lot::{Mutex, MutexGuard};
 
 use crate::proto::kontiki::SetMember;
 use crate::store::model::alarm::Alarms;
@@ -52,7 +53,7 @@ impl Published {
     }
 
     pub fn lock(&self) -> MutexGuard<'_, Summary> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

@@ -1,13 +1,12 @@
 //! The layout of a store's directory, and the catalog that names its current tables.
 //!
 //! ```text
-//! version  lock  0.jnl   "FJL" 3; the lock; an empty journal
+//! version  lock          "FJL" 3; the lock
 //! seal                   see seal.rs
-//! keyspaces/0            the catalog:  'n' id:8 -> name     'c' id:8 setting -> value
+//! keyspaces/0            the catalog:  'n' id:8 -> name
 //! keyspaces/<id>         a table, see manifest.rs
 //! ```
-//! This is the layout of the crate fjall, which creates it, and with which older releases open it.
-//! Fjall never opens an existing store here, because it deletes what it does not understand.
+//! A store of 0.1 also has an empty file `0.jnl` and rows `'c' id:8 setting`, which nothing reads.
 //!
 //! A restore writes a new *generation* of tables, and then replaces all rows of the catalog in one
 //! atomic step. Directories that the catalog does not name are leftovers, except for a received
@@ -16,6 +15,7 @@
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
+use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -25,7 +25,7 @@ use kontiki::Index;
 use super::directory::{self, Directory, number_of};
 use super::manifest::{Depth, Manifest};
 use super::seal::Seal;
-use super::settings::{self, Lookups};
+use super::settings::Lookups;
 use super::table::Table;
 use crate::store::error::{At, StoreError};
 use crate::store::model::format::MARK;
@@ -79,7 +79,7 @@ impl Catalog {
         leftovers.retain(|id| !is_current(id));
         if leftovers.iter().any(|id| listed.contains(id)) {
             // A partly deleted table would look damaged as long as it is listed.
-            catalog.replace(named, current)?;
+            catalog.replace(current)?;
         }
         for id in leftovers {
             directory::remove(&table_path(&directory.path, id))?;
@@ -93,44 +93,39 @@ impl Catalog {
         current.next(self.next_id.fetch_add(TABLES.len() as u64, Ordering::Relaxed))
     }
 
-    /// Makes `new` the only generation, atomically and durably, with the settings of `old`.
+    /// Makes `new` the only generation, atomically and durably.
     ///
     /// # Errors
     /// After an error, either generation may be the current one.
-    pub fn replace(&self, old: Generation, new: Generation) -> Result<(), StoreError> {
+    pub fn replace(&self, new: Generation) -> Result<(), StoreError> {
         let before = self.table.view().range(..).collect::<Result<Vec<_>, _>>()?;
         let mut rows: BTreeMap<_, _> = before.iter().map(|(key, _)| (key.to_vec(), None)).collect();
         for (at, (table, _)) in TABLES.into_iter().enumerate() {
-            let old_settings = row(b'c', old.ids[at]);
-            for (key, value) in &before {
-                if let Some(setting) = key.strip_prefix(&old_settings[..]) {
-                    let key = [&row(b'c', new.ids[at])[..], setting].concat();
-                    rows.insert(key, Some(value.to_vec()));
-                }
-            }
             rows.insert(row(b'n', new.ids[at]), Some(name(table, new.number).into_bytes()));
         }
         self.table.write(rows, 0)?;
         self.table.release_views();
-        // Older releases can reuse an id, and a deletion that is left would hide its new name.
+        // The catalog is tiny, so this keeps it in one file.
         self.table.rewrite(|| Ok(()))
     }
 }
 
-/// Creates a store with empty tables and without a mark.
-pub(in crate::store) fn create(path: &Path) -> Result<Generation, StoreError> {
-    let database = fjall::Database::builder(path).worker_threads_unchecked(0).open().at(path)?;
-    let mut ids = [0; 3];
-    for (id, (name, lookups)) in ids.iter_mut().zip(TABLES) {
-        let table = database.keyspace(name, || settings::for_catalog(lookups)).at(path)?;
-        *id = number_of(table.path()).expect("fjall names a directory after its id");
+/// Creates a store with empty tables and without a mark, in an empty directory.
+pub(super) fn create(directory: &Arc<Directory>) -> Result<Generation, StoreError> {
+    let (path, first) = (&directory.path, Generation { number: 0, ids: [1, 2, 3] });
+    let open = |id, lookups| Table::open(directory, &table_path(path, id), id, lookups);
+    let mut names = Vec::new();
+    for (id, (name, lookups)) in first.ids.into_iter().zip(TABLES) {
+        open(id, lookups)?;
+        names.push((row(b'n', id), Some(name.as_bytes())));
     }
-    drop(database);
-    // Fjall has reserved 64 MiB.
-    let journal = path.join("0.jnl");
-    File::create(&journal).and_then(|file| file.sync_all()).at(&journal)?;
+    open(CATALOG_ID, Lookups::Searched)?.write(names, 0)?;
     directory::sync_parent(&table_path(path, CATALOG_ID))?;
-    Ok(Generation { number: 0, ids })
+    let version = path.join("version");
+    let mut file = File::create(&version).at(&version)?;
+    file.write_all(VERSION).and_then(|()| file.sync_all()).at(&version)?;
+    directory::sync(path)?;
+    Ok(first)
 }
 
 /// Verifies the store in `path`, and returns its current tables. Changes nothing.

@@ -46,7 +46,7 @@ impl Levels {
             levels.fresh = listed.next().unwrap_or_default();
             levels.merged.fill_with(|| listed.next().unwrap_or_default().concat());
         } else {
-            // Concurrent merges of fjall can leave several runs in a level.
+            // A store of 0.1.0 can have several runs in a level.
             levels.fresh = listed.concat();
             levels.merged[LAST - 1] = levels.fresh.pop().unwrap_or_default();
         }

@@ -5,9 +5,9 @@
 //! v<version>  the manifest: for each file of each sorted run, its number and its checksum
 //! tables/<number>
 //! ```
-//! This is the format of the trees of lsm-tree, with which older releases open a table. The store
-//! uses only the files of that crate: its trees do not let their user choose what is merged, and
-//! never compare these checksums. They ignore the section `garbage`, and do not write it.
+//! This is the format of the trees of lsm-tree, with the further section `garbage`. The store uses
+//! only the files of that crate: its trees do not let their user choose what is merged, and never
+//! compare these checksums.
 //!
 //! Lsm-tree does verify each block of rows when it reads it. A start therefore needs to read only
 //! the end of each file, whose number is never used for another one.

@@ -1,7 +1,9 @@
 //! The tables that wait for the merger.
 
 use std::collections::VecDeque;
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Weak};
+
+use parking_lot::{Condvar, Mutex, MutexGuard};
 
 /// A table, as the merger sees it.
 pub(in crate::store) trait Mergeable: Send + Sync {
@@ -44,12 +46,12 @@ impl Queue {
     /// Waits for the next table. Returns `None` if the queue is closed.
     pub fn pop(&self) -> Option<Weak<dyn Mergeable>> {
         let is_idle = |pending: &mut Pending| pending.tables.is_empty() && !pending.is_closed;
-        let pending = self.changed.wait_while(self.pending(), is_idle);
-        let mut pending = pending.unwrap_or_else(PoisonError::into_inner);
+        let mut pending = self.pending();
+        self.changed.wait_while(&mut pending, is_idle);
         if pending.is_closed { None } else { pending.tables.pop_front() }
     }
 
     fn pending(&self) -> MutexGuard<'_, Pending> {
-        self.pending.lock().unwrap_or_else(PoisonError::into_inner)
+        self.pending.lock()
     }
 }

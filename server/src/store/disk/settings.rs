@@ -1,13 +1,7 @@
 //! The settings of the tables' files. They affect only speed and size.
 
-use std::sync::Arc;
-
-use fjall::KeyspaceCreateOptions;
 use lsm_tree::CompressionType;
-use lsm_tree::compaction::Leveled;
-use lsm_tree::config::{
-    BloomConstructionPolicy, FilterPolicy, FilterPolicyEntry, PartitioningPolicy,
-};
+use lsm_tree::config::BloomConstructionPolicy;
 use lsm_tree::table::Writer;
 
 /// The size of the files that merges write. Small files keep merges and deletions short.
@@ -38,18 +32,4 @@ pub(super) fn for_file(writer: Writer, lookups: Lookups, compression: Compressio
         Lookups::Searched => writer.use_bloom_policy(FILTER).use_partitioned_filter(),
         Lookups::Known => writer.use_bloom_policy(BloomConstructionPolicy::BitsPerKey(0.0)),
     }
-}
-
-/// Returns the same settings for the catalog, from which older releases read them.
-pub(super) fn for_catalog(lookups: Lookups) -> KeyspaceCreateOptions {
-    let filters = match lookups {
-        Lookups::Searched => FilterPolicy::all(FilterPolicyEntry::Bloom(FILTER)),
-        Lookups::Known => FilterPolicy::disabled(),
-    };
-    KeyspaceCreateOptions::default()
-        .compaction_strategy(Arc::new(Leveled::default().with_table_target_size(FILE_BYTES)))
-        .filter_block_partitioning_policy(PartitioningPolicy::all(true))
-        .index_block_partitioning_policy(PartitioningPolicy::all(true))
-        .filter_policy(filters)
-        .expect_point_read_hits(lookups == Lookups::Known)
 }

@@ -7,11 +7,12 @@ mod merging;
 
 use std::ops::RangeBounds;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
 use lsm_tree::{CompressionType, InternalValue, Table as File, UserKey, UserValue, ValueType};
+use parking_lot::Mutex;
 
 use super::directory::{self, Directory};
 use super::folder::{Folder, Pace, set_temporary};
@@ -74,32 +75,32 @@ impl Table {
 
     /// Returns a number that increases with each change of the files.
     pub fn version(&self) -> u64 {
-        lock(&self.current).manifest.version
+        self.current.lock().manifest.version
     }
 
     /// Returns the number of sorted runs that wait for their first merge.
     pub fn runs(&self) -> usize {
-        lock(&self.current).manifest.levels.fresh.len()
+        self.current.lock().manifest.levels.fresh.len()
     }
 
     /// Returns the size of the files.
     pub fn bytes(&self) -> u64 {
-        lock(&self.current).manifest.levels.bytes()
+        self.current.lock().manifest.levels.bytes()
     }
 
     /// Returns a lower estimate of the size of the files without their garbage.
     pub fn live_bytes(&self) -> u64 {
-        let manifest = &lock(&self.current).manifest;
+        let manifest = &self.current.lock().manifest;
         manifest.levels.bytes().saturating_sub(manifest.garbage_bytes)
     }
 
     /// Returns a view of the current rows.
     pub fn view(self: &Arc<Self>) -> View {
-        let mut current = lock(&self.current);
+        let mut current = self.current.lock();
         current.viewed = current.manifest.version;
         let runs = Arc::new(current.manifest.levels.runs());
         drop(current);
-        lock(&self.viewed).push(Arc::clone(&runs));
+        self.viewed.lock().push(Arc::clone(&runs));
         self.request_merge(); // A pass may wait for this view.
         View { runs, table: Arc::clone(self) }
     }
@@ -107,7 +108,7 @@ impl Table {
     /// Deletes the files that only dropped views have used.
     pub fn release_views(&self) {
         let is_dropped = |runs: &mut Arc<Runs>| Arc::strong_count(runs) == 1;
-        let dropped: Vec<_> = lock(&self.viewed).extract_if(.., is_dropped).collect();
+        let dropped: Vec<_> = self.viewed.lock().extract_if(.., is_dropped).collect();
         drop(dropped);
     }
 
@@ -175,15 +176,15 @@ impl Table {
     /// Changes the files atomically and durably. Stops the store if the outcome is unknown.
     fn commit(&self, edit: &Edit) -> Result<(), StoreError> {
         let directory = &self.folder.directory;
-        let _turn = lock(&self.turn);
+        let _turn = self.turn.lock();
         directory.check()?;
-        let old = lock(&self.current).manifest.clone();
+        let old = self.current.lock().manifest.clone();
         let new = old.edited(edit);
         let prepared = new.prepare(&self.path)?;
         let added = || edit.added.iter().flat_map(|(_, run)| run);
         added().for_each(|file| set_temporary(file, false));
         prepared.activate().inspect_err(|error| directory.fail(error))?;
-        let mut current = lock(&self.current);
+        let mut current = self.current.lock();
         current.manifest = new;
         current.garbage_written += edit.garbage_added;
         drop(current);
@@ -198,7 +199,7 @@ impl Table {
 impl Drop for Table {
     fn drop(&mut self) {
         if *self.is_retired.get_mut() {
-            lock(&self.viewed).clear();
+            self.viewed.lock().clear();
             if let Err(error) = directory::remove(self.path()) {
                 tracing::warn!(%error, "cannot delete an unused table before the next start");
             }
@@ -246,8 +247,4 @@ impl Iterator for Rows {
     fn next(&mut self) -> Option<Row> {
         Some(self.rows.next()?.inspect_err(|error| self.view.on_error(error)))
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -54,7 +54,7 @@ impl Tables {
         let current = catalog::verify(path, Depth::Metadata)?;
         let lock = lock.map_or_else(|| Lock::create(path), Ok)?;
         let received = catalog::find_received(path, current, snapshot)?;
-        let directory = Directory::new(path, lock, options);
+        let directory = Arc::new(Directory::new(path, lock, options));
         let tables = Self::open_verified(directory, current, received)?;
         tables.seal();
         Ok(tables)
@@ -70,8 +70,9 @@ impl Tables {
         temporary.push(".new");
         let temporary = Path::new(&temporary);
         directory::remove(temporary)?;
-        let filled = catalog::create(temporary).and_then(|generation| {
-            let directory = Directory::new(temporary, Lock::create(temporary)?, options);
+        let filled = fs::create_dir_all(temporary).at(temporary).and_then(|()| {
+            let directory = Arc::new(Directory::new(temporary, Lock::create(temporary)?, options));
+            let generation = catalog::create(&directory)?;
             let tables = Self::open_verified(directory, generation, None)?;
             let merger = Merger::start(&tables.directory, || ())?;
             fill(&tables)?;
@@ -88,11 +89,10 @@ impl Tables {
     }
 
     fn open_verified(
-        directory: Directory,
+        directory: Arc<Directory>,
         current: Generation,
         received: Option<Generation>,
     ) -> Result<Self, StoreError> {
-        let directory = Arc::new(directory);
         let catalog = Arc::new(Catalog::open(&directory, current, received)?);
         Self::of(directory, catalog, received.unwrap_or(current))
     }
@@ -129,7 +129,7 @@ impl Tables {
     /// An error stops the store. Both generations stay, and the next start finds the current one.
     pub fn replace(&self, old: &Self) -> Result<(), StoreError> {
         self.set_retired(false);
-        let replaced = self.catalog.replace(old.generation, self.generation);
+        let replaced = self.catalog.replace(self.generation);
         replaced.inspect_err(|error| self.directory.fail(error))?;
         self.seal();
         old.set_retired(true);

@@ -66,7 +66,7 @@ impl StoreError {
     /// Returns the error for a damaged file or directory.
     pub(crate) fn damaged(path: &Path, reason: impl Into<String>) -> Self {
         let fault = Fault::Damaged { path: path.to_owned(), reason: reason.into() };
-        Self::Tables(Arc::new(io::Error::new(ErrorKind::InvalidData, fault).into()))
+        Self::Tables(Arc::new(io::Error::new(ErrorKind::InvalidData, fault)))
     }
 }
 
@@ -75,25 +75,22 @@ pub(crate) trait At<T> {
     fn at(self, path: &Path) -> Result<T, StoreError>;
 }
 
-impl<T, E: Into<fjall::Error>> At<T> for Result<T, E> {
+impl<T, E: Into<lsm_tree::Error>> At<T> for Result<T, E> {
     fn at(self, path: &Path) -> Result<T, StoreError> {
-        self.map_err(|error| StoreError::Tables(Arc::new(name(path, error.into()).into())))
+        self.map_err(|error| StoreError::Tables(Arc::new(name(path, error.into()))))
     }
 }
 
 /// Classifies an error of `path`. Keeps an error that already names a file.
-pub(in crate::store) fn name(path: &Path, error: fjall::Error) -> io::Error {
+pub(in crate::store) fn name(path: &Path, error: lsm_tree::Error) -> io::Error {
     let damaged = |reason: &str| {
         let fault = Fault::Damaged { path: path.to_owned(), reason: reason.to_owned() };
         io::Error::new(ErrorKind::InvalidData, fault)
     };
     let error = match error {
-        fjall::Error::Io(error) | fjall::Error::Storage(lsm_tree::Error::Io(error)) => error,
-        fjall::Error::Storage(lsm_tree::Error::ChecksumMismatch { .. }) => {
-            return damaged("a checksum does not match");
-        }
-        fjall::Error::Storage(_) => return damaged("its content is invalid"),
-        _ => io::Error::other("an earlier write has failed"),
+        lsm_tree::Error::Io(error) => error,
+        lsm_tree::Error::ChecksumMismatch { .. } => return damaged("a checksum does not match"),
+        _ => return damaged("its content is invalid"),
     };
     match error.kind() {
         _ if error.get_ref().is_some_and(|inner| inner.is::<Fault>()) => error,
@@ -104,12 +101,11 @@ pub(in crate::store) fn name(path: &Path, error: fjall::Error) -> io::Error {
 }
 
 /// Returns the message of [`StoreError::Tables`].
-pub(super) fn describe(error: &fjall::Error) -> String {
+pub(super) fn describe(error: &io::Error) -> String {
     fault_in(error).map_or_else(|| format!("the key-value store failed: {error}"), Fault::to_string)
 }
 
-fn fault_in(error: &fjall::Error) -> Option<&Fault> {
-    let fjall::Error::Io(error) = error else { return None };
+fn fault_in(error: &io::Error) -> Option<&Fault> {
     error.get_ref()?.downcast_ref()
 }
 

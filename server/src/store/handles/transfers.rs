@@ -17,13 +17,14 @@ mod receive;
 
 use std::collections::BTreeMap;
 use std::io::Read;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use kontiki::Index;
 use kontiki::kontiki_core::{
     LogPosition, Snapshot, SnapshotOffer, SnapshotSink, SnapshotSource, SnapshotStore,
     SnapshotStoreError,
 };
+use parking_lot::Mutex;
 
 use super::writer::Store;
 use crate::checksum::crc32c_append;
@@ -88,7 +89,7 @@ impl Transfers {
         applied: Index,
         state: &mut dyn Read,
     ) -> Result<(), StoreError> {
-        let received = lock(&self.0.complete).get_mut(&applied).and_then(|own| own.spare.take());
+        let received = self.0.complete.lock().get_mut(&applied).and_then(|own| own.spare.take());
         match received {
             Some(tables) => store.adopt(Base::read(tables)?),
             None => store.restore(applied, state),
@@ -97,7 +98,7 @@ impl Transfers {
 
     fn keep(&self, complete: Complete) {
         let index = complete.received.snapshot.last.index;
-        let replaced = lock(&self.0.complete).insert(index, complete);
+        let replaced = self.0.complete.lock().insert(index, complete);
         replaced.into_iter().for_each(Complete::discard);
     }
 
@@ -116,7 +117,7 @@ impl Transfers {
 
 impl SnapshotStore for Transfers {
     fn newest(&self) -> Result<Option<Arc<dyn SnapshotSource>>, SnapshotStoreError> {
-        let own = lock(&self.0.complete).last_key_value().map(|(_, own)| own.received.clone());
+        let own = self.0.complete.lock().last_key_value().map(|(_, own)| own.received.clone());
         let Some(own) = own else { return self.0.files.newest() };
         // Ignore the error: a damaged file is not needed now.
         let file = self.0.files.newest().ok().flatten();
@@ -129,7 +130,7 @@ impl SnapshotStore for Transfers {
     }
 
     fn receive(&self, offer: &SnapshotOffer) -> Result<Box<dyn SnapshotSink>, SnapshotStoreError> {
-        let interrupted = lock(&self.0.interrupted).take();
+        let interrupted = self.0.interrupted.lock().take();
         let transfer = match interrupted.filter(|transfer| transfer.offer.as_ref() == Some(offer)) {
             Some(transfer) => transfer,
             None => self.start(&offer.snapshot, Some(offer))?,
@@ -141,7 +142,7 @@ impl SnapshotStore for Transfers {
         &self,
         snapshot: &Snapshot,
     ) -> Option<Result<Box<dyn SnapshotSink>, SnapshotStoreError>> {
-        let interrupted = lock(&self.0.interrupted).take();
+        let interrupted = self.0.interrupted.lock().take();
         drop(interrupted);
         Some(self.start(snapshot, None).map(|transfer| self.sink(transfer)).map_err(Into::into))
     }
@@ -149,9 +150,9 @@ impl SnapshotStore for Transfers {
     fn retain(&self, last: LogPosition) -> Result<(), SnapshotStoreError> {
         // Files are deleted after the locks are released.
         let is_covered = |transfer: &mut Transfer| transfer.snapshot.last.index <= last.index;
-        let covered = lock(&self.0.interrupted).take_if(is_covered);
+        let covered = self.0.interrupted.lock().take_if(is_covered);
         drop(covered);
-        let older: Vec<_> = lock(&self.0.complete).extract_if(..last.index, |_, _| true).collect();
+        let older: Vec<_> = self.0.complete.lock().extract_if(..last.index, |_, _| true).collect();
         older.into_iter().for_each(|(_, complete)| complete.discard());
         self.0.files.retain(last)
     }
@@ -193,8 +194,4 @@ impl Sum {
         self.len_bytes += bytes.len() as u64;
         self.check = crc32c_append(self.check, bytes);
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

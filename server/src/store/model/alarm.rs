@@ -27,10 +27,6 @@ const LEASE_BYTES: u64 = 64;
 pub(in crate::store) struct Alarms(Arc<BTreeSet<(i32, u64)>>);
 
 impl Alarms {
-    pub fn is_empty(&self) -> bool {
-        self.0.is_empty()
-    }
-
     /// Returns all alarms, ordered by type and member.
     pub fn all(&self) -> Vec<AlarmMember> {
         self.of_type(AlarmType::None.into())

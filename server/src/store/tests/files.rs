@@ -1,15 +1,15 @@
-//! The files of the store: damage to each of their bytes, and their use by older releases.
+//! The files of the store: damage to each of their bytes, and what 0.1 has left in them.
 
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use fjall::{Database, KeyspaceCreateOptions};
 use kontiki::Index;
+use lsm_tree::{Config, SequenceNumberCounter};
 
 use super::snapshot::sample;
 use super::{ANYONE, Fixture, lazy, put, range};
 use crate::proto::kontiki::command::Action;
-use crate::store::model::format::{MARK, key_row};
+use crate::store::model::format::key_row;
 use crate::store::{Store, verify};
 
 fn files_below(dir: &Path) -> Vec<PathBuf> {
@@ -27,13 +27,14 @@ fn closed() -> Fixture {
     fixture
 }
 
-/// Opens the store as older releases do.
-fn open_with_fjall(path: &Path) -> Database {
-    Database::builder(path).open().expect("fjall opens the store")
-}
-
-fn table(database: &Database, name: &str) -> fjall::Keyspace {
-    database.keyspace(name, KeyspaceCreateOptions::default).expect("a table")
+/// Adds rows to a table with the trees of lsm-tree, as 0.1.0 did.
+fn ingest(store: &Path, id: u64, rows: &[(Vec<u8>, &str)]) {
+    let counter = || SequenceNumberCounter::new(1 << 20);
+    let path = store.join(format!("keyspaces/{id}"));
+    let tree = Config::new(path, counter(), counter()).open().expect("a table");
+    let mut run = tree.ingestion().expect("it starts");
+    rows.iter().try_for_each(|(key, value)| run.write(&key[..], *value)).expect("written");
+    run.finish().expect("written");
 }
 
 #[test]
@@ -62,7 +63,7 @@ fn a_flipped_bit_in_any_byte_of_a_manifest_is_found() {
 #[test]
 fn opens_without_the_files_that_hold_no_data() {
     let mut fixture = closed();
-    for file in ["0.jnl", "lock", "seal"] {
+    for file in ["lock", "seal"] {
         fs::remove_file(fixture.directory.path().join(file)).expect("removed");
     }
     fixture.crash();
@@ -117,41 +118,14 @@ fn a_snapshot_names_the_damaged_file_of_its_versions() {
     }
 }
 
-#[test]
-fn older_releases_open_a_restored_store() {
-    let (source, snapshot) = sample();
-    let mut fixture = closed();
-    fixture.crash();
-    let applied = Index(source.log.len() as u64);
-    for _ in 0..2 {
-        fixture.store().restore(applied, &mut &snapshot[..]).expect("a valid snapshot");
-    }
-    let rows = fixture.reader().0.read().base.keys.range(..).count();
-    (fixture.store, fixture.reader) = (None, None);
-
-    let database = open_with_fjall(fixture.directory.path());
-    let mut names: Vec<_> =
-        database.list_keyspace_names().iter().map(|it| it.to_string()).collect();
-    names.sort_unstable();
-    assert_eq!(names, ["index.2", "keys.2", "revisions.2"]);
-    assert_eq!(table(&database, "keys.2").iter().count(), rows);
-    drop(database);
-
-    let (_store, reader) = Store::open(fixture.directory.path(), &lazy()).expect("it opens");
-    assert_eq!(reader.hash(None).expect("works"), source.reader().hash(None).expect("works"));
-}
-
 /// Older releases list the new tables in the catalog before they fill them.
 #[test]
 fn drops_the_incomplete_restore_of_an_older_release() {
     let mut fixture = closed();
-    let database = open_with_fjall(fixture.directory.path());
-    let (keys, _revisions) = (table(&database, "keys.1"), table(&database, "revisions.1"));
-    let mut run = keys.start_ingestion().expect("it starts");
-    run.write(key_row(b"a"), "incomplete").expect("written");
-    run.finish().expect("written");
-    assert!(!keys.contains_key(MARK).expect("read"));
-    drop((keys, _revisions, database));
+    let listed = |id: u64, name| ([&b"n"[..], &id.to_be_bytes()].concat(), name);
+    ingest(fixture.directory.path(), 0, &[listed(4, "keys.1"), listed(5, "revisions.1")]);
+    ingest(fixture.directory.path(), 4, &[(key_row(b"a").to_vec(), "incomplete")]);
+    ingest(fixture.directory.path(), 5, &[]);
 
     for _ in 0..2 {
         fixture.crash();

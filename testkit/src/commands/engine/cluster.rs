@@ -1,7 +1,7 @@
 //! The machines of a run, and the facts against which they are checked.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use kontiki::host::GroupStatus;
@@ -11,6 +11,7 @@ use kontiki::sessions::Answer;
 use kontiki::status::Status;
 use kontiki::{Caller, GroupId};
 use kontiki_testkit::world::{Machine, World};
+use parking_lot::{Mutex, MutexGuard};
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -85,7 +86,7 @@ impl Cluster {
     }
 
     pub(super) fn facts(&self) -> MutexGuard<'_, Facts> {
-        self.facts.lock().unwrap_or_else(PoisonError::into_inner)
+        self.facts.lock()
     }
 
     /// Begins work that must end before the checks of this episode.

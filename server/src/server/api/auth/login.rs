@@ -5,8 +5,9 @@
 
 use std::collections::HashSet;
 use std::hash::{BuildHasher, RandomState};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::Mutex;
 use ring::hmac;
 use tonic::Status;
 
@@ -100,11 +101,11 @@ impl Remembered {
     }
 
     fn contains(&self, fingerprint: &[u8; 32]) -> bool {
-        self.fingerprints.lock().unwrap_or_else(PoisonError::into_inner).contains(fingerprint)
+        self.fingerprints.lock().contains(fingerprint)
     }
 
     fn add(&self, fingerprint: [u8; 32]) {
-        let mut fingerprints = self.fingerprints.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut fingerprints = self.fingerprints.lock();
         if fingerprints.len() >= REMEMBERED_MAX {
             fingerprints.clear();
         }

@@ -4,7 +4,9 @@
 //! computed at a time, on blocking threads. New hashes are Argon2id. The bcrypt hashes of users who
 //! were imported from etcd remain valid.
 
-use std::sync::{LazyLock, Mutex, PoisonError};
+use std::sync::LazyLock;
+
+use parking_lot::Mutex;
 
 use argon2::password_hash::Error;
 use argon2::password_hash::phc::{Output, ParamsString, PasswordHash, Salt};
@@ -78,7 +80,7 @@ fn argon2(password: &str, like: &PasswordHash) -> Result<Output, Error> {
     let mut output = [0; Output::MAX_LENGTH];
     let output = &mut output[..params.output_len().unwrap_or(Params::DEFAULT_OUTPUT_LEN)];
 
-    let idle = || IDLE.lock().unwrap_or_else(PoisonError::into_inner);
+    let idle = || IDLE.lock();
     let mut memory = idle().pop().unwrap_or_default();
     memory.resize(params.block_count().max(memory.len()), Block::new());
     let hasher = Argon2::new(algorithm, version, params);

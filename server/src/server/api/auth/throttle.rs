@@ -1,8 +1,10 @@
 //! Limits the requests of each user on this node.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
 
 /// The time in which a user may make the requests of one second at once.
 const WINDOW: Duration = Duration::from_secs(1);
@@ -19,7 +21,7 @@ impl Throttle {
     /// # Errors
     /// Fails with the time after which the next request is permitted.
     pub fn admit(&self, user: &Arc<str>, per_second: u32, now: Instant) -> Result<(), Duration> {
-        let mut used_until = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut used_until = self.0.lock();
         if used_until.len() >= USERS_MAX {
             used_until.clear();
         }

@@ -4,8 +4,9 @@
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{PoisonError, RwLock};
 use std::time::Duration;
+
+use parking_lot::RwLock;
 
 use super::jwt::Jwt;
 use super::simple;
@@ -122,14 +123,14 @@ impl Tokens {
         if now.abs_diff(refreshed_at) >= REFRESH_INTERVAL {
             self.refreshed_at.store(now, Ordering::Relaxed);
             if jwt.refresh() {
-                *self.known.write().unwrap_or_else(PoisonError::into_inner) = Known::default();
+                *self.known.write() = Known::default();
             }
         }
     }
 
     /// Returns the user of a known token. Each use prolongs the life of a simple token.
     fn find(&self, token: &str, now: u64) -> Option<UserId> {
-        let known = self.known.read().unwrap_or_else(PoisonError::into_inner);
+        let known = self.known.read();
         let session = known.newer.get(token).or_else(|| known.older.get(token))?;
         let expires_at = session.expires_at.load(Ordering::Relaxed);
         if expires_at < now {
@@ -146,7 +147,7 @@ impl Tokens {
     }
 
     fn remember(&self, token: &str, user: UserId, expires_at: u64) {
-        let mut known = self.known.write().unwrap_or_else(PoisonError::into_inner);
+        let mut known = self.known.write();
         if known.newer.len() >= KNOWN_MAX {
             known.older = std::mem::take(&mut known.newer);
         }

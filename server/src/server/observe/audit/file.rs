@@ -7,9 +7,10 @@ use std::fs::File;
 use std::io::{self, Write};
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use parking_lot::Mutex;
 use tracing_subscriber::fmt::format::Writer;
 use tracing_subscriber::fmt::time::{FormatTime, SystemTime};
 
@@ -75,7 +76,7 @@ impl Lines {
     pub(super) fn send_of_stranger(&self, text: Vec<u8>) {
         let time = Duration::from_secs(text.len() as u64) / AUDIT_STRANGERS_RATE;
         let now = Instant::now();
-        let mut used_until = self.strangers_until.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut used_until = self.strangers_until.lock();
         let next = now.max(*used_until) + time;
         if next > now + AUDIT_STRANGERS_WINDOW {
             return self.queue.skip();

@@ -1,9 +1,9 @@
 //! Runs the merges that the schedule chooses for a table, one at a time.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::sync::{Arc, TryLockError};
+use std::sync::Arc;
 
-use super::{Table, lock};
+use super::Table;
 use crate::store::disk::folder::Pace;
 use crate::store::disk::levels::Levels;
 use crate::store::disk::merge::Merge;
@@ -37,10 +37,8 @@ impl Table {
     /// Does a bounded part of the merges that are due, and returns true if the files have changed.
     /// An error stops the store.
     pub fn merge(self: &Arc<Self>) -> bool {
-        let mut merging = match self.merging.try_lock() {
-            Err(TryLockError::WouldBlock) => return false, // `rewrite` asks again.
-            Err(TryLockError::Poisoned(merging)) => merging.into_inner(),
-            Ok(merging) => merging,
+        let Some(mut merging) = self.merging.try_lock() else {
+            return false; // `rewrite` asks again.
         };
         let before = self.version();
         let merged = self.catching_panics(|| {
@@ -69,7 +67,7 @@ impl Table {
     ) -> Result<(), StoreError> {
         let mut cleaning = self.begin(Pass::over_all_files);
         loop {
-            let mut merging = lock(&self.merging);
+            let mut merging = self.merging.lock();
             let has_merged = self.catching_panics(|| {
                 // The merger may never get the lock, and writers wait for these merges.
                 self.merge_overflow(&mut merging.cursors)?;
@@ -95,12 +93,12 @@ impl Table {
     /// Continues the pass over the garbage, or begins one if it is due.
     fn merge_garbage(&self, slot: &mut Option<Cleaning>) -> Result<(), StoreError> {
         loop {
-            let garbage_bytes = lock(&self.current).manifest.garbage_bytes;
+            let garbage_bytes = self.current.lock().manifest.garbage_bytes;
             if slot.is_none() && self.plan(|schedule| schedule.is_pass_due(garbage_bytes)) {
                 *slot = Some(self.begin(Pass::over_garbage));
             }
             // The old files of the last slice stay on disk until the store takes a newer view.
-            let viewed = lock(&self.current).viewed;
+            let viewed = self.current.lock().viewed;
             let Some(mut cleaning) = slot.take_if(|it| it.version <= viewed) else { return Ok(()) };
             match self.clean(&mut cleaning) {
                 Ok(true) => *slot = Some(cleaning),
@@ -115,7 +113,7 @@ impl Table {
     }
 
     fn begin(&self, pass: fn(&Levels) -> Pass) -> Cleaning {
-        let current = lock(&self.current);
+        let current = self.current.lock();
         let pass = pass(&current.manifest.levels);
         Cleaning { pass, garbage_before: current.garbage_written, version: 0 }
     }
@@ -124,8 +122,8 @@ impl Table {
     fn clean(&self, cleaning: &mut Cleaning) -> Result<bool, StoreError> {
         let Some(merge) = self.plan(|schedule| cleaning.pass.next(schedule)) else {
             // The errors of the estimates end here.
-            let _turn = lock(&self.turn);
-            let mut current = lock(&self.current);
+            let _turn = self.turn.lock();
+            let mut current = self.current.lock();
             current.manifest.garbage_bytes = current.garbage_written - cleaning.garbage_before;
             return Ok(false);
         };
@@ -135,7 +133,7 @@ impl Table {
     }
 
     fn plan<T>(&self, choose: impl FnOnce(Schedule<'_>) -> T) -> T {
-        let levels = &lock(&self.current).manifest.levels;
+        let levels = &self.current.lock().manifest.levels;
         choose(Schedule { levels, file_bytes: self.folder.directory.file_bytes })
     }
 

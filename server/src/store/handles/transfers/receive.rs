@@ -7,7 +7,7 @@ use std::thread::JoinHandle;
 
 use kontiki::kontiki_core::{Snapshot, SnapshotOffer, SnapshotSink, SnapshotStoreError};
 
-use super::{Complete, Received, Sum, Transfers, lock};
+use super::{Complete, Received, Sum, Transfers};
 use crate::store::background::flusher::Shared;
 use crate::store::error::{SnapshotError, StoreError};
 use crate::store::snapshot::load_beside;
@@ -122,7 +122,7 @@ impl SnapshotSink for Receiver {
 impl Drop for Receiver {
     fn drop(&mut self) {
         if let Some(transfer) = self.transfer.take_if(|transfer| transfer.offer.is_some()) {
-            *lock(&self.transfers.0.interrupted) = Some(transfer);
+            *self.transfers.0.interrupted.lock() = Some(transfer);
         }
     }
 }

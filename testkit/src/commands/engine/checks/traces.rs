@@ -1,10 +1,11 @@
 //! Checks the invariants of Raft in the root and in every other group, while they run.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use kontiki::{GroupId, NodeId};
 use kontiki_testkit::trace::{Checker, Line, Record, RecordKind, Sink};
+use parking_lot::{Mutex, MutexGuard};
 
 /// Clones share the checkers.
 #[derive(Clone, Default)]
@@ -70,6 +71,6 @@ impl Traces {
     }
 
     fn groups(&self) -> MutexGuard<'_, BTreeMap<GroupId, Trace>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::mem;
 use std::path::Path;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use kontiki::host::HostedMachine;
 use kontiki::machine::Handle;
@@ -11,6 +11,7 @@ use kontiki::sessions::{Answer, Session};
 use kontiki::{Consistency, ExecuteError, GroupId, StartError, StartErrorKind};
 use kontiki_platform::JoinSet;
 use kontiki_testkit::world::Machine;
+use parking_lot::Mutex;
 
 use super::{Episode, FAULTY_TIME, disks};
 use crate::commands::engine::cluster::{Cluster, OUTSIDE, host_of, retry};
@@ -89,7 +90,7 @@ impl MachineGroup {
                 let reader = lists.reader();
                 let handle = cluster.builder(id, builder).start_machine(lists).await?;
                 let node = Node { session: Session::new(&handle), handle: handle.clone(), reader };
-                nodes.lock().expect("a panic ends the run").insert(id, node);
+                nodes.lock().insert(id, node);
                 Ok(handle)
             }
         });
@@ -178,6 +179,6 @@ impl MachineGroup {
 
     fn node_on(&self, machine: &Machine) -> Option<Node> {
         machine.service::<Handle<Answer>>()?;
-        self.nodes.lock().expect("a panic ends the run").get(&machine.id()).cloned()
+        self.nodes.lock().get(&machine.id()).cloned()
     }
 }

@@ -1,11 +1,12 @@
 //! A service with an outbox, and its consumer. It also moves its numbers through a few rows of a table.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use kontiki::outbox::{Consumer, ConsumerError, Outbox, OutboxFull, Page, Position};
 use kontiki::status::FencingToken;
 use kontiki::{App, Context, Table, Tables};
+use parking_lot::{Mutex, MutexGuard};
 use serde::{Deserialize, Serialize};
 use tokio::time::sleep;
 
@@ -87,7 +88,7 @@ impl App for Feed {
 
 impl Mirror {
     pub(crate) fn lock(&self) -> MutexGuard<'_, Mirrored> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     /// Delays a call and its reply, so that faults fall between them.

@@ -3,7 +3,7 @@
 
 use std::cell::Cell;
 use std::io::{self, Cursor, Read};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -13,6 +13,7 @@ use kontiki::sessions::{Answer, Sessions};
 use kontiki::{App, Context, Index, Queries, Query};
 use kontiki_core::Payload;
 use kontiki_testkit::world::{block_until, compute};
+use parking_lot::{Mutex, MutexGuard};
 use serde::{Deserialize, Serialize, Serializer, ser};
 use tokio::time::Instant;
 
@@ -77,7 +78,7 @@ impl Worker {
     }
 
     fn scanned_until(&self) -> MutexGuard<'_, Option<Instant>> {
-        self.scanned_until.lock().unwrap_or_else(PoisonError::into_inner)
+        self.scanned_until.lock()
     }
 }
 
