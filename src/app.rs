@@ -33,7 +33,7 @@ use kontiki_driver::sessions::Answer;
 use kontiki_driver::{App, Runner};
 
 use crate::error::{ExecuteError, StartError, StopReason};
-use crate::handle::Handle;
+use crate::handle::{Handle, OfApp};
 pub(crate) use deployment::{Deployment, OldEntries};
 pub use reading::Changes;
 #[cfg(all(feature = "wal", feature = "grpc-plaintext"))]
@@ -55,7 +55,7 @@ pub(crate) use service::Serving;
 /// [shutdown](Handle::shutdown), and the [reason](Handle::stopped) of a node that stops by itself.
 #[doc(alias("Raft", "RaftNode", "replica"))]
 pub struct Node<A> {
-    handle: Handle<Answer>,
+    handle: Handle<Answer, OfApp>,
     service: Arc<Service>,
     app: PhantomData<fn() -> A>,
 }
@@ -84,7 +84,7 @@ impl<A: App> Node<A> {
 
     /// `service` must run an `A`.
     pub(crate) fn new(handle: Handle<Answer>, service: Arc<Service>) -> Self {
-        Self { handle, service, app: PhantomData }
+        Self { handle: handle.taking(), service, app: PhantomData }
     }
 
     /// Declares the state of this node to be the state of the group. All other nodes replace theirs
@@ -110,8 +110,8 @@ impl<A: App> Node<A> {
 }
 
 impl<A> Deref for Node<A> {
-    type Target = Handle<Answer>;
-    fn deref(&self) -> &Handle<Answer> {
+    type Target = Handle<Answer, OfApp>;
+    fn deref(&self) -> &Self::Target {
         &self.handle
     }
 }

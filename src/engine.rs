@@ -44,7 +44,7 @@ use kontiki_platform::{Platform, Threads};
 use tokio::sync::{mpsc, oneshot};
 use tokio::{task, time};
 
-use crate::engine::expiry::{Expiry, Step};
+use crate::engine::expiry::{Cleanup, Expiry};
 use crate::engine::persist::{Job, Writes};
 use crate::engine::replica::Replica;
 use crate::error::StopReason;
@@ -189,13 +189,13 @@ impl<R: Send + 'static> Engine<R> {
         reason
     }
 
-    fn expire(&mut self, step: Step) {
+    fn expire(&mut self, step: Cleanup) {
         match step {
-            Step::Compact => {
+            Cleanup::Compact => {
                 self.root.completions().send(completion::Completion::LogIsOld);
                 self.groups.iter_mut().for_each(|groups| groups.expire_logs());
             }
-            Step::Purge => self.writes.send(Job::Purge),
+            Cleanup::Purge => self.writes.send(Job::Purge),
         }
     }
 

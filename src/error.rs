@@ -7,6 +7,8 @@
 
 mod down;
 mod hosted;
+#[cfg(all(feature = "wal", feature = "grpc-plaintext"))]
+pub(crate) mod query;
 mod retry;
 mod start;
 

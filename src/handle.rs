@@ -15,6 +15,7 @@ pub mod sessions;
 
 use std::convert::Infallible;
 use std::fmt;
+use std::marker::PhantomData;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -40,29 +41,38 @@ use crate::status::{AppliedWatch, FencingToken, LeadershipWatch, MembersWatch, S
 /// [`snapshot`](Self::snapshot). A call waits for a leader, and is sent to the next one if it was
 /// not executed. A call with an unknown outcome is never retried automatically; a
 /// [`Session`](crate::sessions::Session) does that.
-pub struct Handle<R> {
+///
+/// `C` says which commands it takes: bytes, or those [of an app](OfApp).
+pub struct Handle<R, C = Bytes> {
     link: Link<R>,
     running: Arc<KeepsRunning>,
+    commands: PhantomData<fn(C)>,
 }
+
+/// Marks the [`Handle`] of a [`Node`](crate::Node). It has no [`propose`](Handle::propose), because
+/// an app could not read other bytes than its own commands.
+///
+/// ```compile_fail,E0599
+/// async fn propose<A: kontiki::App>(node: kontiki::Node<A>) {
+///     let _ = node.propose("bytes".into()).await;
+/// }
+/// ```
+#[derive(Debug)]
+pub enum OfApp {}
 
 /// A channel without messages. The node stops when the last clone is dropped.
 pub(crate) type KeepsRunning = oneshot::Sender<Infallible>;
 
 impl<R: Send + 'static> Handle<R> {
     pub(crate) fn new(link: Link<R>, running: KeepsRunning) -> Self {
-        Self { link, running: Arc::new(running) }
-    }
-
-    /// Returns a link that does not keep this node running.
-    pub(crate) fn link(&self) -> Link<R> {
-        self.link.clone()
+        Self { link, running: Arc::new(running), commands: PhantomData }
     }
 
     /// Proposes a command, waits until it is applied here, and returns the response of this node's
     /// state machine. While too many bytes are pending on this node, the call waits.
     ///
-    /// This is the lower interface: it never retries if the outcome is unknown. On a
-    /// [`Node`](crate::Node), call [`execute`](crate::Node::execute) instead.
+    /// This is the lower interface: it never retries if the outcome is unknown. A
+    /// [`Node`](crate::Node) has [`execute`](crate::Node::execute) instead.
     ///
     /// Once it is acknowledged, the command survives a crash of all nodes, and the loss of the disks of
     /// a [minority](crate::Builder::never_found) of the voters. Dropping the future leaves the outcome open.
@@ -73,6 +83,19 @@ impl<R: Send + 'static> Handle<R> {
     #[doc(alias("client_write", "Apply"))]
     pub async fn propose(&self, command: Bytes) -> Result<Applied<R>, ProposeError> {
         self.link.propose(command).await
+    }
+}
+
+impl<R: Send + 'static, C> Handle<R, C> {
+    /// Returns a handle of the same node that takes other commands.
+    pub(crate) fn taking<D>(&self) -> Handle<R, D> {
+        let running = Arc::clone(&self.running);
+        Handle { link: self.link.clone(), running, commands: PhantomData }
+    }
+
+    /// Returns a link that does not keep this node running.
+    pub(crate) fn link(&self) -> Link<R> {
+        self.link.clone()
     }
 
     /// Waits until the state machine of this node may be read. A permit under a
@@ -158,7 +181,7 @@ impl<R: Send + 'static> Handle<R> {
     pub fn answer_questions<F, A>(
         &self,
         answer: F,
-    ) -> impl Future<Output = ()> + Send + use<R, F, A>
+    ) -> impl Future<Output = ()> + Send + use<R, F, A, C>
     where
         F: Fn(NodeId, Bytes) -> A + Send + Sync + 'static,
         A: Future<Output = Bytes> + Send + 'static,
@@ -293,7 +316,7 @@ impl<R: Send + 'static> Handle<R> {
     /// ```
     #[must_use = "the task runs only while the future is polled"]
     #[doc(alias("leader election", "singleton"))]
-    pub fn while_leader<F, T>(&self, task: F) -> impl Future<Output = StopReason> + use<R, F, T>
+    pub fn while_leader<F, T>(&self, task: F) -> impl Future<Output = StopReason> + use<R, F, T, C>
     where
         F: FnMut(FencingToken) -> T,
         T: Future<Output = ()>,
@@ -358,7 +381,7 @@ impl<R: Send + 'static> Handle<R> {
 
     /// Waits until the node has stopped, and has closed its log and its listeners. Returns the
     /// reason. The future does not keep the node running.
-    pub fn stopped(&self) -> impl Future<Output = StopReason> + Send + use<R> {
+    pub fn stopped(&self) -> impl Future<Output = StopReason> + Send + use<R, C> {
         self.link.stopped()
     }
 }
@@ -400,17 +423,21 @@ impl<R> WeakHandle<R> {
 
     /// Returns `None` if the last handle was dropped.
     pub(crate) fn upgrade(&self) -> Option<Handle<R>> {
-        Some(Handle { link: self.link.clone(), running: self.running.upgrade()? })
+        Some(Handle {
+            link: self.link.clone(),
+            running: self.running.upgrade()?,
+            commands: PhantomData,
+        })
     }
 }
 
-impl<R> Clone for Handle<R> {
+impl<R, C> Clone for Handle<R, C> {
     fn clone(&self) -> Self {
-        Self { link: self.link.clone(), running: Arc::clone(&self.running) }
+        Self { link: self.link.clone(), running: Arc::clone(&self.running), commands: PhantomData }
     }
 }
 
-impl<R> fmt::Debug for Handle<R> {
+impl<R, C> fmt::Debug for Handle<R, C> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_tuple("Handle").field(&self.link).finish()
     }

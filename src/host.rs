@@ -57,6 +57,7 @@ mod service;
 mod table;
 mod transfer;
 
+pub use crate::error::query::QueryError;
 pub use api::Host;
 pub use error::HostError;
 pub(crate) use files::{OnRemoved, StateFiles};
@@ -70,7 +71,7 @@ pub use kontiki_driver::host::planner::{
 pub(crate) use messages::Freshness;
 pub use placement::Placement;
 pub(crate) use remote::CallerService;
-pub use remote::{Caller, CallerBuilder, ConnectError, QueryError, Remote, RemoteMachine};
+pub use remote::{Caller, CallerBuilder, ConnectError, Remote, RemoteMachine};
 pub(crate) use replicas::HostGroups;
 pub(crate) use replicas::factory::Factory;
 pub use replicas::factory::{Group, Started};

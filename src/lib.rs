@@ -213,6 +213,8 @@ pub mod tables;
 
 pub use app::{Changes, Node};
 pub use engine::reads::Consistency;
+#[cfg(all(feature = "wal", feature = "grpc-plaintext"))]
+pub use error::query::QueryError;
 pub use error::{
     ActivateError, Error, ExecuteError, NotExecuted, ReadError, ReplicaDown, Retry, StartError,
     StartErrorKind, StopReason,
@@ -245,6 +247,13 @@ pub mod internal {
         pub use crate::admin::*;
     }
     pub use crate::handle::metrics;
+
+    /// Returns a handle that can write any bytes into the log of an app, as a test of faults does.
+    pub fn bytes_handle<A>(
+        node: &crate::Node<A>,
+    ) -> crate::machine::Handle<crate::sessions::Answer> {
+        node.taking()
+    }
     #[cfg(feature = "wal")]
     pub use crate::{aborts::Aborts, aborts::Named, replay::files::Files, start::OWN_LOG_FOLDER};
     pub use kontiki_driver::protocol::{

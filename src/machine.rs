@@ -11,8 +11,8 @@ pub use crate::engine::config::Config;
 pub use crate::engine::meters::Meters;
 pub use crate::engine::reads::ReadPermit;
 pub use crate::error::{ProposeError, Refused, SnapshotError};
-pub use crate::handle::Handle;
 pub use crate::handle::launch::{Parts, start};
+pub use crate::handle::{Handle, OfApp};
 pub use crate::peers::{AskError, Inbox, QUESTION_BYTES_MAX};
 #[cfg(feature = "wal")]
 pub use crate::start::Opened;

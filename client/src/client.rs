@@ -13,7 +13,7 @@ use tonic::{Response, Status};
 use crate::concurrency::metrics::Meters;
 use crate::dial::Dialer;
 use crate::endpoint::{Connection, Endpoint};
-use crate::error::{ClientError, ErrorStatus, LEADER_REPLACED, Outcome, root_cause};
+use crate::error::{ClientError, ErrorStatus, Fate, LEADER_REPLACED, root_cause};
 use crate::liveness::TlsMismatch;
 use crate::login::{Channel, Login, is_token_refused};
 use crate::name::Name;
@@ -59,7 +59,7 @@ enum Attempt<T> {
     /// The call was not sent, because the login failed without a clear answer, or because the
     /// connection was closed. Another round may send it.
     NotSentYet(String),
-    Failed(Outcome, Status),
+    Failed(Fate, Status),
 }
 
 /// An endpoint, with its name and its position among those of all names.
@@ -110,8 +110,7 @@ impl Client {
         Self { retries_disabled: true, ..self.clone() }
     }
 
-    /// Returns a client whose errors include this advice. Only Kontiki's own crates need it.
-    #[doc(hidden)]
+    /// Returns a client whose errors include this advice. A program can name its own flags in it.
     #[must_use]
     pub fn with_tls_advice(&self, advice: fn(TlsMismatch) -> &'static str) -> Self {
         Self { tls_advice: Some(advice), ..self.clone() }
@@ -211,10 +210,10 @@ impl Client {
                     failures.can_retry = true;
                     reason
                 }
-                Attempt::Failed(Outcome::Refused, status) => {
+                Attempt::Failed(Fate::Refused, status) => {
                     return Some(Err(ClientError::Refused(ErrorStatus(status))));
                 }
-                Attempt::Failed(Outcome::RefusedHere, status) => {
+                Attempt::Failed(Fate::RefusedHere, status) => {
                     failures.refused_here.insert(status).to_string()
                 }
                 Attempt::Failed(_, status) => {
@@ -262,8 +261,8 @@ impl Client {
             let authorizing = async { login.authorize(&mut channel).await.map(Response::new) };
             let number = match self.finish(choice, &connection, share, authorizing).await {
                 Attempt::Answered(number) => number,
-                Attempt::Failed(Outcome::Refused, status) => {
-                    return Attempt::Failed(Outcome::Refused, status);
+                Attempt::Failed(Fate::Refused, status) => {
+                    return Attempt::Failed(Fate::Refused, status);
                 }
                 Attempt::Failed(_, status) => {
                     return Attempt::NotSentYet(format!("cannot log in: {}", ErrorStatus(status)));
@@ -361,9 +360,9 @@ impl Client {
         if is_broken {
             endpoint.forget(connection).await;
         }
-        match Outcome::of(&status) {
-            Outcome::NotSent => Attempt::NotSent(root_cause(&status)),
-            Outcome::NotSentYet => Attempt::NotSentYet(root_cause(&status)),
+        match Fate::of(&status) {
+            Fate::NotSent => Attempt::NotSent(root_cause(&status)),
+            Fate::NotSentYet => Attempt::NotSentYet(root_cause(&status)),
             outcome => Attempt::Failed(outcome, status),
         }
     }

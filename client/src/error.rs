@@ -78,7 +78,7 @@ fn lines(failures: &[(ClientUrl, String)]) -> String {
 
 /// The fate of a request, as far as its gRPC status tells.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Outcome {
+pub(crate) enum Fate {
     /// The connection failed before the request was sent.
     NotSent,
     /// An open connection was closed before the request was sent. Another one may work.
@@ -99,7 +99,7 @@ pub(crate) const LEADER_REPLACED: &str =
 /// Message of a learner for requests that it does not serve.
 const LEARNER: &str = "etcdserver: rpc not supported for learner";
 
-impl Outcome {
+impl Fate {
     pub(crate) fn of(status: &Status) -> Self {
         if let Some(source) = status.source() {
             // The status was created by the local connection, not by a server.
@@ -175,23 +175,23 @@ mod tests {
         drop((connection, server));
         let request = tonic::codegen::http::Request::new(tonic::body::Body::empty());
         let error = requests.send_request(request).await.expect_err("closed");
-        assert_eq!(Outcome::of(&Status::from_error(Box::new(error))), Outcome::NotSentYet);
+        assert_eq!(Fate::of(&Status::from_error(Box::new(error))), Fate::NotSentYet);
     }
 
     #[test]
     fn classifies_statuses_by_whether_the_request_may_have_been_executed() {
-        let of = |code, message: &str| Outcome::of(&Status::new(code, message));
-        assert_eq!(of(Code::NotFound, "etcdserver: member not found"), Outcome::Refused);
-        assert_eq!(of(Code::Unavailable, "etcdserver: unhealthy cluster"), Outcome::Refused);
-        assert_eq!(of(Code::Unavailable, "etcdserver: request timed out"), Outcome::Unknown);
-        assert_eq!(of(Code::Unavailable, "etcdserver: no leader"), Outcome::Unknown);
-        assert_eq!(of(Code::Internal, "stream closed"), Outcome::Unknown);
-        assert_eq!(of(Code::FailedPrecondition, LEARNER), Outcome::RefusedHere);
-        assert_eq!(of(Code::FailedPrecondition, "etcdserver: not leader"), Outcome::Refused);
+        let of = |code, message: &str| Fate::of(&Status::new(code, message));
+        assert_eq!(of(Code::NotFound, "etcdserver: member not found"), Fate::Refused);
+        assert_eq!(of(Code::Unavailable, "etcdserver: unhealthy cluster"), Fate::Refused);
+        assert_eq!(of(Code::Unavailable, "etcdserver: request timed out"), Fate::Unknown);
+        assert_eq!(of(Code::Unavailable, "etcdserver: no leader"), Fate::Unknown);
+        assert_eq!(of(Code::Internal, "stream closed"), Fate::Unknown);
+        assert_eq!(of(Code::FailedPrecondition, LEARNER), Fate::RefusedHere);
+        assert_eq!(of(Code::FailedPrecondition, "etcdserver: not leader"), Fate::Refused);
         let broken = std::io::Error::new(std::io::ErrorKind::ConnectionReset, "reset");
-        assert_eq!(Outcome::of(&Status::from_error(Box::new(broken))), Outcome::Unknown);
+        assert_eq!(Fate::of(&Status::from_error(Box::new(broken))), Fate::Unknown);
         let refused = tonic::ConnectError("connection refused".into());
-        assert_eq!(Outcome::of(&Status::from_error(Box::new(refused))), Outcome::NotSent);
+        assert_eq!(Fate::of(&Status::from_error(Box::new(refused))), Fate::NotSent);
     }
 
     #[test]

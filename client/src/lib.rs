@@ -149,7 +149,6 @@ pub use client::{Client, Retry};
 pub use dial::Stream;
 pub use error::{ClientError, ErrorStatus};
 pub use kontiki_tls as tls;
-#[doc(hidden)]
 pub use liveness::TlsMismatch;
 pub use login::Channel;
 pub use options::{Options, Timeouts, User};

@@ -1,4 +1,4 @@
-//! Runs `kontiki_testkit::fuzz::decoders` and limits its allocations.
+//! Runs `kontiki_searches::fuzz::decoders` and limits its allocations.
 #![no_main]
 
 use kontiki_benchkit::Counting;
@@ -9,5 +9,5 @@ static ALLOCATOR: Counting = Counting;
 
 libfuzzer_sys::fuzz_target!(|bytes: &[u8]| run_with_allocation_limit(
     bytes,
-    kontiki_testkit::fuzz::decoders::run
+    kontiki_searches::fuzz::decoders::run
 ));

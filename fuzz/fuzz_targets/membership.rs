@@ -1,4 +1,4 @@
-//! Runs `kontiki_testkit::fuzz::membership`.
+//! Runs `kontiki_searches::fuzz::membership`.
 #![no_main]
 
-libfuzzer_sys::fuzz_target!(|bytes: &[u8]| kontiki_testkit::fuzz::membership::run(bytes));
+libfuzzer_sys::fuzz_target!(|bytes: &[u8]| kontiki_searches::fuzz::membership::run(bytes));

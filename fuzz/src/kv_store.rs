@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use kontiki::machine::{Entry, Payload};
 use kontiki::{Index, Term};
-use kontiki_testkit::fuzz::Input;
+use kontiki_searches::fuzz::Input;
 use tempfile::TempDir;
 
 use crate::proto::etcdserverpb::LeaseTimeToLiveRequest;

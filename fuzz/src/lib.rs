@@ -1,5 +1,5 @@
 //! Fuzz targets for `kontiki-server` and `kontiki-grpc`. All other targets are in
-//! `kontiki_testkit::fuzz`.
+//! `kontiki_searches::fuzz`.
 #![forbid(unsafe_code)]
 
 #[cfg(feature = "kv")]

@@ -5,7 +5,7 @@
 use std::fs;
 use std::path::Path;
 
-use kontiki_testkit::fuzz::{Target, mutated};
+use kontiki_searches::fuzz::{Target, mutated};
 use rand::SeedableRng;
 use rand_pcg::Pcg64Mcg;
 

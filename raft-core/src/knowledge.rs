@@ -29,10 +29,8 @@ pub struct Knowledge {
     pub contradiction: Option<Contradiction>,
     /// The last term of the backup with which the log was created, or zero. Every leader of the group has
     /// a later term.
-    #[doc(hidden)]
     pub backup_term: Term,
     /// The longest time for which a leader may rely on a heartbeat reply of this node, in milliseconds.
-    #[doc(hidden)]
     pub lease_promise_ms: u32,
     /// The newest leaderships, by ascending term.
     pub(crate) leaderships: Vec<Leadership>,
@@ -126,7 +124,6 @@ impl Knowledge {
     }
 
     /// Returns whether the two differ, and only in the leaders of past terms, as after an election.
-    #[doc(hidden)]
     pub fn differs_only_in_leaderships(&self, other: &Self) -> bool {
         self != other && Self { leaderships: other.leaderships.clone(), ..self.clone() } == *other
     }

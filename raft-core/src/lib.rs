@@ -48,8 +48,7 @@ mod event;
 mod follower;
 mod forwarded;
 mod group;
-#[doc(hidden)]
-pub mod handshake;
+mod handshake;
 mod id;
 mod invariants;
 mod knowledge;
@@ -101,6 +100,14 @@ pub use ports::{
 pub use raft::{Raft, RestoreError};
 pub use report::PeerReport;
 pub use saved::{HardState, RepairTarget, Saved, Snapshot, SnapshotMark, TermRuns};
-#[doc(hidden)]
-pub use successor::{is_successor, successor_id};
 pub use view::PeerView;
+
+/// Items that Kontiki's own crates share. They may change in any release.
+#[doc(hidden)]
+pub mod internal {
+    /// The rules by which two nodes accept or refuse each other.
+    pub mod handshake {
+        pub use crate::handshake::*;
+    }
+    pub use crate::successor::{is_successor, successor_id};
+}

@@ -185,7 +185,6 @@ impl Membership {
     /// Returns the configuration after a disaster recovery, whose only voter is `survivor`. The
     /// earlier generations of its id count as removed, so that the id in its settings still
     /// resolves to it. All other ids are free again.
-    #[doc(hidden)]
     pub fn recovered_by(&self, survivor: NodeId) -> Option<Self> {
         let address = self.member(survivor).map_or("", |member| member.address.as_str());
         let is_replaced = |id: &NodeId| {

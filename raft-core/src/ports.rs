@@ -155,7 +155,6 @@ pub trait SnapshotStore: Send + Sync + 'static {
 
     /// Works like [`retain`](Self::retain), but may keep for a replay the oldest snapshot at or after each
     /// index in `from`. The node never uses those snapshots again, and `retain` removes them.
-    #[doc(hidden)]
     fn retain_with_past(
         &self,
         last: LogPosition,

@@ -203,27 +203,23 @@ impl Raft {
     }
 
     /// Sends peers a snapshot instead of the entries up to `index`, although those stay in the log.
-    #[doc(hidden)]
     pub fn withhold_log(&mut self, index: Index) {
         self.node.withheld.0 = index;
     }
 
     /// Makes compaction keep all entries after an index, and the earlier ones within the limit in
     /// bytes, whatever their age. `None` returns to the usual retention.
-    #[doc(hidden)]
     pub fn keep_history_after(&mut self, index: Option<Index>) {
         self.node.history_after.0 = index;
     }
 
     /// Returns about when the oldest entry in the log was written. Entries from before the start count as
     /// written at the start.
-    #[doc(hidden)]
     pub fn oldest_entry_at(&self) -> Option<Instant> {
         self.node.oldest_entry_at()
     }
 
     /// Returns whether this leader keeps entries for a peer that gets a snapshot, or catches up after one.
-    #[doc(hidden)]
     pub fn keeps_log_for_peers(&self) -> bool {
         self.keep_after().is_some()
     }

@@ -21,7 +21,7 @@ mod receiver;
 mod sender;
 
 pub use receiver::{Handled, Incident, Receiver};
-pub use sender::{Sender, Step};
+pub use sender::{Sender, SenderTask};
 
 /// The way in which a receiver knows the end of a snapshot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -159,7 +159,6 @@ impl Raft {
 
     /// Returns how often this node has resigned since its start because its entries reached no
     /// majority.
-    #[doc(hidden)]
     pub fn resignations(&self) -> u32 {
         self.node.election_timer.resignations.total()
     }

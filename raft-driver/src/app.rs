@@ -41,6 +41,7 @@ mod listing;
 mod outside;
 mod replica;
 mod snapshot;
+#[allow(missing_docs, reason = "only the engine uses these items")]
 mod supervisor;
 
 pub use contract::App;
@@ -69,7 +70,7 @@ pub mod protocol {
     pub use super::snapshot::Image;
     pub use super::supervisor::Supervisor;
     pub use super::supervisor::confirmation::REPLY_TIME;
-    pub use super::supervisor::duties::{Duty, Effect, Outcome, Pause, Surroundings};
+    pub use super::supervisor::duties::{Duty, Effect, EffectResult, Pause, Surroundings};
     pub use super::supervisor::evidence::Evidence;
     pub use super::supervisor::gate::{Claim, Closed, Held};
     pub use super::supervisor::standing::{Cause, Divergence, Remedy, Standing};

@@ -152,7 +152,6 @@ impl Encoding {
 ///
 /// # Errors
 /// The stream cannot be read or decoded, or the error of `seed`.
-#[doc(hidden)]
 pub fn unpack<'de, S: DeserializeSeed<'de>>(
     from: &'de mut dyn Read,
     seed: S,

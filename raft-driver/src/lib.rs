@@ -5,8 +5,8 @@
 //! makes a command take effect once, even if it is proposed again. [`build_snapshot`] writes a
 //! snapshot.
 //!
-//! This crate uses no threads, clocks or sockets, so both the tokio engine (the crate `kontiki`)
-//! and the simulator (`kontiki-testkit`) can run it.
+//! This crate starts no threads, and reads no clocks or sockets itself, so both the tokio engine
+//! (the crate `kontiki`) and the simulator (`kontiki-testkit`) can run it.
 //!
 //! ```text
 //!            ┌────────────── engine, or simulator ──────────────┐
@@ -16,9 +16,8 @@
 //!            └──────────────────────────────────────────────────┘
 //! ```
 //!
-//! Most users want the crate `kontiki`, which exports [`App`], [`StateMachine`] and the sessions.
-//! The modules [`clock`], [`host`], [`protocol`], [`start`] and [`transfer`] are for the authors of
-//! an engine.
+//! This crate is internal, and any release may change it. The crate `kontiki` exports what programs
+//! need, such as [`App`], [`StateMachine`] and the sessions.
 //!
 //! The module [`host`] has only a part of the logic of a host with many groups: it routes messages,
 //! schedules the replicas, batches their writes and plans moves. The async procedures that create,
@@ -47,7 +46,6 @@ mod driver;
 mod format;
 #[doc(alias("multi-Raft", "sharding"))]
 pub mod host;
-#[doc(hidden)]
 pub mod life;
 mod machine;
 mod outcome;
@@ -58,7 +56,6 @@ mod snapshot;
 mod source_reader;
 pub mod start;
 pub mod tables;
-#[doc(hidden)]
 pub mod threshold;
 mod timers;
 pub mod trace;

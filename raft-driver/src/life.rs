@@ -7,16 +7,16 @@
 //! [`Request`], on which a member decides with `admit`. The engine only performs the steps and the
 //! changes.
 
+mod action;
 mod admit;
 mod decide;
 mod facts;
 mod ids;
 mod request;
-mod step;
 
+pub use action::{Cause, Need, OldLog, Standing, StartAction};
 pub use admit::{Admission, Certificate, Liveness, Policy, admit, replacement, successor};
 pub use decide::{decide, decide_with, superseding};
 pub use facts::{Disk, Heard, Intent, Knows, Log, Provisional, Recovery, Reply, Senders};
 pub use ids::{ID_STEP, current_id, is_known, next_id, unused_id};
 pub use request::{Claim, Refusal, Request};
-pub use step::{Cause, Need, OldLog, Standing, Step};

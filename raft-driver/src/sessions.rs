@@ -19,16 +19,13 @@ mod closing;
 mod commands;
 mod failure;
 mod frame;
-#[doc(hidden)]
 #[allow(missing_docs, missing_debug_implementations)]
 pub mod linger;
-#[doc(hidden)]
 #[allow(missing_docs, missing_debug_implementations)]
 pub mod queue;
 mod responses;
 mod run;
 mod secret;
-#[doc(hidden)]
 pub mod stopwatch;
 mod version;
 
@@ -46,7 +43,7 @@ pub(crate) use frame::{Head, Order};
 use responses::Responses;
 
 use crate::threshold::Threshold;
-pub(crate) use run::Admission;
+pub(crate) use run::Freshness;
 pub(crate) use secret::{SecretOpening, is_secret};
 
 /// The most responses that a session keeps. A caller must not have more commands in flight.
@@ -250,8 +247,8 @@ impl Sessions {
         let Payload::Command(bytes) = &entry.payload else { return Ok(None) };
         if let Some((head, command)) = Head::decode(bytes) {
             let run = match self.admit(entry, head) {
-                Admission::Answered(answer) => return Ok(Some(answer)),
-                Admission::New(run) => run,
+                Freshness::Answered(answer) => return Ok(Some(answer)),
+                Freshness::New(run) => run,
             };
             let response = execute(&run.context(entry), &bytes.slice_ref(command))?;
             stopwatch::end_lap(entry.index);

@@ -294,7 +294,7 @@ pub enum RecordKind {
         /// The number of proposals.
         count: u64,
         /// Their outcome.
-        outcome: Outcome,
+        outcome: Resolution,
     },
     /// Requests were refused.
     Refuse {
@@ -359,7 +359,7 @@ pub enum Role {
 /// The outcome of proposals.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Outcome {
+pub enum Resolution {
     /// Committed, the first one at this index.
     Committed(u64),
     /// Not executed: other entries were committed in their place.

@@ -11,7 +11,9 @@ mod window;
 
 use std::time::Duration;
 
-pub use kontiki_core::transfer::{Extent, Handled, Incident, Receipt, Receiver, Sender, Step};
+pub use kontiki_core::transfer::{
+    Extent, Handled, Incident, Receipt, Receiver, Sender, SenderTask,
+};
 pub use stream::{Stream, StreamSource};
 pub use window::{STALL_TIMEOUT, Window, time_on_slow_link};
 

@@ -26,7 +26,7 @@ mod restore;
 pub(crate) mod source;
 mod target;
 
-pub(crate) use continuation::{Continuation, LONG_REVISION, Step};
+pub(crate) use continuation::{Continuation, LONG_REVISION, Resumption};
 pub(crate) use restore::{ImportedHistory, restore_with};
 pub use restore::{Restoration, RestoreError, Restored, restore};
 pub(crate) use source::Source;

@@ -20,7 +20,7 @@ use crate::error::{ExecuteError, NotExecuted};
 use crate::handle::sessions::Sender;
 pub(crate) use feed::{execute_many, execute_stream};
 
-pub(crate) type Outcome<A> = Result<<A as App>::Response, ExecuteError>;
+pub(crate) type CallResult<A> = Result<<A as App>::Response, ExecuteError>;
 pub(crate) type Checking<'a> = Boxed<'a, Result<(), NotExecuted>>;
 
 /// The idempotency key of a command.
@@ -72,7 +72,7 @@ pub(crate) async fn execute<A: App>(
     to: &dyn Destination,
     key: Option<Key<'_>>,
     command: A::Command,
-) -> Outcome<A> {
+) -> CallResult<A> {
     let deadline = to.sender().home.deadline();
     let commands = match prepare::<A>(to, key, command, deadline).await {
         Ok(prepared) => prepared,
@@ -145,7 +145,7 @@ fn encode<A: App>(
 
 /// Returns the outcome of a command, or the index at which it has panicked.
 #[inline]
-fn decode<A: App>(to: &dyn Destination, response: &[u8]) -> Result<Outcome<A>, Index> {
+fn decode<A: App>(to: &dyn Destination, response: &[u8]) -> Result<CallResult<A>, Index> {
     let decode = || match to.shapes() {
         Some(shapes) => shapes.response::<A>(response),
         None => Response::decode::<A>(response),

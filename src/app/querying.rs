@@ -1,5 +1,5 @@
-//! Serves the read-only queries of other processes, with long polling for a query that waits for a
-//! change.
+//! Serves the read-only queries of this process and of others, with long polling for a query that
+//! waits for a change.
 //!
 //! A replica does not hold a query for long, because the replica may be partitioned from its group.
 //! A query that still waits goes back to its caller, whose next attempt is a new read.
@@ -12,17 +12,20 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::FutureExt;
 use kontiki_core::Index;
-use kontiki_driver::View;
 use kontiki_driver::codec::encode;
-use kontiki_driver::protocol::{AnyApp, Replica};
+use kontiki_driver::protocol::{AnyApp, AnyQuery, Replica, decode_value, encode_value};
+use kontiki_driver::{App, Query, View};
+use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
-use tokio::time::{Instant, timeout_at};
+use tokio::time::{Instant, sleep, timeout_at};
 
-use super::reading::Admission;
+use super::Node;
+use super::reading::{RETRY_AFTER, ReadPass};
 use super::service::Service;
 use super::typed::Typed;
 use crate::engine::reads::{Consistency, ReadPermit};
-use crate::error::ReadError;
+use crate::error::query::QueryError;
+use crate::error::{ReadError, Retry};
 
 /// The longest time for which one attempt waits for a change.
 pub(crate) const WAIT_MAX: Duration = Duration::from_secs(10);
@@ -81,20 +84,86 @@ enum JobResult {
     LeaseExpired,
 }
 
+impl<A: App> Node<A> {
+    /// Asks a query, which sees every command that was executed anywhere before this call. It has the
+    /// limits and errors of [`Remote::query`](crate::host::Remote::query), so one handler can serve both.
+    ///
+    /// A [waiting](Query::waiting) query has no timeout. Drop the future to cancel it.
+    ///
+    /// # Errors
+    /// See [`QueryError`].
+    pub async fn query<Q, R>(&self, query: Query<A, Q, R>, argument: Q) -> Result<R, QueryError>
+    where
+        Q: Serialize + DeserializeOwned,
+        R: Serialize + DeserializeOwned,
+    {
+        self.query_with(Consistency::Linearizable, query, argument).await
+    }
+
+    /// Asks a query under another [`Consistency`]. A stale one must reach its index within the call
+    /// timeout.
+    ///
+    /// # Errors
+    /// See [`QueryError`].
+    pub async fn query_with<Q, R>(
+        &self,
+        consistency: Consistency,
+        query: Query<A, Q, R>,
+        argument: Q,
+    ) -> Result<R, QueryError>
+    where
+        Q: Serialize + DeserializeOwned,
+        R: Serialize + DeserializeOwned,
+    {
+        let call = QueryCall {
+            name: query.name().to_owned(),
+            argument: encode_value(&argument).map_err(QueryError::Codec)?.into(),
+            consistency,
+            timeout: self.service.link.call_timeout,
+        };
+        let answer = self.service.query_here(call, query.may_wait()).await?;
+        decode_value(&answer).map_err(QueryError::Codec)
+    }
+}
+
 impl Service {
+    /// Repeats the attempts at a query of this process until it has an answer.
+    async fn query_here(&self, call: QueryCall, may_wait: bool) -> Result<Bytes, QueryError> {
+        loop {
+            // A stopped node fails at once, and a loop of retries must let other tasks run.
+            tokio::task::coop::consume_budget().await;
+            match self.attempt_query(&call).await {
+                Ok(Queried::Answered(answer)) => return Ok(answer),
+                Ok(Queried::Refused(reason)) => {
+                    return Err(QueryError::Refused { name: call.name, reason });
+                }
+                Ok(_) => {}
+                Err(ReadError::Stopped) => return Err(QueryError::Stopped),
+                Err(error) if !may_wait || error.retry() == Retry::Never => {
+                    return Err(QueryError::Unavailable(error.to_string()));
+                }
+                Err(_) => sleep(RETRY_AFTER).await,
+            }
+        }
+    }
+
     pub(super) async fn answer_query(&self, call: QueryCall) -> Queried {
+        self.attempt_query(&call).await.unwrap_or_else(|it| Queried::Failed(it.to_string()))
+    }
+
+    async fn attempt_query(&self, call: &QueryCall) -> Result<Queried, ReadError> {
         if let (CAUSE_OF_PANIC, Consistency::Stale { at_least }) = (&*call.name, call.consistency) {
             let cause = self.look(|replica| replica.cause_of_panic(at_least)).await;
-            return Queried::Answered(encode(&cause).expect("it is plain data"));
+            return Ok(Queried::Answered(encode(&cause).expect("it is plain data")));
         }
         let Some(query) = self.app.find_query(&call.name) else {
-            return Queried::Refused(format!(
+            return Ok(Queried::Refused(format!(
                 "version {} of the App does not have exactly one query of this name; list it in \
                  App::QUERIES, or upgrade the nodes",
                 self.version()
-            ));
+            )));
         };
-        self.run_query(query, &call).await.unwrap_or_else(|it| Queried::Failed(it.to_string()))
+        self.run_query(query, call).await
     }
 
     /// Evaluates a query. While it has no answer, evaluates it again after each change, for at most
@@ -134,10 +203,9 @@ impl Service {
         deadline: Instant,
     ) -> Result<Option<Queried>, ReadError> {
         let late = |_| ReadError::TimedOut;
-        let mut admission =
-            timeout_at(deadline, self.admit_read(consistency)).await.map_err(late)??;
+        let mut pass = timeout_at(deadline, self.admit_read(consistency)).await.map_err(late)??;
         loop {
-            let Admission { permit, at_least, .. } = admission;
+            let ReadPass { permit, at_least, .. } = pass;
             let preparing = async {
                 let slot = Arc::clone(&self.queries).acquire_owned().await;
                 // Keeps a busy state machine from locking the state again before the thread does.
@@ -179,7 +247,7 @@ impl Service {
                 JobResult::Unready => {}
                 JobResult::LeaseExpired => {
                     let confirming = self.admit_read(Consistency::Linearizable);
-                    admission = timeout_at(deadline, confirming).await.map_err(late)??;
+                    pass = timeout_at(deadline, confirming).await.map_err(late)??;
                 }
             }
         }

@@ -26,8 +26,8 @@ use crate::engine::reads::{Consistency, ReadPermit};
 use crate::error::{NotExecuted, ReadError};
 use crate::sync::SyncBoxed;
 
-/// The pause before a read of [`Changes`] is retried.
-const RETRY_AFTER: Duration = Duration::from_millis(50);
+/// The pause before a read of [`Changes`], or a waiting query, is retried.
+pub(super) const RETRY_AFTER: Duration = Duration::from_millis(50);
 
 impl<A: App> Node<A> {
     /// Reads the state with `read`. It sees the effect of every command that was executed anywhere
@@ -138,7 +138,7 @@ impl<A> fmt::Debug for Changes<A> {
 }
 
 /// A read whose index is applied.
-pub(super) struct Admission {
+pub(super) struct ReadPass {
     pub(super) permit: ReadPermit,
     /// The index that the read must see. `None` for a stale read.
     pub(super) at_least: Option<Index>,
@@ -159,7 +159,7 @@ impl Service {
         consistency: Consistency,
         mut read: impl FnMut(&Replica<dyn AnyApp>) -> T,
     ) -> Result<T, ReadError> {
-        let Admission { permit, at_least, deadline } = self.admit_read(consistency).await?;
+        let ReadPass { permit, at_least, deadline } = self.admit_read(consistency).await?;
         let seen = self.look_through_gate(at_least, deadline, &mut read).await?;
         if permit.still_valid() {
             return Ok(seen);
@@ -168,10 +168,7 @@ impl Service {
     }
 
     /// Waits until the state has this consistency.
-    pub(super) async fn admit_read(
-        &self,
-        consistency: Consistency,
-    ) -> Result<Admission, ReadError> {
+    pub(super) async fn admit_read(&self, consistency: Consistency) -> Result<ReadPass, ReadError> {
         let mut deadline = self.link.deadline();
         let permit = self.link.read(consistency).await?;
         let at_least = if let Consistency::Stale { .. } = consistency {
@@ -181,7 +178,7 @@ impl Service {
             self.readable(deadline).await?;
             Some(permit.index)
         };
-        Ok(Admission { permit, at_least, deadline })
+        Ok(ReadPass { permit, at_least, deadline })
     }
 
     /// Waits until the node serves, and converts the error to that of a read.

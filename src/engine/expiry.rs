@@ -18,7 +18,7 @@ use kontiki_core::{Instant, NodeId};
 const GRACE_MAX: Duration = Duration::from_secs(600);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Step {
+pub(crate) enum Cleanup {
     Compact,
     Purge,
 }
@@ -43,7 +43,7 @@ impl Expiry {
     }
 
     /// Returns the step that is due, once.
-    pub(crate) fn due(&mut self, now: Instant, unix_time: Duration) -> Option<Step> {
+    pub(crate) fn due(&mut self, now: Instant, unix_time: Duration) -> Option<Cleanup> {
         let number = (unix_time.as_secs() + self.phase) / self.interval;
         if number == self.taken || now < self.not_before {
             return None;
@@ -51,7 +51,7 @@ impl Expiry {
         // After a jump of the clock, neither kind of step is left out.
         let is_skipping = number % 2 == self.taken % 2;
         self.taken = if is_skipping { number.saturating_sub(1) } else { number };
-        Some(if self.taken.is_multiple_of(2) { Step::Compact } else { Step::Purge })
+        Some(if self.taken.is_multiple_of(2) { Cleanup::Compact } else { Cleanup::Purge })
     }
 }
 

@@ -54,7 +54,7 @@ impl BackupError {
 }
 
 #[cfg(feature = "wal")]
-impl<R: Send + 'static> crate::handle::Handle<R> {
+impl<R: Send + 'static, C> crate::handle::Handle<R, C> {
     /// Writes a backup with every command that was acknowledged, on any node, before this call.
     /// Any node accepts the call. [`Builder::found_from_backup`](crate::Builder::found_from_backup) founds a new group
     /// from the file.

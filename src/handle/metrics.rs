@@ -24,7 +24,7 @@ use crate::handle::Handle;
 use crate::status::{AppStatus, GivenId, PeerStatus, ROLE_NAMES, Status};
 
 /// Returns the metrics of a node, sorted by name.
-pub fn families<R: Send + 'static>(node: &Handle<R>) -> Vec<MetricFamily> {
+pub fn families<R: Send + 'static, C>(node: &Handle<R, C>) -> Vec<MetricFamily> {
     of_link(&node.link())
 }
 
@@ -54,7 +54,7 @@ pub(crate) fn of_link<R: Send + 'static>(link: &Link<R>) -> Vec<MetricFamily> {
 }
 
 /// Returns the metrics of a node in the text format.
-pub(crate) fn page<R: Send + 'static>(node: &Handle<R>) -> String {
+pub(crate) fn page<R: Send + 'static, C>(node: &Handle<R, C>) -> String {
     encode(&families(node))
 }
 

@@ -13,7 +13,7 @@ use crate::engine::link::Link;
 use crate::error::ChangeMembershipError;
 use crate::handle::Handle;
 
-impl<R: Send + 'static> Handle<R> {
+impl<R: Send + 'static, C> Handle<R, C> {
     /// Replaces a member that has lost its disk by a new one with the same address, metadata and
     /// priority, in one atomic change. Returns the new id, which is the last one used plus 2^32.
     /// Any node accepts the call; a majority of the voters must be running.

@@ -47,7 +47,7 @@ enum BackupFailure {
     #[error(
         "group {0} has no leader; start its hosts, finish its creation, or remove it if it is lost"
     )]
-    Leaderless(GroupId),
+    NoLeader(GroupId),
     #[error("group {group} cannot be captured on host {host:#}: {reason}")]
     NotCaptured { group: GroupId, host: NodeId, reason: String },
     #[error(
@@ -170,7 +170,7 @@ impl Coordinator<'_> {
     async fn collect(&self) -> Marks {
         let cluster = self.cluster;
         let mut marks = self.ask_all(BackupStep::Capture).await;
-        let unknown = (Mark::Leaderless, cluster.this_host);
+        let unknown = (Mark::NoLeader, cluster.this_host);
         if let (Mark::Captured { index, .. }, _) =
             *marks.entry(GroupId::ROOT).or_insert(unknown.clone())
         {
@@ -255,7 +255,7 @@ fn first_unsteady<'a>(marks: &'a Marks, others: &Marks) -> Option<(GroupId, &'a 
 
 fn failure_of(group: GroupId, (mark, host): &(Mark, NodeId)) -> BackupFailure {
     match mark {
-        Mark::Leaderless => BackupFailure::Leaderless(group),
+        Mark::NoLeader => BackupFailure::NoLeader(group),
         Mark::Failed(reason) => {
             BackupFailure::NotCaptured { group, host: *host, reason: reason.clone() }
         }

@@ -35,7 +35,6 @@ use crate::handle::sessions::Sender;
 pub use caller::{Caller, CallerBuilder, ConnectError};
 use order::HostOrder;
 pub(super) use origin::Origin;
-pub use querying::QueryError;
 pub(crate) use serving::CallerService;
 pub(super) use serving::{absence, answer_on_host};
 

@@ -13,7 +13,7 @@
 use std::collections::BTreeMap;
 
 use bytes::{Buf, Bytes};
-use kontiki_core::handshake::{Claim, Facts, Known, Standing, Verdict, decide};
+use kontiki_core::internal::handshake::{Claim, Facts, Known, Standing, Verdict, decide};
 use kontiki_core::{Incarnation, Membership, NodeId};
 
 use super::Notice;

@@ -4,7 +4,7 @@
 //! A log is *provisional* if no leader has written to it: it is empty or has only a restored
 //! backup, and has lost no entries. A *mark* is the part of a disk id that discovery replies show.
 
-use kontiki_core::handshake::mark;
+use kontiki_core::internal::handshake::mark;
 use kontiki_core::{Incarnation, Index, Membership};
 use kontiki_driver::life::{Disk, Knows, Log, Provisional, Reply, Senders, is_known};
 #[cfg(feature = "grpc-plaintext")]

@@ -9,7 +9,9 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use kontiki_core::{Incarnation, Index, NodeId};
-use kontiki_driver::life::{Cause, Disk, Heard, Intent, Standing, Step, decide, decide_with};
+use kontiki_driver::life::{
+    Cause, Disk, Heard, Intent, Standing, StartAction, decide, decide_with,
+};
 #[cfg(feature = "grpc-plaintext")]
 use kontiki_driver::life::{Need, OldLog};
 use kontiki_storage::Recovered;
@@ -99,42 +101,48 @@ impl Start<'_> {
         let mut step = decide(intent, &self.disk, Heard::NotAsked);
         loop {
             step = match step {
-                Step::Open { cluster, id } => self.open(cluster, id).await?,
-                Step::Recover(id) => self.recover(id).await?,
-                Step::Ask => {
+                StartAction::Open { cluster, id } => self.open(cluster, id).await?,
+                StartAction::Recover(id) => self.recover(id).await?,
+                StartAction::Ask => {
                     self.deadline = Instant::now() + settings.engine.start_timeout();
                     self.ask().await?;
                     self.decide(Heard::First(&self.discovery.replies))
                 }
                 #[cfg(feature = "grpc-plaintext")]
-                Step::Request { reply, id, need } => self.request(reply, id, need).await?,
-                Step::Wait(cause) => self.retry(explain(cause, settings, &self.discovery)).await?,
-                Step::Refuse(Cause::NothingToJoin) => return self.await_leader(),
-                Step::Refuse(cause) => return Err(explain(cause, settings, &self.discovery)),
-                Step::Found(standing) | Step::Restore(standing) => {
+                StartAction::Request { reply, id, need } => self.request(reply, id, need).await?,
+                StartAction::Wait(cause) => {
+                    self.retry(explain(cause, settings, &self.discovery)).await?
+                }
+                StartAction::Refuse(Cause::NothingToJoin) => return self.await_leader(),
+                StartAction::Refuse(cause) => {
+                    return Err(explain(cause, settings, &self.discovery));
+                }
+                StartAction::Found(standing) | StartAction::Restore(standing) => {
                     return self.found(standing).await;
                 }
-                Step::Resume(standing) => return self.resume(standing).await,
+                StartAction::Resume(standing) => return self.resume(standing).await,
                 #[cfg(feature = "grpc-plaintext")]
-                Step::Join { reply, id, old } => return self.join(reply, id, old).await,
+                StartAction::Join { reply, id, old } => return self.join(reply, id, old).await,
                 #[cfg(not(feature = "grpc-plaintext"))]
-                Step::Request { .. } | Step::Join { .. } => unreachable!("no group has answered"),
+                StartAction::Request { .. } | StartAction::Join { .. } => {
+                    unreachable!("no group has answered")
+                }
             };
         }
     }
 
-    fn decide(&self, heard: Heard<'_>) -> Step {
+    fn decide(&self, heard: Heard<'_>) -> StartAction {
         decide_with(&self.plan.intent, &self.disk, heard, facts::senders(&self.plan.settings))
     }
 
-    async fn open(&mut self, cluster: u64, id: NodeId) -> Result<Step, StartError> {
+    async fn open(&mut self, cluster: u64, id: NodeId) -> Result<StartAction, StartError> {
         self.listeners = Some(self.take_listeners().await?);
         let (log, recovered) = self.log.insert(self.directory.open(self.plan, cluster, id)?);
         self.disk = Disk::Open(facts::of_log(log, recovered));
         Ok(decide(&self.plan.intent, &self.disk, Heard::NotAsked))
     }
 
-    async fn recover(&mut self, id: NodeId) -> Result<Step, StartError> {
+    async fn recover(&mut self, id: NodeId) -> Result<StartAction, StartError> {
         let Disk::Closed { cluster, .. } = self.disk else {
             unreachable!("only a closed log is recovered")
         };
@@ -155,7 +163,12 @@ impl Start<'_> {
     }
 
     #[cfg(feature = "grpc-plaintext")]
-    async fn request(&mut self, reply: usize, id: NodeId, need: Need) -> Result<Step, StartError> {
+    async fn request(
+        &mut self,
+        reply: usize,
+        id: NodeId,
+        need: Need,
+    ) -> Result<StartAction, StartError> {
         // A replacement can keep the stored address.
         if need != Need::Replacement {
             check_reachable(&self.plan.settings).map_err(StartError::settings)?;
@@ -170,7 +183,7 @@ impl Start<'_> {
     }
 
     /// Repeats the discovery after a pause. Fails with `error` once the deadline has passed.
-    async fn retry(&mut self, error: StartError) -> Result<Step, StartError> {
+    async fn retry(&mut self, error: StartError) -> Result<StartAction, StartError> {
         if Instant::now() >= self.deadline {
             return Err(error);
         }

@@ -75,7 +75,10 @@ impl<Rule: fmt::Display + fmt::Debug> std::error::Error for Nonconformance<Rule>
 
 /// Writes to a store in the same order as a node: publishes each snapshot before the write that
 /// refers to it, and deletes old snapshots afterwards.
-pub(crate) fn persist<H: log_store::Harness>(
+///
+/// # Errors
+/// The store has failed.
+pub fn persist<H: log_store::Harness>(
     harness: &H,
     store: &mut H::Store,
     writes: &[Write],

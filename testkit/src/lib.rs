@@ -23,6 +23,8 @@ pub mod cores;
 mod dice;
 pub mod disk;
 pub mod history;
+#[doc(hidden)]
+pub mod internal;
 mod invariants;
 #[cfg(feature = "nodes")]
 pub mod nodes;
@@ -32,12 +34,8 @@ mod seeded;
 pub mod sim;
 pub mod simulation;
 pub mod trace;
-mod verify;
 #[cfg(feature = "world")]
 pub mod world;
 
 pub use dice::Dice;
-use verify::oracles;
-// The tools in `verify` are for Kontiki's own crates, which reach them at these paths.
-#[doc(hidden)]
-pub use verify::{cluster, cuts, fuzz, hunt, model, mutations, rot};
+use internal::{cluster, oracles};

@@ -278,16 +278,18 @@ mod sealed {
     /// A [`Node`] or a [`Handle`].
     pub trait Running {
         type Response: Send + 'static;
+        type Commands;
 
-        fn handle(&self) -> &Handle<Self::Response>;
+        fn handle(&self) -> &Handle<Self::Response, Self::Commands>;
 
         fn stop(&self) -> impl Future<Output = StopReason> + Send;
     }
 
     impl<A: App> Running for Node<A> {
         type Response = kontiki::sessions::Answer;
+        type Commands = kontiki::machine::OfApp;
 
-        fn handle(&self) -> &Handle<Self::Response> {
+        fn handle(&self) -> &Handle<Self::Response, Self::Commands> {
             self
         }
 
@@ -298,6 +300,7 @@ mod sealed {
 
     impl<R: Send + 'static> Running for Handle<R> {
         type Response = R;
+        type Commands = bytes::Bytes;
 
         fn handle(&self) -> &Self {
             self

@@ -18,8 +18,8 @@ mod saved;
 pub use check::{Checker, Figures, InvalidRecord};
 pub use description::Description;
 pub use kontiki_driver::trace::{
-    EntryMark, HardStateMark, MembersMark, MessageSummary, Outcome, Persist, Position, Record,
-    RecordKind, Recorder, Role, Run, Sink, SnapshotNote, Start, VERSION,
+    EntryMark, HardStateMark, MembersMark, MessageSummary, Persist, Position, Record, RecordKind,
+    Recorder, Resolution, Role, Run, Sink, SnapshotNote, Start, VERSION,
 };
 pub use read::{Line, Merged, Unreadable, merge};
 pub use saved::SavedRun;

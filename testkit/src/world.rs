@@ -143,7 +143,6 @@ impl World {
     }
 
     /// Returns the machine whose task or job calls this method.
-    #[doc(hidden)] // For the search of the engine.
     pub fn current_machine(&self) -> Machine {
         self.machine(self.shared.timeline.machine())
     }

@@ -19,9 +19,8 @@ struct Layers {
 const ENGINE: Layers = Layers {
     source: "src",
     folder: "",
-    // The first three only export the items of others.
+    // The first two only export the items of others.
     order: &[
-        "former_names",
         "machine",
         "tables",
         "outbox",
@@ -264,7 +263,7 @@ fn layers_use_only_those_below() {
         [ENGINE, START, HOST, TRANSPORT, LOG, SERVER, STORE].into_iter().chain(STORE_LAYERS)
     {
         check(layers.source, layers.folder, |module, text| match module {
-            ["lib" | "former_names"] | ["store", "tests", ..] => Vec::new(),
+            ["lib"] | ["store", "tests", ..] => Vec::new(),
             _ => layers.upward_paths(module, text),
         });
     }

@@ -33,6 +33,17 @@ const DEPENDENCIES: &[(&str, &[&str])] = &[
         "kontiki-testkit",
         &["kontiki", "kontiki-core", "kontiki-driver", "kontiki-platform", "kontiki-storage"],
     ),
+    (
+        "kontiki-searches",
+        &[
+            "kontiki",
+            "kontiki-core",
+            "kontiki-driver",
+            "kontiki-platform",
+            "kontiki-storage",
+            "kontiki-testkit",
+        ],
+    ),
     ("kontiki-play", &["kontiki-core", "kontiki-driver", "kontiki-testkit"]),
     ("kontiki-harness", &["kontiki-client"]),
     ("kontiki-benchkit", &["kontiki-core"]),
@@ -56,7 +67,7 @@ const DEPENDENCIES: &[(&str, &[&str])] = &[
 const TEST_DEPENDENCIES: &[(&str, &[&str])] = &[
     ("kontiki", &["kontiki-testkit", "kontiki-benchkit"]),
     ("kontiki-protocol-tests", &["kontiki-core", "kontiki-testkit"]),
-    ("kontiki-storage", &["kontiki-testkit"]),
+    ("kontiki-storage", &["kontiki-searches", "kontiki-testkit"]),
     ("kontiki-grpc", &["kontiki-testkit"]),
     ("kontiki-client", &["kontiki-client", "kontiki-server", "kontiki-torture"]),
     ("kontiki-server", &["kontiki-driver", "kontiki-testkit", "kontiki-torture"]),
@@ -85,6 +96,10 @@ const FORBIDDEN_PATHS: &[(&str, &[&str])] = &[
     ("raft-grpc/src", &["std::fs"]),
     ("src", &["prost::", "tonic::", "std::fs", "std::net"]),
     ("testkit/src", &["SystemTime", "Instant::now", "std::net", "rand::random", "rand::rng"]),
+    (
+        "tests/searches/src",
+        &["SystemTime", "Instant::now", "std::net", "rand::random", "rand::rng"],
+    ),
 ];
 
 fn root() -> PathBuf {

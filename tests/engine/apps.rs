@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use kontiki::internal::bytes_handle;
 use kontiki::machine::{Config, ProposeError};
 use kontiki::{ExecuteError, Node, NotExecuted, Rejected, StopReason};
 use kontiki_testkit::nodes::Nodes;
@@ -129,7 +130,7 @@ async fn a_command_is_unknown_if_its_session_expires_after_an_unknown_attempt() 
     let caller = old.clone();
     let executed = tokio::spawn(async move { caller.execute(note("x")).await });
     eventually("the command is in the log", || old.status().last > last).await;
-    let behind = timeout(LIMIT, old.propose("y".into())).await.expect("ends");
+    let behind = timeout(LIMIT, bytes_handle(old).propose("y".into())).await.expect("ends");
     assert_eq!(behind, Err(ProposeError::Unknown), "the earlier attempt has ended, too");
 
     // The other nodes elect a leader, and the session expires.
@@ -236,7 +237,7 @@ async fn execute_invalid_commands(snapshot_entries: u64) {
         assert_eq!(executed.0, place);
         let rejected = node.execute(Command::Spoil).await;
         assert_eq!(rejected, Err(NotExecuted::Rejected(Rejected::Panicked).into()));
-        node.propose(Bytes::from_static(b"\x7fjunk")).await.expect("committed");
+        bytes_handle(node).propose(Bytes::from_static(b"\x7fjunk")).await.expect("committed");
     }
     for number in 1..=3 {
         group.restart(number).await.expect("restarts");

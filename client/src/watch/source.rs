@@ -21,7 +21,7 @@ use tonic::{Request, Response, Status, Streaming};
 
 use super::{Changes, WatchError};
 use crate::client::{Client, Retry};
-use crate::error::{ClientError, ErrorStatus, Outcome};
+use crate::error::{ClientError, ErrorStatus, Fate};
 use crate::login::is_token_refused;
 use crate::proto::etcdserverpb::watch_client::WatchClient;
 use crate::proto::etcdserverpb::watch_request::RequestUnion;
@@ -97,7 +97,7 @@ impl Source {
                 Ok(None) => self.stream = None,
                 Err(status) => {
                     self.stream = None;
-                    if Outcome::of(&status) == Outcome::Refused {
+                    if Fate::of(&status) == Fate::Refused {
                         self.end = Some(WatchError::Refused(ErrorStatus(status)));
                     }
                 }

@@ -2,7 +2,7 @@
 //! keys, so requests often affect the same ones.
 
 use bytes::Bytes;
-use kontiki_testkit::fuzz::Input;
+use kontiki_searches::fuzz::Input;
 
 use crate::proto::etcdserverpb::compare::TargetUnion;
 use crate::proto::etcdserverpb::request_op::Request;

@@ -39,7 +39,6 @@ impl Raft {
     }
 
     /// Returns when a leader that sleeps should get a timer, to try a transfer by priority again.
-    #[doc(hidden)]
     pub fn quiet_deadline(&self) -> Option<Instant> {
         let Role::Leader(role) = &self.role else { return None };
         role.quiet_deadline(&self.node)

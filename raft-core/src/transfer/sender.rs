@@ -34,7 +34,7 @@ pub struct Sender {
 
 /// The next step of a sender. The first one is the offer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Step {
+pub enum SenderTask {
     /// Send the offer.
     Offer,
     /// Send the offer after a pause.
@@ -95,31 +95,31 @@ impl Sender {
     }
 
     /// Handles a reply of the receiver.
-    pub fn on_receipt(&mut self, now: Duration, receipt: Receipt) -> Step {
+    pub fn on_receipt(&mut self, now: Duration, receipt: Receipt) -> SenderTask {
         match receipt {
             Receipt::Received(offset) => self.on_received(now, offset),
-            Receipt::Delivered => Step::End(Some(self.offer.snapshot.last)),
+            Receipt::Delivered => SenderTask::End(Some(self.offer.snapshot.last)),
             // A stream holds a read view, which keeps its database from reusing pages. So its
             // deadline also runs while the receiver is busy.
             Receipt::Busy if self.extent() == Extent::Stream => match self.on_loss(now) {
-                Step::Offer => Step::Wait,
+                SenderTask::Offer => SenderTask::Wait,
                 end => end,
             },
             Receipt::Busy => {
                 self.advanced_at = now; // A long queue fails no file.
-                Step::Wait
+                SenderTask::Wait
             }
             Receipt::Failed => {
                 self.failures += 1;
-                if self.failures < FAILURES_MAX { Step::Offer } else { Step::End(None) }
+                if self.failures < FAILURES_MAX { SenderTask::Offer } else { SenderTask::End(None) }
             }
-            Receipt::Refused => Step::End(None),
+            Receipt::Refused => SenderTask::End(None),
         }
     }
 
     /// Handles the loss of everything that was in flight.
-    pub fn on_loss(&self, now: Duration) -> Step {
-        if now < self.deadline() { Step::Offer } else { Step::End(None) }
+    pub fn on_loss(&self, now: Duration) -> SenderTask {
+        if now < self.deadline() { SenderTask::Offer } else { SenderTask::End(None) }
     }
 
     /// Reads a chunk from the disk. It is empty only at the end of the snapshot.
@@ -143,10 +143,10 @@ impl Sender {
         (self.extent() == Extent::File).then_some(self.offer.len_bytes)
     }
 
-    fn on_received(&mut self, now: Duration, offset: u64) -> Step {
+    fn on_received(&mut self, now: Duration, offset: u64) -> SenderTask {
         let offset = self.len_bytes().map_or(offset, |len| offset.min(len));
         if self.extent() == Extent::Stream && offset < self.furthest {
-            return Step::End(None); // The receiver has lost bytes that the source has released.
+            return SenderTask::End(None); // The receiver has lost bytes that the source has released.
         }
         if offset > self.received {
             self.advanced_at = now;
@@ -157,6 +157,6 @@ impl Sender {
             self.source.release(offset);
         }
         self.received = offset;
-        Step::Continue(offset)
+        SenderTask::Continue(offset)
     }
 }

@@ -98,10 +98,10 @@ impl Link {
         Self { sender, receiver: Receiver::default(), store: Store::default(), now: Duration::ZERO }
     }
 
-    fn perform(&mut self, step: Step) -> Step {
+    fn perform(&mut self, step: SenderTask) -> SenderTask {
         let offer = Arc::clone(self.sender.offer());
         let handled = match step {
-            Step::Continue(offset) => {
+            SenderTask::Continue(offset) => {
                 let chunk = self.sender.read(offset, 4).expect("readable");
                 self.receiver.on_chunk(offer.from, offer.transfer, offset, &chunk)
             }
@@ -118,43 +118,43 @@ impl Link {
 #[test]
 fn a_stream_resumes_after_a_loss_and_is_published_only_by_its_empty_chunk() {
     let mut link = Link::new();
-    assert_eq!(link.perform(Step::Offer), Step::Continue(0));
-    assert_eq!(link.perform(Step::Continue(0)), Step::Continue(4));
+    assert_eq!(link.perform(SenderTask::Offer), SenderTask::Continue(0));
+    assert_eq!(link.perform(SenderTask::Continue(0)), SenderTask::Continue(4));
     link.receiver.interrupt(link.sender.offer());
-    assert_eq!(link.perform(Step::Offer), Step::Continue(4));
-    assert_eq!(link.perform(Step::Continue(4)), Step::Continue(7));
+    assert_eq!(link.perform(SenderTask::Offer), SenderTask::Continue(4));
+    assert_eq!(link.perform(SenderTask::Continue(4)), SenderTask::Continue(7));
     assert!(link.published().is_empty());
-    let delivered = Step::End(Some(link.sender.offer().snapshot.last));
-    assert_eq!(link.perform(Step::Continue(7)), delivered);
-    assert_eq!(link.perform(Step::Offer), delivered, "the receipt may have been lost");
+    let delivered = SenderTask::End(Some(link.sender.offer().snapshot.last));
+    assert_eq!(link.perform(SenderTask::Continue(7)), delivered);
+    assert_eq!(link.perform(SenderTask::Offer), delivered, "the receipt may have been lost");
     assert_eq!(link.published(), [b"one two"]);
 }
 
 #[test]
 fn a_stream_ends_if_its_receiver_has_lost_the_beginning() {
     let mut link = Link::new();
-    link.perform(Step::Offer);
-    link.perform(Step::Continue(0));
+    link.perform(SenderTask::Offer);
+    link.perform(SenderTask::Continue(0));
     link.receiver.abandon(link.sender.offer());
-    assert_eq!(link.perform(Step::Offer), Step::End(None));
+    assert_eq!(link.perform(SenderTask::Offer), SenderTask::End(None));
     assert!(link.published().is_empty());
 }
 
 #[test]
 fn only_progress_renews_the_timeout() {
     let mut link = Link::new();
-    link.perform(Step::Offer);
+    link.perform(SenderTask::Offer);
     link.now = Duration::from_secs(20);
-    link.perform(Step::Continue(0));
+    link.perform(SenderTask::Continue(0));
     link.now = Duration::from_secs(40);
-    link.perform(Step::Offer);
-    assert_eq!(link.sender.on_loss(Duration::from_secs(49)), Step::Offer);
-    assert_eq!(link.sender.on_loss(Duration::from_secs(50)), Step::End(None));
+    link.perform(SenderTask::Offer);
+    assert_eq!(link.sender.on_loss(Duration::from_secs(49)), SenderTask::Offer);
+    assert_eq!(link.sender.on_loss(Duration::from_secs(50)), SenderTask::End(None));
 }
 
 #[test]
 fn a_stream_does_not_keep_its_view_in_a_long_queue() {
     let mut sender = Link::new().sender;
-    assert_eq!(sender.on_receipt(PATIENCE / 2, Receipt::Busy), Step::Wait);
-    assert_eq!(sender.on_receipt(PATIENCE, Receipt::Busy), Step::End(None));
+    assert_eq!(sender.on_receipt(PATIENCE / 2, Receipt::Busy), SenderTask::Wait);
+    assert_eq!(sender.on_receipt(PATIENCE, Receipt::Busy), SenderTask::End(None));
 }

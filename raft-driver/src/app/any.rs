@@ -78,7 +78,6 @@ pub trait AnyApp: Any + Send + Sync {
     fn add_to(&self, digester: &mut Digester) -> Result<Summary, CodecError>;
 
     /// Adds this state to a digester, and writes it as MessagePack.
-    #[doc(hidden)]
     fn add_and_pack(
         &self,
         digester: &mut Digester,
@@ -104,7 +103,7 @@ pub trait AnyApp: Any + Send + Sync {
     /// recorded one.
     fn repeat(
         &mut self,
-        step: (Step, &Shapes),
+        step: (StateChange, &Shapes),
         context: &Context,
         command: &[u8],
     ) -> Result<bool, CodecError>;
@@ -116,7 +115,6 @@ pub struct AppType {
     /// See [`App::VERSION`].
     pub version: u32,
     /// See [`App::KEY_MEMORY_BYTES`].
-    #[doc(hidden)]
     pub key_memory_bytes: u64,
     pub(super) encoding: Encoding,
     pub(super) decode: fn(Encoding, &[u8]) -> Decoded,
@@ -146,7 +144,7 @@ type Decoded = Result<Box<dyn AnyApp>, CodecError>;
 
 /// A recorded change of the state, which a copy can replay.
 #[derive(Clone, Copy)]
-pub(super) enum Step {
+pub(super) enum StateChange {
     /// A command was executed.
     Command(Encoding, ResponseHash),
     /// The first timer was executed.
@@ -350,14 +348,16 @@ impl<A: App> AnyApp for A {
 
     fn repeat(
         &mut self,
-        (step, listed): (Step, &Shapes),
+        (step, listed): (StateChange, &Shapes),
         context: &Context,
         command: &[u8],
     ) -> Result<bool, CodecError> {
         let (command, first) = match step {
-            Step::Command(encoding, first) => (Some(listed.decode(encoding, command)?), first),
-            Step::Timer(first) => (pop_timer(self, context), first),
-            Step::DroppedTimer => return Ok(pop_timer(self, context).is_some()),
+            StateChange::Command(encoding, first) => {
+                (Some(listed.decode(encoding, command)?), first)
+            }
+            StateChange::Timer(first) => (pop_timer(self, context), first),
+            StateChange::DroppedTimer => return Ok(pop_timer(self, context).is_some()),
         };
         let Some(command) = command else { return Ok(false) };
         let hashes = Hashes::of(&apply(self, context, command))?;

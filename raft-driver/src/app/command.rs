@@ -139,7 +139,6 @@ impl Prepared {
     }
 
     /// Works like [`set_key`](Self::set_key), but retries are recognised by their request.
-    #[doc(hidden)]
     pub fn set_request<A: App>(&mut self, key: &[u8], request: &[u8]) {
         self.set_fingerprint::<A>(key, Fingerprint::of_request(request));
     }
@@ -149,7 +148,6 @@ impl Prepared {
     }
 
     /// Records whether the table of idempotency keys has space for the key.
-    #[doc(hidden)]
     pub fn admit_key(&mut self, has_room: bool) {
         admit_key(&mut self.key, has_room);
     }
@@ -189,7 +187,6 @@ impl Prepared {
 
     /// Returns the entry that another host has made for this command, with shapes if they abbreviate the very
     /// bytes that the host has sent. Another release may have meant more than this one has decoded.
-    #[doc(hidden)]
     pub fn abbreviate(&self, entry: Bytes) -> Bytes {
         let Some((sent, own)) = Command::decode(&entry).zip(Label::decode(self.label())) else {
             return entry;

@@ -22,6 +22,7 @@
 
 pub(super) mod key;
 pub(super) mod registration;
+#[allow(missing_docs, reason = "only the engine uses these items")]
 pub(super) mod skip_vote;
 
 use bytes::{Buf, Bytes};
@@ -199,14 +200,12 @@ pub(super) fn origin_in(entry: &Entry) -> Option<u64> {
 }
 
 /// Returns whether an entry is a command with a key.
-#[doc(hidden)]
 pub fn has_key(entry: &[u8]) -> bool {
     entry.starts_with(&[MAGIC[0], MAGIC[1], KEYED])
 }
 
 /// Writes into the entry of a command whether the table of keys has space for its key, if it has
 /// one.
-#[doc(hidden)]
 pub fn admit_key(entry: &mut [u8], has_room: bool) {
     if has_key(entry) {
         set_verdict(&mut entry[MAGIC.len() + 1..], has_room);

@@ -47,7 +47,6 @@ pub enum Listed<'a> {
 
 /// The names that the commands of a group leave out.
 #[derive(Debug, Default)]
-#[doc(hidden)]
 pub struct CommandNames(Shapes);
 
 /// The receiver of the parts of a snapshot.

@@ -32,6 +32,7 @@ mod repair;
 pub(super) mod runner;
 mod saving;
 mod snapshots;
+#[allow(missing_docs, reason = "only the engine uses these items")]
 mod supervision;
 mod uncompared;
 
@@ -54,7 +55,7 @@ use super::supervisor::Supervisor;
 use super::supervisor::standing::Standing;
 use crate::codec::CodecError;
 use crate::format::Format;
-use crate::sessions::{Admission, Answer, Outcome, Sessions, stopwatch};
+use crate::sessions::{Answer, Freshness, Outcome, Sessions, stopwatch};
 use crate::threshold::Threshold;
 use crate::values::digest::Rules;
 use crate::values::responses::ResponseSums;
@@ -135,19 +136,16 @@ impl<A: ?Sized> Replica<A> {
     }
 
     /// Returns the format in which the group writes.
-    #[doc(hidden)]
     pub fn format(&self) -> Format {
         self.group.format
     }
 
     /// Returns the size of the keys, as [`KEY_MEMORY_BYTES`](super::App::KEY_MEMORY_BYTES) counts it.
-    #[doc(hidden)]
     pub fn key_bytes(&self) -> u64 {
         self.group.keys.size_bytes()
     }
 
     /// Returns whether the keys are below a limit at this replicated time.
-    #[doc(hidden)]
     pub fn has_room_for_key(&self, clock_ms: u64, bytes_max: u64) -> bool {
         self.group.keys.has_room(clock_ms, bytes_max)
     }
@@ -158,7 +156,6 @@ impl<A: ?Sized> Replica<A> {
     }
 
     /// Returns the shapes with which the callers of this replica encode commands and decode responses.
-    #[doc(hidden)]
     pub fn shape_lists(&self) -> &ShapeLists {
         &self.app.responses.responder.lists
     }
@@ -416,8 +413,8 @@ impl<A: AnyApp + ?Sized> Replica<A> {
     ) -> Result<usize, CodecError> {
         let Self { app, group, sessions, applied, .. } = self;
         let run = match sessions.admit(&entries[0], first.head) {
-            Admission::New(run) => run,
-            Admission::Answered(answer) => {
+            Freshness::New(run) => run,
+            Freshness::Answered(answer) => {
                 group.learn_shapes(first);
                 answers.push(answer);
                 return Ok(1);

@@ -87,7 +87,6 @@ use veto::Polling;
 /// All that one replica knows about its agreement with the group.
 #[derive(Debug, Default)]
 #[cfg_attr(test, derive(Clone, Hash))]
-#[doc(hidden)]
 pub struct Supervisor {
     applied: Index,
     /// The index of the state that the last repair has brought. It may be ahead of `applied`.

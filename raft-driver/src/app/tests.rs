@@ -194,7 +194,7 @@ fn a_command_whose_panic_does_not_repeat_is_executed() {
 
 #[test]
 fn a_savepoint_is_bounded_by_the_size_of_the_state() {
-    use any::{ResponseHash, Step};
+    use any::{ResponseHash, StateChange};
     use copies::savepoint::{BYTES_MIN, Savepoint};
     let mut state = Numbers::default();
     let mut savepoint = Savepoint::new(&state, 0, None, &Default::default()).expect("encodable");
@@ -204,7 +204,7 @@ fn a_savepoint_is_bounded_by_the_size_of_the_state() {
         let response =
             ResponseHash::of(&crate::values::lean::Hashes::of(&sum).expect("a number"), false);
         savepoint.add(
-            Step::Command(Encoding::Bincode, response),
+            StateChange::Command(Encoding::Bincode, response),
             &context,
             &append,
             &Default::default(),

@@ -6,7 +6,7 @@ pub(crate) trait Observer {
     type Place: Copy;
 
     /// Returns the place of a part, which is reached from `parent` by this step.
-    fn enter<T: ?Sized>(&mut self, parent: Self::Place, step: Step, part: &T) -> Self::Place;
+    fn enter<T: ?Sized>(&mut self, parent: Self::Place, step: Descent, part: &T) -> Self::Place;
 
     /// Notes an item at a place.
     fn on_item(&mut self, place: Self::Place, item: Item<'_>);
@@ -20,7 +20,7 @@ pub(crate) trait Observer {
 
 /// The way from a value to one of its parts.
 #[derive(Clone, Copy)]
-pub(crate) enum Step {
+pub(crate) enum Descent {
     /// The contents of a newtype, or the outermost value.
     Inside,
     /// A field, or the contents of a variant.
@@ -75,7 +75,7 @@ impl Observer for () {
     type Place = ();
 
     #[inline(always)]
-    fn enter<T: ?Sized>(&mut self, (): (), _: Step, _: &T) {}
+    fn enter<T: ?Sized>(&mut self, (): (), _: Descent, _: &T) {}
 
     #[inline(always)]
     fn on_item(&mut self, (): (), _: Item<'_>) {}

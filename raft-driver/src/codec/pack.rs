@@ -20,7 +20,7 @@ use std::io::Write;
 use serde::ser::{self, Serialize};
 
 use super::json::NUMBER_NAME;
-use super::observer::{Item, Observer, Step};
+use super::observer::{Descent, Item, Observer};
 use super::packer::{Collection, EXTENSION_NAME, Length, Packer, somes};
 use super::stack::{Stack, too_deep};
 use super::{CodecError, read_ahead};
@@ -58,7 +58,7 @@ impl<'a> Encoder<'a> {
     /// Writes a value to the sink, or else appends it to the buffer.
     #[inline]
     pub(super) fn pack<T: Serialize + ?Sized>(mut self, value: &T) -> Done {
-        self.visit((), Step::Inside, value)?;
+        self.visit((), Descent::Inside, value)?;
         self.pass_on()
     }
 }
@@ -75,7 +75,7 @@ impl<'a, O: Observer> Encoder<'a, O> {
     pub(crate) fn visit<T: Serialize + ?Sized>(
         &mut self,
         parent: O::Place,
-        step: Step,
+        step: Descent,
         part: &T,
     ) -> Done {
         let place = self.observer.enter(parent, step, part);
@@ -149,7 +149,7 @@ impl<O: Observer> Value<'_, '_, O> {
         self.note(Item::Variant(name));
         self.encoder.descend()?;
         self.encoder.write(|packer| packer.variant(name))?;
-        let place = self.encoder.observer.enter(self.place, Step::Name(name), &());
+        let place = self.encoder.observer.enter(self.place, Descent::Name(name), &());
         Ok(Self { encoder: self.encoder, place })
     }
 }
@@ -267,7 +267,7 @@ impl<'a, 'b, O: Observer> ser::Serializer for Value<'a, 'b, O> {
             return self.encoder.write(|packer| packer.extension(&pair));
         }
         self.note(Item::Type(name));
-        let place = self.encoder.observer.enter(self.place, Step::Inside, value);
+        let place = self.encoder.observer.enter(self.place, Descent::Inside, value);
         value.serialize(Self { place, ..self })
     }
 
@@ -280,7 +280,7 @@ impl<'a, 'b, O: Observer> ser::Serializer for Value<'a, 'b, O> {
         value: &T,
     ) -> Done {
         let Self { encoder, place } = self.variant(owner, name)?;
-        encoder.visit(place, Step::Inside, value)
+        encoder.visit(place, Descent::Inside, value)
     }
 
     #[inline]

@@ -52,7 +52,6 @@ impl<W> Driver<W> {
     }
 
     /// Removes the applied entries that the log no longer retains, after a snapshot if one is needed.
-    #[doc(hidden)]
     pub fn compact_log(&mut self, now: Instant, work: &mut Work<W>) {
         let applied = self.raft.applied_index();
         if self.snapshots.request(applied).is_err() {

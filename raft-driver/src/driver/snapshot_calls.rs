@@ -90,26 +90,22 @@ impl<W> Driver<W> {
     }
 
     /// Works like [`take_snapshot`](Self::take_snapshot), but does not shorten the history.
-    #[doc(hidden)]
     pub fn take_extra_snapshot(&mut self, now: Instant, waiter: W, work: &mut Work<W>) {
         self.take_extra(now, Extra::State, waiter, work);
     }
 
     /// Works like [`take_snapshot_file`](Self::take_snapshot_file), but does not shorten the history.
-    #[doc(hidden)]
     pub fn take_extra_snapshot_file(&mut self, now: Instant, waiter: W, work: &mut Work<W>) {
         self.take_extra(now, Extra::File, waiter, work);
     }
 
     /// Sends peers a snapshot instead of the entries up to `index`, once a snapshot covers them.
-    #[doc(hidden)]
     pub fn withhold_log(&mut self, index: Index) {
         self.raft.withhold_log(index);
     }
 
     /// Returns whether the snapshot at `last` is an extra one with a file. The job that deletes the
     /// files before it must then keep the history.
-    #[doc(hidden)]
     pub fn keeps_past_before(&self, last: Index) -> bool {
         self.snapshots.is_extra(last) && self.snapshots.file().is_some()
     }
@@ -135,7 +131,6 @@ impl<W> Driver<W> {
     }
 
     /// Returns whether a state machine that is durable by itself has applied entries since its last checkpoint.
-    #[doc(hidden)]
     pub fn lacks_checkpoint(&self) -> bool {
         self.snapshots.durable().is_some_and(|durable| durable < self.raft.applied_index())
     }

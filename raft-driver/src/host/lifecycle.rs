@@ -89,7 +89,6 @@ impl Host {
     }
 
     /// Returns the groups of [`set_earlier_groups`](Self::set_earlier_groups).
-    #[doc(hidden)]
     pub fn earlier_groups(&self) -> &BTreeSet<GroupId> {
         &self.earlier_groups
     }

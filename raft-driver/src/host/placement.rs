@@ -58,7 +58,6 @@ pub fn is_moved(membership: &Membership, from: u64, new: NodeId) -> bool {
 ///
 /// The members do not show which learner replaces which voter, so a group moves one voter at a time. A
 /// later generation of the same host need not wait for other voters, because its id shows its own.
-#[doc(hidden)]
 pub fn overlaps(membership: &Membership, from: u64, new: NodeId) -> bool {
     let Some(old) = on_host(membership, from) else { return false };
     let is_new_move = membership.is_voter(old.id) && membership.member(new).is_none();

@@ -54,7 +54,7 @@ pub struct Rules {
 
 /// A membership change.
 #[derive(Clone, Debug)]
-pub struct Step {
+pub struct PlannedChange {
     /// The group before the change.
     pub group: GroupView,
     /// The changes.
@@ -63,7 +63,7 @@ pub struct Step {
 
 /// Returns the next steps, at most one for each group.
 #[doc(alias("rebalance", "placement driver", "allocator"))]
-pub fn plan(view: &View, rules: Rules) -> Vec<Step> {
+pub fn plan(view: &View, rules: Rules) -> Vec<PlannedChange> {
     let mut planner = Planner::new(view, rules.moves_max);
     planner.cancel_stuck_moves();
     planner.move_root_vote();
@@ -96,7 +96,7 @@ struct Planner<'a> {
     /// True for each group that may still get a step.
     is_free: Vec<bool>,
     moves_left: usize,
-    steps: Vec<Step>,
+    steps: Vec<PlannedChange>,
 }
 
 impl<'a> Planner<'a> {
@@ -125,8 +125,10 @@ impl<'a> Planner<'a> {
     fn cancel_stuck_moves(&mut self) {
         for group in self.view.groups.iter().filter(|it| it.takes_steps()) {
             if let Some(learner) = group.stuck {
-                self.steps
-                    .push(Step { group: group.clone(), changes: vec![Change::Remove(learner)] });
+                self.steps.push(PlannedChange {
+                    group: group.clone(),
+                    changes: vec![Change::Remove(learner)],
+                });
             }
         }
     }
@@ -190,7 +192,7 @@ impl<'a> Planner<'a> {
     fn add_step(&mut self, group: usize, changes: Vec<Change>) {
         self.is_free[group] = false;
         self.moves_left -= 1;
-        self.steps.push(Step { group: self.view.groups[group].clone(), changes });
+        self.steps.push(PlannedChange { group: self.view.groups[group].clone(), changes });
     }
 
     fn host_of(&self, group: usize, holds: impl Fn(&HostView) -> bool) -> Option<usize> {

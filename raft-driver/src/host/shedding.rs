@@ -34,7 +34,6 @@ impl Shedding {
 
 impl Host {
     /// Begins a round in which these groups compact their logs, unless the last round is incomplete.
-    #[doc(hidden)]
     pub fn expire_logs(&mut self, groups: impl Iterator<Item = GroupId>) {
         if self.shedding.expiring.is_empty() {
             self.shedding.expiring = groups.collect();
@@ -42,7 +41,6 @@ impl Host {
     }
 
     /// Returns the next groups of that round. Call it in every turn.
-    #[doc(hidden)]
     pub fn groups_to_compact(&mut self, now: Instant) -> Vec<GroupId> {
         let Shedding { expiring, expire_at, .. } = &mut self.shedding;
         if expiring.is_empty() || now < *expire_at {

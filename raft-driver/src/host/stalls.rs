@@ -45,7 +45,6 @@ impl Host {
     }
 
     /// Sets whether a write of the root is [stalled](kontiki_core::Raft::is_stalled), which comes earlier.
-    #[doc(hidden)]
     pub fn set_root_slow(&mut self, is_slow: bool) {
         self.stalls.is_root_slow = is_slow;
     }

@@ -21,17 +21,22 @@
 
 use kontiki_core::{Index, LogPosition, NodeId};
 
+use super::action::{Cause, Need, OldLog, Standing, StartAction};
 use super::facts::{Disk, Heard, Intent, Knows, Log, Provisional, Recovery, Reply, Senders};
 use super::ids::is_known;
-use super::step::{Cause, Need, OldLog, Standing, Step};
 
 /// Returns the next step of a node's start, if anyone may have sent the replies.
-pub fn decide(intent: &Intent, disk: &Disk, heard: Heard<'_>) -> Step {
+pub fn decide(intent: &Intent, disk: &Disk, heard: Heard<'_>) -> StartAction {
     decide_with(intent, disk, heard, Senders::Anyone)
 }
 
 /// Returns the next step of a node's start.
-pub fn decide_with(intent: &Intent, disk: &Disk, heard: Heard<'_>, senders: Senders) -> Step {
+pub fn decide_with(
+    intent: &Intent,
+    disk: &Disk,
+    heard: Heard<'_>,
+    senders: Senders,
+) -> StartAction {
     match disk {
         Disk::Empty => begin(intent, heard),
         Disk::Closed { cluster, id } => open(intent, *cluster, *id),
@@ -54,13 +59,13 @@ fn superseding_with<'a>(
     groups().next().filter(|_| groups().all(|group| supersedes(intent, group, log, senders)))
 }
 
-fn begin(intent: &Intent, heard: Heard<'_>) -> Step {
+fn begin(intent: &Intent, heard: Heard<'_>) -> StartAction {
     let id = intent.id;
     if intent.is_rolled_back {
-        return Step::Refuse(Cause::NothingRolledBack);
+        return StartAction::Refuse(Cause::NothingRolledBack);
     }
     let replies = match heard {
-        Heard::NotAsked => return Step::Ask,
+        Heard::NotAsked => return StartAction::Ask,
         Heard::First(replies) => replies,
         Heard::Again(replies) => return join(intent, id, None, replies),
     };
@@ -68,7 +73,7 @@ fn begin(intent: &Intent, heard: Heard<'_>) -> Step {
     let is_first = groups().next().is_none();
     // The survivor of a recovery may have lost its disk since, and then joins like the others.
     if intent.is_survivor() && is_first {
-        return Step::Refuse(Cause::NothingToRecover);
+        return StartAction::Refuse(Cause::NothingToRecover);
     }
     // The other nodes of a recovery would otherwise found the lost group again.
     let may_found = !intent.only_joins() && intent.recovery.is_none();
@@ -76,39 +81,45 @@ fn begin(intent: &Intent, heard: Heard<'_>) -> Step {
         |group: &Reply| is_founder_of(intent, group, id) && !group.joined.contains(&id);
     if may_found && (is_first || groups().any(expects_founder)) {
         let standing = if is_first { Standing::Founding } else { Standing::Expected };
-        return if intent.has_backup { Step::Restore(standing) } else { Step::Found(standing) };
+        return if intent.has_backup {
+            StartAction::Restore(standing)
+        } else {
+            StartAction::Found(standing)
+        };
     }
     if !intent.has_seeds {
-        return Step::Refuse(Cause::NothingToJoin);
+        return StartAction::Refuse(Cause::NothingToJoin);
     }
     // The group must not replace a member for a node that cannot start.
     if intent.applied > Index::ZERO {
-        return Step::Refuse(Cause::StateAhead);
+        return StartAction::Refuse(Cause::StateAhead);
     }
     join(intent, id, None, replies)
 }
 
-fn open(intent: &Intent, cluster: u64, found: NodeId) -> Step {
+fn open(intent: &Intent, cluster: u64, found: NodeId) -> StartAction {
     let id = if intent.owns(found) { found } else { intent.id };
     match intent.recovery {
-        Some(_) if intent.is_survivor() => Step::Recover(id),
+        Some(_) if intent.is_survivor() => StartAction::Recover(id),
         Some(Recovery { survivor, .. }) if intent.is_lost_cluster(cluster) => {
-            Step::Refuse(Cause::LostGroup { survivor })
+            StartAction::Refuse(Cause::LostGroup { survivor })
         }
-        _ if id == found && intent.accepts_cluster(cluster) => Step::Open { cluster, id },
-        _ => Step::Open { cluster: intent.cluster_id.unwrap_or_default(), id },
+        _ if id == found && intent.accepts_cluster(cluster) => StartAction::Open { cluster, id },
+        _ => StartAction::Open { cluster: intent.cluster_id.unwrap_or_default(), id },
     }
 }
 
-fn resume(intent: &Intent, log: &Log, heard: Heard<'_>, senders: Senders) -> Step {
+fn resume(intent: &Intent, log: &Log, heard: Heard<'_>, senders: Senders) -> StartAction {
     let lacks_address = intent.listens_as_member && log.knows != Knows::Itself;
     let needs_group = intent.has_seeds && (lacks_address || log.knows == Knows::Nobody);
     let may_be_superseded = intent.has_seeds && (log.provisional.is_some() || intent.returns);
     let may_be_second = intent.has_seeds && log.is_alone;
     let replies = match heard {
-        Heard::NotAsked if needs_group || may_be_superseded || may_be_second => return Step::Ask,
+        Heard::NotAsked if needs_group || may_be_superseded || may_be_second => {
+            return StartAction::Ask;
+        }
         Heard::NotAsked => &[],
-        Heard::Again([]) => return Step::Wait(Cause::Unreachable),
+        Heard::Again([]) => return StartAction::Wait(Cause::Unreachable),
         Heard::First(replies) | Heard::Again(replies) => replies,
     };
     if let Some(group) = superseding_with(intent, log, replies, senders) {
@@ -117,7 +128,7 @@ fn resume(intent: &Intent, log: &Log, heard: Heard<'_>, senders: Senders) -> Ste
             _ => LogPosition::ZERO,
         };
         if intent.applied > shared.index {
-            return Step::Refuse(Cause::StateAhead);
+            return StartAction::Refuse(Cause::StateAhead);
         }
         let old = log.provisional.map_or(OldLog::SetAside, |_| OldLog::Delete { shared });
         return join(intent, log.id, Some(old), replies);
@@ -126,43 +137,49 @@ fn resume(intent: &Intent, log: &Log, heard: Heard<'_>, senders: Senders) -> Ste
         return join(intent, log.id, Some(OldLog::Keep), replies);
     }
     if lacks_address {
-        return Step::Refuse(Cause::NoAddress(log.id));
+        return StartAction::Refuse(Cause::NoAddress(log.id));
     }
     // The only founder may have elected itself while it stopped.
     if intent.was_called && (log.provisional.is_some() || log.marks.len() == 1) {
         let cause = Cause::FoundedBefore;
-        return if may_be_superseded { Step::Wait(cause) } else { Step::Refuse(cause) };
+        return if may_be_superseded {
+            StartAction::Wait(cause)
+        } else {
+            StartAction::Refuse(cause)
+        };
     }
     let is_other = |group: &&Reply| !group.joined.is_empty() && !shares_disk(group, log);
     if let Some(group) = replies.iter().find(is_other).filter(|_| log.is_alone) {
-        return Step::Refuse(Cause::OwnGroup { peer: group.node });
+        return StartAction::Refuse(Cause::OwnGroup { peer: group.node });
     }
     match log.provisional {
         // The group that has superseded this log a moment ago no longer replies.
-        _ if matches!(heard, Heard::Again(_)) => Step::Wait(Cause::Unreachable),
-        Some(Provisional::Unused) => Step::Resume(Standing::Founding),
-        Some(Provisional::Restored(_)) if intent.has_backup => Step::Resume(Standing::Founding),
-        _ => Step::Resume(Standing::Expected),
+        _ if matches!(heard, Heard::Again(_)) => StartAction::Wait(Cause::Unreachable),
+        Some(Provisional::Unused) => StartAction::Resume(Standing::Founding),
+        Some(Provisional::Restored(_)) if intent.has_backup => {
+            StartAction::Resume(Standing::Founding)
+        }
+        _ => StartAction::Resume(Standing::Expected),
     }
 }
 
 /// Chooses the group to join. A node of a foreign cluster may reply too, so the most promising
 /// reply decides.
-fn join(intent: &Intent, id: NodeId, old: Option<OldLog>, replies: &[Reply]) -> Step {
+fn join(intent: &Intent, id: NodeId, old: Option<OldLog>, replies: &[Reply]) -> StartAction {
     // A group that has never had a leader may have been bootstrapped by mistake, so it supersedes
     // no log.
     let is_superseded = old.is_some_and(|old| old != OldLog::Keep);
     let groups =
         replies.iter().enumerate().filter(|(_, group)| !is_superseded || !group.joined.is_empty());
-    let rank = |step: &Step| match step {
-        Step::Join { reply, .. } if !replies[*reply].joined.is_empty() => 0,
-        Step::Request { need: Need::Replacement | Need::Return, .. } => 1,
-        Step::Join { .. } => 2,
-        Step::Request { .. } | Step::Wait(_) => 3,
+    let rank = |step: &StartAction| match step {
+        StartAction::Join { reply, .. } if !replies[*reply].joined.is_empty() => 0,
+        StartAction::Request { need: Need::Replacement | Need::Return, .. } => 1,
+        StartAction::Join { .. } => 2,
+        StartAction::Request { .. } | StartAction::Wait(_) => 3,
         _ => 4,
     };
     let steps = groups.map(|group| step_for_group(intent, group, id, old));
-    steps.min_by_key(rank).unwrap_or(Step::Wait(Cause::Unreachable))
+    steps.min_by_key(rank).unwrap_or(StartAction::Wait(Cause::Unreachable))
 }
 
 fn step_for_group(
@@ -170,32 +187,32 @@ fn step_for_group(
     (reply, group): (usize, &Reply),
     id: NodeId,
     old: Option<OldLog>,
-) -> Step {
+) -> StartAction {
     let is_new_disk = old != Some(OldLog::Keep);
     let id = if is_new_disk { intent.id_in(&group.membership, id) } else { id };
     let not_expected = |need| Cause::NotExpected { reply, id, need };
-    let request = |need| Step::Request { reply, id, need };
+    let request = |need| StartAction::Request { reply, id, need };
     let step = if group.membership.was_removed(id) {
         if !(intent.auto_joins && is_new_disk) {
-            return Step::Refuse(not_expected(Need::Return));
+            return StartAction::Refuse(not_expected(Need::Return));
         }
         request(Need::Return)
     } else if group.membership.member(id).is_none() {
         if !intent.auto_joins {
-            return Step::Wait(not_expected(Need::Membership));
+            return StartAction::Wait(not_expected(Need::Membership));
         }
         request(Need::Membership)
     } else if is_new_disk && is_unwanted_founding(intent, group) {
-        Step::Wait(Cause::NoHistory { peer: group.node })
+        StartAction::Wait(Cause::NoHistory { peer: group.node })
     } else if !(is_new_disk && group.joined.contains(&id)) {
-        Step::Join { reply, id, old }
+        StartAction::Join { reply, id, old }
     } else if intent.rejoins {
         request(Need::Replacement)
     } else {
-        Step::Refuse(not_expected(Need::Replacement))
+        StartAction::Refuse(not_expected(Need::Replacement))
     };
     if !intent.accepts_cluster(group.cluster) || intent.is_lost_cluster(group.cluster) {
-        return Step::Refuse(Cause::WrongCluster(group.cluster));
+        return StartAction::Refuse(Cause::WrongCluster(group.cluster));
     }
     step
 }

@@ -14,7 +14,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use kontiki_core::{Index, LogPosition, Membership, NodeId, is_successor};
+use kontiki_core::internal::is_successor;
+use kontiki_core::{Index, LogPosition, Membership, NodeId};
 
 use super::ids::{ID_STEP, current_id, is_known};
 

@@ -58,7 +58,6 @@ pub trait Failure: From<NoAnswer> + Clone {
     fn retry(&self) -> Retry;
 
     /// Returns whether the group has refused the attempt because it has too much work.
-    #[doc(hidden)]
     fn is_overload(&self) -> bool {
         false
     }

@@ -20,7 +20,7 @@ use super::version::VERSION_SESSION;
 use super::{Answer, Context, Key, Outcome, Session, Sessions, stopwatch};
 
 /// The decision about a command.
-pub(crate) enum Admission<'a> {
+pub(crate) enum Freshness<'a> {
     /// The answer to a command that must not be executed.
     Answered(Answer),
     /// A run of commands to execute, beginning with this one.
@@ -39,13 +39,13 @@ pub(crate) struct Run<'a> {
 
 impl Sessions {
     /// Decides about the command in `entry`. Forgets the responses that its caller has.
-    pub(crate) fn admit(&mut self, entry: &Entry, head: Head) -> Admission<'_> {
+    pub(crate) fn admit(&mut self, entry: &Entry, head: Head) -> Freshness<'_> {
         self.advance(head.clock_ms);
         let context = self.context(entry);
         let clock_ms = self.clock_ms;
         let answered = |outcome| {
             stopwatch::skip(entry.index);
-            Admission::Answered(Answer { clock_ms, outcome })
+            Freshness::Answered(Answer { clock_ms, outcome })
         };
         let id = head.session;
         let session = self.sessions.get_mut(&id).filter(|_| id != VERSION_SESSION);
@@ -72,7 +72,7 @@ impl Sessions {
             None if room == 0 => answered(Outcome::Crowded),
             None => {
                 let len_max = room.min(session.responses.gap_at(head.number));
-                Admission::New(Run {
+                Freshness::New(Run {
                     first: head,
                     len_max,
                     session,

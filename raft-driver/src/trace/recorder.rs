@@ -13,8 +13,8 @@ use kontiki_core::{
 };
 
 use super::{
-    EntryMark, HardStateMark, MembersMark, MessageSummary, Outcome, Persist, Position, Record,
-    RecordKind, Role, SnapshotNote, Start, VERSION,
+    EntryMark, HardStateMark, MembersMark, MessageSummary, Persist, Position, Record, RecordKind,
+    Resolution, Role, SnapshotNote, Start, VERSION,
 };
 use crate::driver::Observer;
 
@@ -201,9 +201,9 @@ fn of_effect(effect: &Effect) -> RecordKind {
         }
         Effect::Resolve { requests, outcome } => {
             let outcome = match outcome {
-                kontiki_core::Outcome::Committed { first } => Outcome::Committed(first.0),
-                kontiki_core::Outcome::Superseded => Outcome::Superseded,
-                kontiki_core::Outcome::Unknown => Outcome::Unknown,
+                kontiki_core::Outcome::Committed { first } => Resolution::Committed(first.0),
+                kontiki_core::Outcome::Superseded => Resolution::Superseded,
+                kontiki_core::Outcome::Unknown => Resolution::Unknown,
             };
             RecordKind::Resolve { count: requests.count, outcome }
         }

@@ -56,13 +56,13 @@ pub(crate) fn check_numbers(sent: &[u8], decoded: &impl Serialize) -> Result<(),
 }
 
 /// The number of the parent's path, and a name.
-type Step<'a> = (Option<usize>, &'a str);
+type PathPart<'a> = (Option<usize>, &'a str);
 
 /// Numbers paths without copying them, so that a long name above many values costs nothing.
 #[derive(Default)]
 struct Paths<'a> {
-    steps: Vec<Step<'a>>,
-    numbers: BTreeMap<Step<'a>, usize>,
+    steps: Vec<PathPart<'a>>,
+    numbers: BTreeMap<PathPart<'a>, usize>,
     /// True if the struct of a number of serde_json was met. Its field adds no path.
     has_number: bool,
 }
@@ -101,7 +101,7 @@ impl<'a> Paths<'a> {
         Ok(())
     }
 
-    fn number(&mut self, step: Step<'a>) -> usize {
+    fn number(&mut self, step: PathPart<'a>) -> usize {
         *self.numbers.entry(step).or_insert_with(|| {
             self.steps.push(step);
             self.steps.len() - 1

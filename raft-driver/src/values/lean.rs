@@ -18,7 +18,7 @@ use serde::Serialize;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::digest::{Suspects, address_of, is_float, is_steady, is_tag};
-use crate::codec::observer::{Item, Observer, Step};
+use crate::codec::observer::{Descent, Item, Observer};
 use crate::codec::packer::Packer;
 use crate::codec::stack::Stack;
 use crate::codec::{CodecError, Encoder, without_sign_of_zero};
@@ -125,7 +125,7 @@ impl Hashes {
 
 #[inline(never)]
 fn walk<T: Serialize>(encoder: &mut Encoder<'_, Hasher>, value: &T) -> Result<(), CodecError> {
-    encoder.visit(PATH_FACTOR, Step::Inside, value)
+    encoder.visit(PATH_FACTOR, Descent::Inside, value)
 }
 
 impl Hasher {
@@ -197,19 +197,21 @@ impl Observer for Hasher {
 
     // The compiler computes the hash of a constant name.
     #[cfg_attr(not(debug_assertions), inline(always))]
-    fn enter<T: ?Sized>(&mut self, parent: u64, step: Step, part: &T) -> u64 {
+    fn enter<T: ?Sized>(&mut self, parent: u64, step: Descent, part: &T) -> u64 {
         self.type_name = type_name::<T>();
         self.address = address_of(part);
         let below = |step: u64| fold(parent ^ step, PATH_FACTOR);
         match step {
-            Step::Inside => parent,
-            Step::Name(name) => below(xxh3_64(name.as_bytes())),
-            Step::Position(position) => below(mask(Kind::Position).wrapping_add(position as u64)),
-            Step::Element => below(mask(Kind::Element)),
-            Step::Key => below(mask(Kind::Key)),
-            Step::Value => below(mask(Kind::Value)),
+            Descent::Inside => parent,
+            Descent::Name(name) => below(xxh3_64(name.as_bytes())),
+            Descent::Position(position) => {
+                below(mask(Kind::Position).wrapping_add(position as u64))
+            }
+            Descent::Element => below(mask(Kind::Element)),
+            Descent::Key => below(mask(Kind::Key)),
+            Descent::Value => below(mask(Kind::Value)),
             // The entry has begun with its key.
-            Step::NamedValue => below(self.hashes.whole),
+            Descent::NamedValue => below(self.hashes.whole),
         }
     }
 

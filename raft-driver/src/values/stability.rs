@@ -308,7 +308,6 @@ impl Fingerprint {
     ///
     /// # Errors
     /// Serde cannot serialize the value.
-    #[doc(hidden)]
     pub fn of_tested_response<T>(
         response: &T,
         version: u32,

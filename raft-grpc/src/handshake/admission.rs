@@ -18,7 +18,7 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use http::Uri;
 use kontiki_core::NodeId;
-use kontiki_core::handshake::DiskMatch;
+use kontiki_core::internal::handshake::DiskMatch;
 use tokio::time::timeout;
 use tonic::{Request, Status};
 

@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use http::Uri;
-pub use kontiki_core::handshake::mark;
+pub use kontiki_core::internal::handshake::mark;
 use kontiki_core::{Index, Membership, MembershipDecodeError, NodeId};
 use kontiki_platform::JoinSet;
 use tokio::time::timeout;

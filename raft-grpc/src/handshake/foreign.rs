@@ -14,7 +14,7 @@ use std::sync::Arc;
 
 use http::Uri;
 use kontiki_core::NodeId;
-use kontiki_core::handshake::{Claim, DiskMatch, Facts, Known, Verdict, decide};
+use kontiki_core::internal::handshake::{Claim, DiskMatch, Facts, Known, Verdict, decide};
 use parking_lot::{Mutex, MutexGuard};
 use tokio::time::Instant;
 

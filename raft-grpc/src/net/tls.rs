@@ -55,7 +55,6 @@ impl PeerTls {
     ///
     /// # Errors
     /// Fails like [`check`](Self::check), or if a usage is missing.
-    #[doc(hidden)]
     pub fn check_for_peers(&self) -> Result<(), TlsError> {
         Tls::load_checked(self, self.authority.is_some()).map(drop)
     }

@@ -13,7 +13,7 @@
 use std::sync::Arc;
 
 use http::Uri;
-use kontiki_core::handshake::{DiskMatch, Known, Standing};
+use kontiki_core::internal::handshake::{DiskMatch, Known, Standing};
 use kontiki_core::{Incarnation, Lane, NodeId};
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{Notify, Semaphore, mpsc};

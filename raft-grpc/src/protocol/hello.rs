@@ -5,7 +5,8 @@
 //! receives it. `handshake/admission.rs` checks the sender.
 
 use bytes::Bytes;
-use kontiki_core::{Incarnation, Lane, NodeId, handshake};
+use kontiki_core::internal::handshake;
+use kontiki_core::{Incarnation, Lane, NodeId};
 use prost::Message as _;
 use tonic::metadata::{MetadataMap, MetadataValue};
 

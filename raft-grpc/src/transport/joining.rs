@@ -32,7 +32,6 @@ const CALL_BACK_TIMEOUTS: u32 = 6;
 /// hosts look for the replicas of an unreachable host.
 const RESPONSE_TIMEOUTS: u32 = 12;
 
-#[doc(hidden)]
 impl GrpcTransport {
     /// Sends a request to the member at `addresses`, with the session by which this transport answers the
     /// call back. After an error, the request may still have been granted.

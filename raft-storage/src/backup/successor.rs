@@ -8,7 +8,7 @@
 use std::time::Duration;
 
 use kontiki_core::Term;
-pub(crate) use kontiki_core::successor_id;
+pub(crate) use kontiki_core::internal::successor_id;
 
 /// The least number of terms by which a restore or a recovery advances a term that is ahead of the time of day.
 pub const TERM_JUMP_MIN: u64 = 1 << 20;
@@ -28,7 +28,7 @@ const TICK: Duration = Duration::from_millis(100);
 /// several times, from a group with the id `first`. Such ids begin with the hexadecimal digit `b`,
 /// and keep the low 32 bits.
 pub fn is_successor(found: u64, first: u64) -> bool {
-    kontiki_core::is_successor(found, first)
+    kontiki_core::internal::is_successor(found, first)
 }
 
 /// The term clock at one moment.

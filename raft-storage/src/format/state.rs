@@ -13,7 +13,7 @@ use kontiki_core::{HardState, Index, LogPosition, Membership, SnapshotMark, Term
 
 /// One change to a log. A batch is a sequence of steps.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Step {
+pub(crate) enum LogChange {
     /// Removes all entries after this one.
     Truncate(LogPosition),
     /// Appends the entries of one term in the frame that starts at this stream offset.
@@ -26,7 +26,7 @@ pub(crate) enum Step {
     Mark(SnapshotMark),
 }
 
-impl Step {
+impl LogChange {
     /// Returns the step that appends one entry.
     pub(crate) fn entry(position: LogPosition, stream_offset: u64) -> Self {
         Self::Entries { first: position, last: position.index, stream_offset }
@@ -66,9 +66,9 @@ impl State {
     }
 
     /// Applies a step, or returns why it is invalid and leaves the state unchanged.
-    pub(crate) fn apply(&mut self, step: &Step) -> Result<(), String> {
+    pub(crate) fn apply(&mut self, step: &LogChange) -> Result<(), String> {
         match step {
-            Step::Truncate(last) => {
+            LogChange::Truncate(last) => {
                 if self.log.term_at(last.index) != Some(last.term)
                     || last.index < self.snapshot.index
                 {
@@ -77,17 +77,17 @@ impl State {
                 self.log.truncate(last.index);
                 self.remove_memberships_after(last.index);
             }
-            Step::Entries { first, last, .. } => {
+            LogChange::Entries { first, last, .. } => {
                 let end = self.log.last();
                 if first.index != end.index.next() || first.term < end.term {
                     return Err(format!("entry {first:?} cannot follow {end:?}"));
                 }
                 self.log.push(first.index, *last, first.term);
             }
-            Step::Members(membership) => {
+            LogChange::Members(membership) => {
                 self.memberships.push((self.log.last_index(), Arc::clone(membership)));
             }
-            Step::HardState(next) => {
+            LogChange::HardState(next) => {
                 let old = self.hard_state;
                 let is_vote_changed = old.vote.is_some() && next.vote != old.vote;
                 if next.term < old.term || (next.term == old.term && is_vote_changed) {
@@ -95,7 +95,7 @@ impl State {
                 }
                 self.hard_state = *next;
             }
-            Step::Mark(mark) => self.mark(mark)?,
+            LogChange::Mark(mark) => self.mark(mark)?,
         }
         Ok(())
     }
@@ -104,7 +104,7 @@ impl State {
     ///
     /// # Panics
     /// Panics if the step is invalid. Such a bug in the caller must not reach the disk.
-    pub(crate) fn apply_new(&mut self, step: &Step) {
+    pub(crate) fn apply_new(&mut self, step: &LogChange) {
         if let Err(reason) = self.apply(step) {
             panic!("the write does not fit the log: {reason}");
         }
@@ -161,26 +161,26 @@ mod tests {
         LogPosition { term: Term(term), index: Index(index) }
     }
 
-    fn hard(term: u64, vote: Option<u64>) -> Step {
+    fn hard(term: u64, vote: Option<u64>) -> LogChange {
         let vote = vote.and_then(NodeId::new);
-        Step::HardState(HardState { term: Term(term), vote, commit: Index(0) })
+        LogChange::HardState(HardState { term: Term(term), vote, commit: Index(0) })
     }
 
-    fn entry(index: u64, term: u64) -> Step {
-        Step::entry(at(index, term), 0)
+    fn entry(index: u64, term: u64) -> LogChange {
+        LogChange::entry(at(index, term), 0)
     }
 
     fn members(count: u64) -> Arc<Membership> {
         Arc::new(Membership::new((1..=count).filter_map(NodeId::new)).expect("voters"))
     }
 
-    fn mark(last: LogPosition, membership_index: u64, base: LogPosition) -> Step {
+    fn mark(last: LogPosition, membership_index: u64, base: LogPosition) -> LogChange {
         let membership_index = Index(membership_index);
         let snapshot = Snapshot { last, membership: members(9), membership_index };
-        Step::Mark(SnapshotMark { snapshot, base })
+        LogChange::Mark(SnapshotMark { snapshot, base })
     }
 
-    fn after(steps: &[Step]) -> State {
+    fn after(steps: &[LogChange]) -> State {
         let mut state = State::initial(members(1));
         steps.iter().for_each(|step| assert_eq!(state.apply(step), Ok(()), "{step:?}"));
         state
@@ -191,7 +191,7 @@ mod tests {
         let mut state = after(&[
             entry(1, 2),
             entry(2, 3),
-            Step::Truncate(at(1, 2)),
+            LogChange::Truncate(at(1, 2)),
             entry(2, 2),
             hard(3, None),
             hard(3, Some(1)),
@@ -201,8 +201,8 @@ mod tests {
             entry(4, 3),
             entry(2, 3),
             entry(3, 1),
-            Step::Truncate(at(3, 2)),
-            Step::Truncate(at(1, 1)),
+            LogChange::Truncate(at(3, 2)),
+            LogChange::Truncate(at(1, 1)),
             hard(2, None),
             hard(3, None),
             hard(3, Some(2)),
@@ -231,7 +231,7 @@ mod tests {
             mark(at(1, 1), 0, at(1, 1)),
             mark(at(9, 1), 0, at(8, 1)),
             mark(at(4, 1), 0, at(2, 1)),
-            Step::Truncate(at(1, 1)),
+            LogChange::Truncate(at(1, 1)),
         ] {
             let before = state.clone();
             assert!(state.apply(&step).is_err(), "{step:?}");
@@ -244,16 +244,16 @@ mod tests {
 
     #[test]
     fn memberships_follow_truncations_and_marks() {
-        let change = |index| [entry(index, 1), Step::Members(members(index))];
+        let change = |index| [entry(index, 1), LogChange::Members(members(index))];
         let log = [change(1), change(2), change(3), change(4)].concat();
-        let indexes = |steps: &[Step]| {
+        let indexes = |steps: &[LogChange]| {
             let state = after(&[&log[..], steps].concat());
             state.memberships.iter().map(|(index, _)| index.0).collect::<Vec<_>>()
         };
         assert_eq!(indexes(&[]), [0, 1, 2, 3, 4]);
-        assert_eq!(indexes(&[Step::Truncate(at(2, 1))]), [0, 1, 2]);
+        assert_eq!(indexes(&[LogChange::Truncate(at(2, 1))]), [0, 1, 2]);
         assert_eq!(indexes(&[mark(at(3, 1), 3, at(1, 1))]), [3, 4]);
-        assert_eq!(indexes(&[mark(at(3, 1), 3, at(1, 1)), Step::Truncate(at(3, 1))]), [3]);
+        assert_eq!(indexes(&[mark(at(3, 1), 3, at(1, 1)), LogChange::Truncate(at(3, 1))]), [3]);
         assert_eq!(indexes(&[mark(at(3, 9), 2, at(3, 9))]), [2]);
     }
 }

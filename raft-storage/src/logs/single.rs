@@ -20,7 +20,7 @@ use crate::files::meta::Records;
 use crate::files::segment::{Header, header_bytes, publish};
 use crate::files::store::Store;
 use crate::format::sector::{DATA_BYTES, SECTOR_BYTES};
-use crate::format::state::{State, Step};
+use crate::format::state::{LogChange, State};
 use batch::Batch;
 use map::Map;
 
@@ -66,7 +66,7 @@ impl SingleLog {
         for step in self.batch.steps() {
             self.state.apply_new(step);
             map.apply(step, segment.number, store.end * DATA_BYTES as u64, &self.state.log);
-            is_marked |= matches!(step, Step::Mark(_));
+            is_marked |= matches!(step, LogChange::Mark(_));
         }
         drop(map);
         // The steps do not include the batch number and the chain.

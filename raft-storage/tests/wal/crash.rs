@@ -1,9 +1,9 @@
-//! Power cuts. The search in `kontiki_testkit::cuts` covers an existing log; this file covers its
+//! Power cuts. The search in `kontiki_searches::cuts` covers an existing log; this file covers its
 //! creation.
 
 use kontiki_core::{Index, LogStore};
+use kontiki_searches::cuts;
 use kontiki_storage::{OpenError, Wal};
-use kontiki_testkit::cuts;
 use kontiki_testkit::disk::SimDisk;
 
 use crate::model::{

@@ -4,9 +4,9 @@
 use std::path::PathBuf;
 
 use kontiki_core::{HardState, Index, LogStore, RepairTarget, Term};
+use kontiki_searches::fuzz::follower::{end_of, filler, next};
 use kontiki_storage::{OpenError, Recovered, Wal, inspect_on};
 use kontiki_testkit::disk::{Image, SimDisk};
-use kontiki_testkit::fuzz::follower::{end_of, filler, next};
 use rand::RngExt;
 
 use crate::model::{

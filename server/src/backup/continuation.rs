@@ -37,7 +37,7 @@ const SKIP_MIN: i64 = 100_000;
 
 /// The next step of a restored cluster.
 #[derive(Debug, PartialEq)]
-pub(crate) enum Step {
+pub(crate) enum Resumption {
     Serve,
     /// The clock allows the shortest skip within two seconds.
     Wait,
@@ -83,18 +83,20 @@ impl Continuation {
     }
 
     /// Returns the step that is due at this revision and this time since 1970.
-    pub(crate) fn step(self, revision: i64, now: Duration) -> Step {
+    pub(crate) fn step(self, revision: i64, now: Duration) -> Resumption {
         let below = self.revision.saturating_add(SKIP_MIN);
         if revision >= below {
-            return Step::Serve;
+            return Resumption::Serve;
         }
         let skip = |to| SkipRevisions { below, to, compacts: self.compacts };
         let without_clock = self.revision.saturating_add_unsigned(RevisionBump::default().by);
         match self.clock(now) {
-            None => Step::WrongClock,
-            Some(clock) if clock < self.revision => Step::SkipWithoutClock(skip(without_clock)),
-            Some(clock) if clock < below => Step::Wait,
-            Some(clock) => Step::SkipToClock(skip(clock)),
+            None => Resumption::WrongClock,
+            Some(clock) if clock < self.revision => {
+                Resumption::SkipWithoutClock(skip(without_clock))
+            }
+            Some(clock) if clock < below => Resumption::Wait,
+            Some(clock) => Resumption::SkipToClock(skip(clock)),
         }
     }
 
@@ -115,18 +117,20 @@ mod tests {
         Duration::from_secs((year - 1970) * 31_557_600)
     }
 
-    fn restore(backup: i64, now: Duration) -> Step {
+    fn restore(backup: i64, now: Duration) -> Resumption {
         let revision = backup.saturating_add_unsigned(Continuation::first_bump(backup));
         let note = Continuation { revision, compacts: true };
         let step = note.step(revision + 5, now);
-        if let Step::SkipToClock(skip) | Step::SkipWithoutClock(skip) = &step {
-            assert_eq!(note.step(skip.to, now), Step::Serve, "a later member skips nothing");
+        if let Resumption::SkipToClock(skip) | Resumption::SkipWithoutClock(skip) = &step {
+            assert_eq!(note.step(skip.to, now), Resumption::Serve, "a later member skips nothing");
         }
         step
     }
 
     fn clock(backup: i64, now: Duration) -> i64 {
-        let Step::SkipToClock(skip) = restore(backup, now) else { panic!("{backup} at {now:?}") };
+        let Resumption::SkipToClock(skip) = restore(backup, now) else {
+            panic!("{backup} at {now:?}")
+        };
         skip.to
     }
 
@@ -137,7 +141,7 @@ mod tests {
             let next = clock(last, now);
             assert!((last + 1..LONG_REVISION).contains(&next));
             assert_eq!(clock(7, now), next);
-            assert_eq!(restore(next + 9, now + Duration::from_secs(1)), Step::Wait);
+            assert_eq!(restore(next + 9, now + Duration::from_secs(1)), Resumption::Wait);
             assert_eq!(clock(next + 9, now + Duration::from_secs(3)), next + 150_000);
             last = next;
         }
@@ -153,14 +157,19 @@ mod tests {
     fn a_revision_that_is_ahead_of_the_clock_gets_a_fixed_skip() {
         let later = clock(7, year(2030));
         let step = restore(later, year(2029));
-        assert!(matches!(step, Step::SkipWithoutClock(skip) if skip.to == later + 1_000_000_000));
+        assert!(
+            matches!(step, Resumption::SkipWithoutClock(skip) if skip.to == later + 1_000_000_000)
+        );
     }
 
     #[test]
     fn a_time_that_cannot_be_right_stops_only_a_cluster_that_has_not_served() {
         for now in [year(1970), year(2099), Duration::MAX] {
-            assert_eq!(restore(7, now), Step::WrongClock);
-            assert_eq!(Continuation::after_loss(7).step(clock(7, year(2030)), now), Step::Serve);
+            assert_eq!(restore(7, now), Resumption::WrongClock);
+            assert_eq!(
+                Continuation::after_loss(7).step(clock(7, year(2030)), now),
+                Resumption::Serve
+            );
         }
     }
 }

@@ -7,7 +7,6 @@ use std::time::{Duration, Instant};
 
 use kontiki_server::proto::etcdserverpb::LeaseKeepAliveRequest;
 use kontiki_server::proto::etcdserverpb::lease_client::LeaseClient;
-use kontiki_server::proto::kontiki::admin_client::AdminClient;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 use tokio_stream::{StreamExt, once, pending};

@@ -20,7 +20,6 @@ mod killed;
 #[allow(dead_code, unused_imports)] // The process tests use the rest.
 #[path = "../process/kit/mod.rs"]
 mod kit;
-mod names;
 mod release;
 mod sessions;
 mod stores;

@@ -14,7 +14,7 @@ use kontiki_driver::threshold::Threshold;
 use tokio::task::coop::{consume_budget, unconstrained};
 use tokio::time::Instant;
 
-use super::{Destination, Outcome, buffer, decode, encode, execute, facts};
+use super::{CallResult, Destination, buffer, decode, encode, execute, facts};
 use crate::error::{ExecuteError, NotExecuted};
 use crate::handle::sessions::Ticket;
 
@@ -52,7 +52,7 @@ struct Piece {
 pub(crate) async fn execute_many<A: App>(
     to: &dyn Destination,
     commands: Vec<A::Command>,
-) -> Vec<Outcome<A>> {
+) -> Vec<CallResult<A>> {
     let commands = match <[_; 1]>::try_from(commands) {
         // It can share a batch with other callers.
         Ok([only]) => return vec![execute::<A>(to, None, only).await],
@@ -73,7 +73,7 @@ pub(crate) async fn execute_many<A: App>(
 pub(crate) fn execute_stream<A: App, S: Stream<Item = A::Command>>(
     to: &dyn Destination,
     commands: S,
-) -> impl Stream<Item = Outcome<A>> + Unpin + use<'_, A, S> {
+) -> impl Stream<Item = CallResult<A>> + Unpin + use<'_, A, S> {
     let pieces = stream::unfold(Feed::new(to, commands, None), |mut feed| async {
         let mut outcomes = Vec::new();
         feed.next::<A>(&mut outcomes).await.then_some((outcomes, feed))
@@ -90,7 +90,7 @@ impl<'a, S: Stream> Feed<'a, S> {
     }
 
     /// Takes commands until the oldest one has ended, and appends the new outcomes. Returns false at the end.
-    async fn next<A: App<Command = S::Item>>(&mut self, outcomes: &mut Vec<Outcome<A>>) -> bool {
+    async fn next<A: App<Command = S::Item>>(&mut self, outcomes: &mut Vec<CallResult<A>>) -> bool {
         let results = loop {
             let deadline = match self.pieces.front() {
                 Some(Err(_)) => break Vec::new(),

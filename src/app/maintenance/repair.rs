@@ -12,7 +12,7 @@ use std::time::Duration;
 use bytes::{Buf, Bytes, TryGetError};
 use kontiki_core::{Index, NodeId};
 use kontiki_driver::codec::CodecError;
-use kontiki_driver::protocol::{Incoming, Outcome, Supervisor};
+use kontiki_driver::protocol::{EffectResult, Incoming, Supervisor};
 use kontiki_driver::transfer::{PATIENCE, Window, checksum};
 use tokio::task::JoinError;
 use tokio::time::{Instant, sleep};
@@ -54,7 +54,7 @@ enum NotFetched {
 
 impl Service {
     /// Asks one member after the other for its state, until one is installed.
-    pub(super) async fn fetch_from_any(&self) -> Outcome {
+    pub(super) async fn fetch_from_any(&self) -> EffectResult {
         let _permit = self.link.fetching.acquire().await;
         let mut refusals = Vec::new();
         for member in self.peers() {
@@ -70,7 +70,7 @@ impl Service {
                 Ok(()) => {
                     tracing::warn!(peer = %peer.display(), "replaced the state of this node by that of a peer");
                     self.publish().await;
-                    return Outcome::Done;
+                    return EffectResult::Done;
                 }
                 Err(reason) => {
                     tracing::debug!(peer = %peer.display(), %reason, "cannot fetch the state");
@@ -80,7 +80,7 @@ impl Service {
                 }
             }
         }
-        Outcome::NotFetched(refusals)
+        EffectResult::NotFetched(refusals)
     }
 
     fn needs_state(&self) -> bool {

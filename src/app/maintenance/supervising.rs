@@ -6,7 +6,9 @@ use std::task::Poll;
 
 use futures_util::future::join_all;
 use kontiki_core::NodeId;
-use kontiki_driver::protocol::{Duty, Effect, Outcome, Pause, Replica, Supervisor, Surroundings};
+use kontiki_driver::protocol::{
+    Duty, Effect, EffectResult, Pause, Replica, Supervisor, Surroundings,
+};
 use kontiki_platform::Boxed;
 use tokio::time::sleep;
 
@@ -16,7 +18,7 @@ impl Service {
     /// Performs the effects of all duties beside each other, until the future is dropped.
     pub(super) async fn supervise(&self) {
         self.supervision.change(Supervisor::on_effects_dropped);
-        let mut running: BTreeMap<Duty, Boxed<'_, Outcome>> = BTreeMap::new();
+        let mut running: BTreeMap<Duty, Boxed<'_, EffectResult>> = BTreeMap::new();
         let mut facts = self.facts.subscribe();
         loop {
             facts.mark_unchanged();
@@ -40,7 +42,7 @@ impl Service {
         }
     }
 
-    async fn perform(&self, effect: Effect) -> Outcome {
+    async fn perform(&self, effect: Effect) -> EffectResult {
         match effect {
             Effect::Serve => self.publish().await,
             Effect::Propose(entries) => {
@@ -48,16 +50,18 @@ impl Service {
                 let proposing =
                     entries.into_iter().map(|entry| self.session.propose(entry, deadline));
                 if join_all(proposing).await.iter().any(Result::is_err) {
-                    return Outcome::Failed;
+                    return EffectResult::Failed;
                 }
             }
             Effect::Check => {
                 if self.check(false).await.is_err() {
-                    return Outcome::Failed;
+                    return EffectResult::Failed;
                 }
             }
             Effect::Confirm { command, entry } => return self.confirm(command, entry).await,
-            Effect::Poll(commands) => return Outcome::Polled(self.poll_members(commands).await),
+            Effect::Poll(commands) => {
+                return EffectResult::Polled(self.poll_members(commands).await);
+            }
             Effect::StepDown(reason) => {
                 tracing::error!(%reason, "this node has diverged, and does not serve");
                 if self.link.fencing_token().is_some() {
@@ -75,7 +79,7 @@ impl Service {
             }
             Effect::Pause(pause) => self.pause(pause).await,
         }
-        Outcome::Done
+        EffectResult::Done
     }
 
     async fn pause(&self, pause: Pause) {
@@ -99,7 +103,9 @@ impl Service {
 }
 
 /// Waits until one of the effects ends.
-async fn first_outcome(running: &mut BTreeMap<Duty, Boxed<'_, Outcome>>) -> (Duty, Outcome) {
+async fn first_outcome(
+    running: &mut BTreeMap<Duty, Boxed<'_, EffectResult>>,
+) -> (Duty, EffectResult) {
     poll_fn(|context| {
         for (duty, effect) in running.iter_mut() {
             if let Poll::Ready(outcome) = effect.as_mut().poll(context) {

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use futures_util::future::join_all;
 use kontiki_core::{Index, NodeId};
 use kontiki_driver::codec::{decode, encode};
-use kontiki_driver::protocol::{Outcome, REPLY_TIME, RejectReply, Supervisor};
+use kontiki_driver::protocol::{EffectResult, REPLY_TIME, RejectReply, Supervisor};
 use tokio::time::{sleep, timeout};
 
 use crate::app::service::Service;
@@ -43,7 +43,7 @@ impl Service {
     }
 
     /// Proposes the confirmation of a command. It counts once it is committed, so a backlog does not delay it.
-    pub(super) async fn confirm(&self, command: Index, entry: Bytes) -> Outcome {
+    pub(super) async fn confirm(&self, command: Index, entry: Bytes) -> EffectResult {
         let looking = async {
             while !self.supervision.look(|supervisor| supervisor.is_confirmed(command)) {
                 sleep(LOOK_AFTER).await;
@@ -56,9 +56,9 @@ impl Service {
         let outcome = tokio::select! {
             biased;
             proposed = self.session.propose(entry, self.link.deadline()) => {
-                proposed.map_or(Outcome::Failed, |_| Outcome::Done)
+                proposed.map_or(EffectResult::Failed, |_| EffectResult::Done)
             }
-            () = looking => Outcome::Done,
+            () = looking => EffectResult::Done,
         };
         self.facts.send_modify(|_| {}); // Wakes the callers, without waiting for the lock of the state.
         outcome

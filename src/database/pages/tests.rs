@@ -41,7 +41,7 @@ fn commit(backend: &Backend, number: u8) -> Result<(), BackendError> {
 /// Returns the last byte of the page that the header names.
 fn committed(disk: &SimDisk) -> Result<u8, Fault> {
     let pages = open(disk)?;
-    let number = lock(&pages.writer).header[0];
+    let number = pages.writer.lock().header[0];
     let mut page = [0; PAGE_BYTES];
     pages.read_page(number.into(), &mut page)?;
     Ok(page[PAGE_BYTES - 1])
@@ -79,7 +79,7 @@ fn a_power_cut_never_leaves_a_header_without_its_pages() {
 fn a_header_is_refused_once_its_pages_may_have_been_reused() {
     let disk = SimDisk::new();
     let backend = create(&disk);
-    let old_header = lock(&backend.pages.writer).sector.clone();
+    let old_header = backend.pages.writer.lock().sector.clone();
     let with_old_header = |number| {
         commit(&backend, number).expect("durable");
         write_full(&*backend.pages.file, &old_header, 0).expect("written");

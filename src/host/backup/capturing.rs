@@ -119,7 +119,7 @@ pub(in crate::host) async fn answer(
                     BackupStep::Capture => capture(local, captures, group).await,
                     _ => confirm(local, captures, group).await,
                 };
-                (group, mark.unwrap_or(Mark::Leaderless))
+                (group, mark.unwrap_or(Mark::NoLeader))
             };
             for some in groups(local).await?.chunks(GROUPS_MAX.get()) {
                 marks.extend(join_all(some.iter().copied().map(mark)).await);

@@ -100,7 +100,7 @@ pub(in crate::host) enum BackupStep {
 /// The state of a replica in a backup. The variants are ordered from the least to the most useful.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(in crate::host) enum Mark {
-    Leaderless,
+    NoLeader,
     Failed(String),
     /// The replica leads, but has not applied its whole log.
     Busy,

@@ -22,7 +22,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use kontiki_core::{ChangeSet, GroupId, NodeId};
 use kontiki_driver::host::planner::{
-    GroupView, HostState, Observer, PlacementStatus, Step, Survey, View, plan,
+    GroupView, HostState, Observer, PlacementStatus, PlannedChange, Survey, View, plan,
 };
 use kontiki_driver::protocol::{Directive, Registered, Registry, encode_value};
 use kontiki_driver::threshold::Threshold;
@@ -200,7 +200,7 @@ impl<'a> Rounds<'a> {
     async fn decide(
         &self,
         surveys: BTreeMap<NodeId, Survey>,
-    ) -> Option<(View, Vec<Step>, PlacementStatus)> {
+    ) -> Option<(View, Vec<PlannedChange>, PlacementStatus)> {
         let cluster = self.cluster;
         let link = cluster.root().link();
         let now = link.clock.now();
@@ -234,9 +234,9 @@ impl<'a> Rounds<'a> {
 
     /// Sends a step to the leader of its group, and returns whether it succeeded in time. The next
     /// round plans a failed step again.
-    async fn take(&self, view: &View, step: Step) -> bool {
+    async fn take(&self, view: &View, step: PlannedChange) -> bool {
         let begun = view.move_in(&step);
-        let Step { group, changes } = step;
+        let PlannedChange { group, changes } = step;
         let Some(leader) = group.leader else { return false };
         let set = ChangeSet { changes, expected: Some(group.index), force: false };
         let reply =

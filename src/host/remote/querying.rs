@@ -8,8 +8,8 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use kontiki_core::{GroupId, Index, NodeId};
-use kontiki_driver::codec::{CodecError, decode};
+use kontiki_core::{Index, NodeId};
+use kontiki_driver::codec::decode;
 use kontiki_driver::protocol::{AnyQuery, decode_value, encode_value};
 use kontiki_driver::{App, Query, Rejected};
 use serde::Serialize;
@@ -20,67 +20,9 @@ use super::origin::PAUSE_DIVISOR;
 use super::{Remote, RemoteCaller};
 use crate::app::querying::{CAUSE_OF_PANIC, Queried, QueryCall, WAIT_MAX};
 use crate::engine::reads::Consistency;
-use crate::error::{NotExecuted, Retry, error_from, lost, no_group};
+use crate::error::NotExecuted;
+use crate::error::query::QueryError;
 use crate::host::messages::{Absence, Reply, Request};
-
-/// The reason why a query has no answer. Queries change nothing, so a retry does no harm.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
-pub enum QueryError {
-    /// No replica has answered within the call timeout. The text has the last failure.
-    #[error(
-        "the query has timed out ({0}); check that a majority of the group runs and is reachable, and retry"
-    )]
-    Unavailable(String),
-    /// The replicas do not know the query or its argument, it has panicked, or it exceeds a limit.
-    #[error("the query {name:?} was refused: {reason}")]
-    Refused {
-        /// The name of the query.
-        name: String,
-        /// The cause.
-        reason: String,
-    },
-    /// The argument cannot be encoded, or the answer cannot be decoded.
-    #[error(
-        "cannot encode the argument of the query, or decode its answer: {0}; use the same types \
-         as the group"
-    )]
-    Codec(CodecError),
-    /// The group was never created, or was removed.
-    #[error("{}", no_group(*.0))]
-    NoGroup(GroupId),
-    /// No host has a replica of the group any more.
-    #[error("{}", lost(*.0))]
-    Lost(GroupId),
-    /// The group runs another `App`.
-    #[error("group {group} runs {app}; call it with that type")]
-    OtherApp {
-        /// The group.
-        group: GroupId,
-        /// The name of its `App`.
-        app: String,
-    },
-    /// The host of the caller has stopped.
-    #[error("this host has stopped; use another one")]
-    Stopped,
-}
-
-error_from!(QueryError);
-
-impl QueryError {
-    /// Returns whether a retry is useful. It is always safe.
-    pub fn retry(&self) -> Retry {
-        match self {
-            Self::Unavailable(_) => Retry::Later,
-            Self::Stopped => Retry::Elsewhere,
-            Self::Refused { .. }
-            | Self::Codec(_)
-            | Self::NoGroup(_)
-            | Self::Lost(_)
-            | Self::OtherApp { .. } => Retry::Never,
-        }
-    }
-}
 
 impl<A: App> Remote<A> {
     /// Asks a query, which sees every command that was executed anywhere before this call.

@@ -57,14 +57,14 @@ struct Options {
 
 /// A replica that [`Group::start`] has prepared. Return it to the host.
 #[must_use]
-pub struct Started(Outcome);
+pub struct Started(JobResult);
 
 enum Purpose {
     Launch(Box<Launch>),
     Trial(Trial),
 }
 
-enum Outcome {
+enum JobResult {
     Launched(Box<Launched>),
     Tried(Result<(), CodecError>),
 }
@@ -129,10 +129,10 @@ impl Group {
         Ok(Started(match self.0 {
             Purpose::Launch(launch) => {
                 let machine = Runner::new(app).map_err(StartError::state)?.erase();
-                Outcome::Launched(Box::new(launch.start_app(typed, machine, self.1)?))
+                JobResult::Launched(Box::new(launch.start_app(typed, machine, self.1)?))
             }
             Purpose::Trial(mut trial) => {
-                Outcome::Tried(typed.constants().verify_image(&mut trial.state))
+                JobResult::Tried(typed.constants().verify_image(&mut trial.state))
             }
         }))
     }
@@ -149,7 +149,7 @@ impl Group {
         self,
         open: impl FnOnce(&Path) -> Result<M, E>,
     ) -> Result<Started, StartError> {
-        let Purpose::Launch(launch) = self.0 else { return Ok(Started(Outcome::Tried(Ok(())))) };
+        let Purpose::Launch(launch) = self.0 else { return Ok(Started(JobResult::Tried(Ok(())))) };
         let dir = launch.create_dir()?;
         let failed = |error| {
             Kind::State
@@ -160,13 +160,13 @@ impl Group {
         let machine = AnyMachine::new(machine);
         let launched =
             launch.start_machine(MachineType::of::<M>(), machine, reader, &dir, self.1)?;
-        Ok(Started(Outcome::Launched(Box::new(launched))))
+        Ok(Started(JobResult::Launched(Box::new(launched))))
     }
 }
 
 impl Purpose {
     /// Calls the application's function.
-    fn call(self, factory: &Factory) -> Result<Outcome, StartFailure> {
+    fn call(self, factory: &Factory) -> Result<JobResult, StartFailure> {
         match panic::catch_unwind(AssertUnwindSafe(|| factory(Group(self, Options::default())))) {
             Ok(Ok(Started(outcome))) => Ok(outcome),
             Ok(Err(error)) => Err(StartFailure(format!("{:?}", crate::error::Error::from(error)))),
@@ -182,8 +182,8 @@ impl Trial {
         factory: &Factory,
     ) -> Result<Result<(), CodecError>, StartFailure> {
         match Purpose::Trial(self).call(factory)? {
-            Outcome::Tried(verdict) => Ok(verdict),
-            Outcome::Launched(_) => Err(StartFailure(OTHER_GROUP.to_owned())),
+            JobResult::Tried(verdict) => Ok(verdict),
+            JobResult::Launched(_) => Err(StartFailure(OTHER_GROUP.to_owned())),
         }
     }
 }
@@ -192,7 +192,7 @@ impl Launch {
     pub(super) fn call(self, factory: &Factory) -> Result<Launched, StartFailure> {
         let id = self.saved.id;
         match Purpose::Launch(Box::new(self)).call(factory)? {
-            Outcome::Launched(launched) if launched.running.id == id => Ok(*launched),
+            JobResult::Launched(launched) if launched.running.id == id => Ok(*launched),
             _ => Err(StartFailure(OTHER_GROUP.to_owned())),
         }
     }

@@ -10,7 +10,9 @@ use std::sync::Arc;
 
 use kontiki_core::SnapshotOffer;
 use kontiki_driver::host::transfers::BUSY_PAUSE;
-use kontiki_driver::transfer::{Extent, Receipt, STALL_TIMEOUT, Sender, Step, Window, checksum};
+use kontiki_driver::transfer::{
+    Extent, Receipt, STALL_TIMEOUT, Sender, SenderTask, Window, checksum,
+};
 use kontiki_platform::spawn_blocking;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -55,21 +57,21 @@ pub(in crate::host) async fn send_snapshot(
         is_read: false,
         cause: NotSent::Forgotten,
     };
-    let mut step = Step::Offer;
+    let mut step = SenderTask::Offer;
     loop {
         step = match step {
-            Step::End(last) => return last.map(drop).ok_or(outgoing.cause),
-            Step::Wait => {
+            SenderTask::End(last) => return last.map(drop).ok_or(outgoing.cause),
+            SenderTask::Wait => {
                 sleep(BUSY_PAUSE).await;
-                Step::Offer
+                SenderTask::Offer
             }
-            Step::Offer => {
+            SenderTask::Offer => {
                 let replied = timeout(STALL_TIMEOUT, outgoing.offer()).await;
                 outgoing
                     .on_reply(replied.unwrap_or(Err(Stalled::Silent.into())), Receipt::Refused)
                     .await
             }
-            Step::Continue(offset) => {
+            SenderTask::Continue(offset) => {
                 outgoing.is_read = false;
                 let window = Window::new(Window::CHUNKS_MAX);
                 transfer::run(&mut outgoing, window, offset).await
@@ -101,7 +103,7 @@ impl Outgoing<'_> {
     }
 
     /// Passes a reply to the sender. `refusal` is the meaning of [`Reply::Refused`].
-    async fn on_reply(&mut self, replied: Replied, refusal: Receipt) -> Step {
+    async fn on_reply(&mut self, replied: Replied, refusal: Receipt) -> SenderTask {
         let receipt = match replied {
             Ok(Reply::Received(bytes)) => Receipt::Received(bytes),
             Ok(Reply::Done) => Receipt::Delivered,
@@ -130,9 +132,13 @@ impl Outgoing<'_> {
 impl Chunks for Outgoing<'_> {
     type Answer = Reply;
     type Error = NotSent;
-    type End = Step;
+    type End = SenderTask;
 
-    async fn ask(&mut self, offset: u64, bytes_max: usize) -> Result<Option<Asked<Self>>, Step> {
+    async fn ask(
+        &mut self,
+        offset: u64,
+        bytes_max: usize,
+    ) -> Result<Option<Asked<Self>>, SenderTask> {
         let Some(transport) = self.cluster.transport.upgrade().filter(|_| !self.is_read) else {
             return Ok(None);
         };
@@ -142,7 +148,7 @@ impl Chunks for Outgoing<'_> {
         let read = spawn_blocking(move || sender.read(offset, bytes_max)).await;
         let chunk = read.map_err(Box::from).and_then(|chunk| Ok(chunk?)).map_err(|error| {
             self.cause = NotSent::Unreadable(error);
-            Step::End(None)
+            SenderTask::End(None)
         })?;
         let bytes = chunk.len();
         self.cluster.pace(bytes).await;
@@ -163,7 +169,7 @@ impl Chunks for Outgoing<'_> {
         Ok(Some(Asked { bytes, answer }))
     }
 
-    async fn on_answer(&mut self, replied: Replied) -> Option<Step> {
+    async fn on_answer(&mut self, replied: Replied) -> Option<SenderTask> {
         let is_whole_file = |bytes| self.sender.len_bytes().is_some_and(|len| bytes >= len);
         let replied = match replied {
             // Only the reply to a chunk proves that a file is published, so the last one may be empty.
@@ -171,6 +177,6 @@ impl Chunks for Outgoing<'_> {
             replied => replied,
         };
         Some(self.on_reply(replied, Receipt::Failed).await)
-            .filter(|step| !matches!(step, Step::Continue(_)))
+            .filter(|step| !matches!(step, SenderTask::Continue(_)))
     }
 }

@@ -168,7 +168,7 @@ impl Builder {
         self
     }
 
-    /// Records every event and effect of the consensus core, for `kontiki-testkit` to check and
+    /// Records every event and effect of the consensus core, for the test kit to check and
     /// draw. The node waits for the sink, so it must be quick.
     #[must_use]
     pub fn trace(mut self, sink: Sink) -> Self {

@@ -40,7 +40,7 @@ impl<M: Model> Clone for Stuck<M> {
 }
 
 /// The result of a search with its statistics.
-pub(super) struct Outcome<M: Model> {
+pub(super) struct Searched<M: Model> {
     pub(super) found: Found<M>,
     /// The number of states visited.
     pub(super) states: u64,
@@ -48,14 +48,14 @@ pub(super) struct Outcome<M: Model> {
 }
 
 /// Searches for a valid order. Each step evaluates the model once.
-pub(super) fn search<M: Model>(mut calls: Vec<Call<M>>, steps_max: u64) -> Outcome<M> {
+pub(super) fn search<M: Model>(mut calls: Vec<Call<M>>, steps_max: u64) -> Searched<M> {
     M::settle(&mut calls);
     // An unanswered call that does not change the state cannot explain an answer.
     calls.retain(|call| call.end.is_some() || !M::is_pure(&call.input, call.output.as_ref()));
     calls.sort_by_key(|call| call.begin);
     let mut search = Search::new(&calls);
     let found = search.run(steps_max);
-    Outcome { found, states: search.tried.len() as u64, steps: search.steps }
+    Searched { found, states: search.tried.len() as u64, steps: search.steps }
 }
 
 /// One step of the order, with the alternatives to the chosen call.

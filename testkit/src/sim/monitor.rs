@@ -12,7 +12,7 @@ use parking_lot::{Mutex, MutexGuard};
 
 use super::marks::{Mark, Marks};
 use super::shadow::Shadow;
-use crate::oracles::{NodeView as _, Oracles, Step};
+use crate::oracles::{CoreTurn, NodeView as _, Oracles};
 use crate::trace::recording::Recording;
 
 /// The shared observer of a group. Clones share the same state.
@@ -126,7 +126,7 @@ impl MonitorState {
     fn on_effects(&mut self, id: NodeId, raft: &Raft, effects: &[Effect]) {
         self.recording.on_effects(id, self.now, raft, effects);
         let (now, members) = (self.now, &self.shadows);
-        self.oracles.observe(&Step { id, now, raft, members, effects });
+        self.oracles.observe(&CoreTurn { id, now, raft, members, effects });
         for effect in effects {
             self.on_effect(id, raft, effect);
         }

@@ -10,7 +10,7 @@ use kontiki_core::{
 };
 use kontiki_driver::Input;
 use kontiki_driver::host::transfers::BUSY_PAUSE;
-use kontiki_driver::transfer::{Extent, Handled, Incident, Receipt, Receiver, Sender, Step};
+use kontiki_driver::transfer::{Extent, Handled, Incident, Receipt, Receiver, Sender, SenderTask};
 
 use super::marks::Mark;
 use super::replica::{FileJob, Job, Replica, Turn};
@@ -203,17 +203,17 @@ impl Outgoing {
         self.perform(step)
     }
 
-    fn perform(&self, step: Step) -> Next {
+    fn perform(&self, step: SenderTask) -> Next {
         match step {
-            Step::Offer => Next::Send(self.offer()),
-            Step::Wait => Next::Nothing,
-            Step::Continue(offset) => match self.sender.read(offset, CHUNK_BYTES) {
+            SenderTask::Offer => Next::Send(self.offer()),
+            SenderTask::Wait => Next::Nothing,
+            SenderTask::Continue(offset) => match self.sender.read(offset, CHUNK_BYTES) {
                 Ok(bytes) => {
                     Next::Send(PacketBody::Chunk { transfer: self.transfer, offset, bytes })
                 }
                 Err(_) => Next::Ended(None),
             },
-            Step::End(last) => Next::Ended(last),
+            SenderTask::End(last) => Next::Ended(last),
         }
     }
 }

@@ -60,13 +60,11 @@ pub trait Service: Sized + 'static {
     }
 
     /// Makes a cheap copy of the state, and returns a function that hashes that copy.
-    #[doc(hidden)]
     fn watch_copy(_: &Self::Machine) -> Option<Box<dyn Fn() -> Fingerprint>> {
         None
     }
 
     /// Describes the fields that differ from their own round trip.
-    #[doc(hidden)]
     fn uncompared(_: &Self::Machine) -> Vec<String> {
         Vec::new()
     }

@@ -1,6 +1,6 @@
 //! Formats records as short descriptions.
 
-use super::{MessageSummary, Outcome, Persist, Position, Record, RecordKind, Role};
+use super::{MessageSummary, Persist, Position, Record, RecordKind, Resolution, Role};
 
 impl std::fmt::Display for Description<'_> {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
@@ -85,13 +85,13 @@ fn describe(what: &RecordKind) -> String {
             format!("{count} reads ready at {index}{lease}")
         }
         RecordKind::Transferred { leader } => format!("leadership transferred to N{leader}"),
-        RecordKind::Resolve { count, outcome: Outcome::Committed(first) } => {
+        RecordKind::Resolve { count, outcome: Resolution::Committed(first) } => {
             format!("{count} proposals committed from {first}")
         }
-        RecordKind::Resolve { count, outcome: Outcome::Superseded } => {
+        RecordKind::Resolve { count, outcome: Resolution::Superseded } => {
             format!("{count} proposals superseded")
         }
-        RecordKind::Resolve { count, outcome: Outcome::Unknown } => {
+        RecordKind::Resolve { count, outcome: Resolution::Unknown } => {
             format!("{count} requests with unknown outcome")
         }
         RecordKind::Refuse { count, reason } => format!("{count} requests refused: {reason}"),

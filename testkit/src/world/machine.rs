@@ -219,7 +219,6 @@ impl Machine {
 
     /// Lets the threads of the process stand still at random, until it ends: for up to `longest` inside
     /// a turn of the engine and around a job, and ten times as long inside a flush of tables.
-    #[doc(hidden)] // For the search of the engine.
     pub fn preempt_threads(&self, longest: Duration) {
         self.process().set_preemption_max(longest);
     }

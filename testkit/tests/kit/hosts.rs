@@ -14,7 +14,7 @@ use std::time::Duration;
 use kontiki_core::{Founding, GroupId, ReplicaId};
 use kontiki_driver::sessions::Context;
 use kontiki_driver::{App, Timers};
-use kontiki_testkit::cluster::node;
+use kontiki_testkit::internal::cluster::node;
 use kontiki_testkit::simulation::Outcome::{Executed, Pending};
 use kontiki_testkit::simulation::Simulation;
 use kontiki_testkit::simulation::hosts::{HostSimulation, Hosts};

@@ -4,6 +4,7 @@ use std::fmt::Display;
 use std::time::Duration;
 
 use kontiki::host::HostError;
+use kontiki::internal::bytes_handle;
 use kontiki::membership::Change;
 use kontiki::{App, Context, GroupId, Host, Node, NotExecuted, StartError, StartErrorKind};
 use kontiki_testkit::nodes::Nodes;
@@ -62,7 +63,7 @@ fn every_call_names_the_failure_of_a_state_machine() {
         let mut errors = errors(&site, &node, ()).await;
         errors.extend([
             text(node.snapshot().await),
-            text(node.propose("".into()).await),
+            text(bytes_handle(&node).propose("".into()).await),
             text(node.force_state().await),
             text(host.remote::<Release<1>>(GROUP, []).execute(()).await),
             text(host.prefer_leader(GROUP, 1).await),

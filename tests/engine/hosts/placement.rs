@@ -1,4 +1,4 @@
-//! Hosts that place their groups. `kontiki-testkit engine --placement` adds random faults.
+//! Hosts that place their groups. `kontiki-searches engine --placement` adds random faults.
 
 use std::time::Duration;
 

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use kontiki::internal::bytes_handle;
 use kontiki::{App, Context, Node};
 use kontiki_driver::sessions::{Frame, Request};
 use kontiki_testkit::nodes::Nodes;
@@ -76,5 +77,5 @@ pub async fn notes(group: &Journals) -> Vec<String> {
 /// Advances the replicated clock to `time`, so that sessions expire.
 pub async fn advance_clock(node: &Node<Journal>, time: Duration) {
     let frame = Frame { clock_ms: time.as_millis() as u64, request: Request::Tick };
-    node.propose(frame.encode()).await.expect("committed");
+    bytes_handle(node).propose(frame.encode()).await.expect("committed");
 }

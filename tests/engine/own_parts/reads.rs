@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use kontiki::host::{Group, HostLimits};
+use kontiki::internal::bytes_handle;
 use kontiki::machine::{Entry, Handle};
 use kontiki::sessions::Answer;
 use kontiki::storage::{Knowledge, LogReader, LogStore, RecoverableLog, Saved, Write};
@@ -72,7 +73,7 @@ async fn start_nodes(with: impl Fn(Builder) -> Builder) -> Vec<Handle<Answer>> {
         nodes.push(builder.start(Journal::default()).await.expect("starts"));
     }
     nodes[0].execute(note("a")).await.expect("executed");
-    leader_first(nodes.iter().map(|node| Handle::clone(node)).collect()).await
+    leader_first(nodes.iter().map(bytes_handle).collect()).await
 }
 
 async fn leader_first(mut nodes: Vec<Handle<Answer>>) -> Vec<Handle<Answer>> {
@@ -159,7 +160,7 @@ fn a_read_of_truncated_entries_does_not_stop_a_replica_of_a_host() {
         for host in &hosts {
             let replica = host.open::<Journal>(GROUP).await.expect("opens");
             replica.execute(note("a")).await.expect("executed");
-            replicas.push(Handle::clone(&replica));
+            replicas.push(bytes_handle(&replica));
         }
         truncate_during_read(&leader_first(replicas).await).await;
     });

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use kontiki_testkit::cluster::{Conditions, CoreCluster, Options, Wake, failovers};
+use kontiki_testkit::internal::cluster::{Conditions, CoreCluster, Options, Wake, failovers};
 
 const fn millis(millis: u64) -> Duration {
     Duration::from_millis(millis)

@@ -11,7 +11,7 @@
 use std::time::Duration;
 
 use kontiki_core::{Change, ChangeSet, NewMember, NodeId};
-use kontiki_testkit::cluster::{CoreCluster, Dice, Options, node};
+use kontiki_testkit::internal::cluster::{CoreCluster, Dice, Options, node};
 
 const CHANGES: [fn() -> Vec<Change>; 5] = [
     || vec![add(4)],

@@ -1,12 +1,12 @@
 //! Unforced membership changes never stop a group while only a minority of the voters has failed.
-//! See [`minorities`](kontiki_testkit::cluster::minorities).
+//! See [`minorities`](kontiki_testkit::internal::cluster::minorities).
 //!
 //! ```text
 //!   KONTIKI_SEEDS=10000 cargo test --release -p kontiki-protocol-tests minority
 //!   KONTIKI_FIRST=7 KONTIKI_SEEDS=1 cargo test -p kontiki-protocol-tests minority   replays a seed
 //! ```
 
-use kontiki_testkit::cluster::minorities::{Failure, survive};
+use kontiki_testkit::internal::cluster::minorities::{Failure, survive};
 
 use crate::run_seeds;
 

@@ -1,7 +1,7 @@
 //! A group elects a leader and commits entries as long as the nodes of some majority are connected
-//! to each other in both directions. See [`partitions`](kontiki_testkit::cluster::partitions).
+//! to each other in both directions. See [`partitions`](kontiki_testkit::internal::cluster::partitions).
 
-use kontiki_testkit::cluster::partitions::{Break, survive};
+use kontiki_testkit::internal::cluster::partitions::{Break, survive};
 
 const SEEDS: u64 = if cfg!(debug_assertions) { 25 } else { 1000 };
 

@@ -8,7 +8,7 @@
 //!   KONTIKI_SEEDS=100000 cargo test --release -p kontiki-protocol-tests storm
 //! ```
 
-use kontiki_testkit::cluster::faults::{Report, storm};
+use kontiki_testkit::internal::cluster::faults::{Report, storm};
 
 use crate::{number, run_seeds};
 

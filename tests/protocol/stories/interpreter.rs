@@ -99,8 +99,8 @@ use kontiki_core::{
     Config, Effect, Entry, HardState, Index, Lease, NodeId, Outcome, Payload, Refusal, RequestId,
     Requests, RoleKind, Term,
 };
-use kontiki_testkit::cluster::{Conditions, CoreCluster, Image, Wake, node};
 use kontiki_testkit::cores::{Cores, describe};
+use kontiki_testkit::internal::cluster::{Conditions, CoreCluster, Image, Wake, node};
 
 use self::envelope::envelope;
 use self::format::{duration, role, term_of, transfer_error};

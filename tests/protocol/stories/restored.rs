@@ -1,8 +1,8 @@
 //! Disks that go back in time: the rules of `raft-core/src/raft/reports.rs`.
 
 use kontiki_core::{Envelope, Index, Instant, LogPosition, Message, NodeId, Raft, Round, Term};
-use kontiki_testkit::cluster::{Member, node as id};
 use kontiki_testkit::cores::Cores;
+use kontiki_testkit::internal::cluster::{Member, node as id};
 
 const A: u64 = 1;
 const B: u64 = 2;

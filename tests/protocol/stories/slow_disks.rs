@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use kontiki_core::{Change, ChangeSet};
-use kontiki_testkit::cluster::{Conditions, node};
 use kontiki_testkit::cores::Cores;
+use kontiki_testkit::internal::cluster::{Conditions, node};
 
 use crate::story;
 

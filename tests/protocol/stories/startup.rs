@@ -6,7 +6,7 @@ use kontiki_core::{
     Config, Effect, Event, Index, Instant, LogPosition, Membership, Raft, RestoreError, Saved,
     Snapshot, Term, TermRuns,
 };
-use kontiki_testkit::cluster::node;
+use kontiki_testkit::internal::cluster::node;
 
 fn founders() -> Membership {
     Membership::new([node(1), node(2), node(3)]).expect("there are voters")

@@ -28,7 +28,6 @@ thread_local! {
 
 /// The shapes of the commands and the responses of one replica. Its copies share them.
 #[derive(Clone, Debug, Default)]
-#[doc(hidden)]
 pub struct ShapeLists(Arc<StampedLists>);
 
 #[derive(Debug, Default)]

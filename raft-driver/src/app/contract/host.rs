@@ -16,7 +16,6 @@ pub trait Host: Send + Sync {
     fn on_unlock(&self, is_news: bool);
 
     /// Called with the size of the keys before the replica is unlocked.
-    #[doc(hidden)]
     fn note_key_bytes(&self, _: u64) {}
 
     /// Runs a job on a thread of its own.
@@ -31,7 +30,6 @@ pub trait Host: Send + Sync {
     }
 
     /// Runs a job that reads rows on another thread, if one is free. Returns whether the job was taken.
-    #[doc(hidden)]
     fn offer_reads(&self, _: Box<dyn FnOnce() + Send>) -> bool {
         false
     }

@@ -27,7 +27,7 @@ use parking_lot::{Mutex, MutexGuard};
 use super::pauses::Pauses;
 use super::standby::{Batch, Standby};
 use super::steps::{self, Steps};
-use crate::app::any::{AnyApp, AppType, Step, attach};
+use crate::app::any::{AnyApp, AppType, StateChange, attach};
 use crate::app::snapshot::{Capture, Encoded};
 use crate::codec::shapes::Shapes;
 use crate::codec::{CodecError, Encoding};
@@ -146,7 +146,13 @@ impl Savepoint {
     }
 
     #[inline]
-    pub(crate) fn add(&mut self, step: Step, context: &Context, command: &[u8], listed: &Shapes) {
+    pub(crate) fn add(
+        &mut self,
+        step: StateChange,
+        context: &Context,
+        command: &[u8],
+        listed: &Shapes,
+    ) {
         self.rows_bytes = self.rows.as_deref().map_or(0, Rows::end_command);
         self.steps.add(step, context, command, listed);
     }

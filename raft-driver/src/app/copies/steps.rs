@@ -7,7 +7,7 @@
 use std::panic::{self, AssertUnwindSafe};
 use std::sync::Arc;
 
-use crate::app::any::{AnyApp, Step, attach};
+use crate::app::any::{AnyApp, StateChange, attach};
 use crate::codec::shapes::Shapes;
 use crate::sessions::Context;
 use crate::tables::rows::Rows;
@@ -18,17 +18,23 @@ pub(crate) struct Steps {
     /// The bytes of all commands.
     commands: Vec<u8>,
     /// Each step with its context, and the number of its bytes.
-    steps: Vec<(Step, Context, usize)>,
+    steps: Vec<(StateChange, Context, usize)>,
     /// The list of the group at the last step. It includes the earlier lists.
     listed: Shapes,
 }
 
 /// A step with the list of its shapes, its context and its command.
-pub(crate) type Recorded<'a> = ((Step, &'a Shapes), &'a Context, &'a [u8]);
+pub(crate) type Recorded<'a> = ((StateChange, &'a Shapes), &'a Context, &'a [u8]);
 
 impl Steps {
     #[inline]
-    pub(crate) fn add(&mut self, step: Step, context: &Context, command: &[u8], listed: &Shapes) {
+    pub(crate) fn add(
+        &mut self,
+        step: StateChange,
+        context: &Context,
+        command: &[u8],
+        listed: &Shapes,
+    ) {
         if !self.listed.is_copy_of(listed) {
             self.listed = listed.clone();
         }
@@ -50,7 +56,7 @@ impl Steps {
 
     #[inline]
     pub(crate) fn size_bytes(&self) -> usize {
-        self.commands.len() + self.steps.len() * size_of::<(Step, Context, usize)>()
+        self.commands.len() + self.steps.len() * size_of::<(StateChange, Context, usize)>()
     }
 
     /// Removes the first steps. Keeps capacity for commands of `capacity_bytes`.

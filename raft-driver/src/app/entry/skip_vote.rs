@@ -17,7 +17,6 @@ const VOTE: &[u8] = b"\xf5kontiki-skip";
 ///   f5 "kontiki-skip" │ index u64 │ member u64        little-endian
 /// ```
 #[derive(Clone, Copy, Debug)]
-#[doc(hidden)]
 pub struct SkipVote {
     pub index: Index,
     pub member: u64,

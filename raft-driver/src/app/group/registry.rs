@@ -86,7 +86,6 @@ impl Registry {
     }
 
     /// Returns the number of groups that were removed on any host.
-    #[doc(hidden)]
     pub fn removals(&self, cluster: u64) -> usize {
         if cluster == self.cluster { self.removed.len() } else { 0 }
     }

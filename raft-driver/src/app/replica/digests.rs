@@ -39,7 +39,6 @@ impl<A: AnyApp + ?Sized> Replica<A> {
     }
 
     /// Returns the shortest time of the last digests. A pause of the process makes a single one take longer.
-    #[doc(hidden)]
     pub fn usual_digest_time(&self) -> Duration {
         self.digest_times.into_iter().min().unwrap_or_default()
     }

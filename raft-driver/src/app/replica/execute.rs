@@ -19,7 +19,7 @@ use kontiki_core::{GroupId, Index};
 
 use super::Supervision;
 use super::poison::PoisonWatch;
-use crate::app::any::{AnyApp, Call, Execution, ResponseHash, Responses, Step};
+use crate::app::any::{AnyApp, Call, Execution, ResponseHash, Responses, StateChange};
 use crate::app::command::response::{Addressee, panic_response};
 use crate::app::copies::pauses::Pauses;
 use crate::app::copies::savepoint::Savepoint;
@@ -120,7 +120,7 @@ impl<A: AnyApp + ?Sized> Executor<A> {
                     let hash = hash(&self.state, &group.listed);
                     group.keys.insert(key, clock_ms(), hash, &responses[start..]);
                 }
-                self.record(Step::Command(encoding, response), context, bytes, group);
+                self.record(StateChange::Command(encoding, response), context, bytes, group);
                 return Ok(());
             }
             ExecutionResult::Panicked => Rejected::Panicked,
@@ -167,11 +167,11 @@ impl<A: AnyApp + ?Sized> Executor<A> {
         if let ExecutionResult::Executed { response, .. } =
             self.execute_or_roll_back(context, None)?
         {
-            self.record(Step::Timer(response), context, &[], group);
+            self.record(StateChange::Timer(response), context, &[], group);
             return Ok(None);
         }
-        self.state.repeat((Step::DroppedTimer, &group.listed), context, &[])?;
-        self.record(Step::DroppedTimer, context, &[], group);
+        self.state.repeat((StateChange::DroppedTimer, &group.listed), context, &[])?;
+        self.record(StateChange::DroppedTimer, context, &[], group);
         self.reject(context.index);
         Ok(Some(panic_response(context.index)))
     }
@@ -247,7 +247,7 @@ impl<A: AnyApp + ?Sized> Executor<A> {
     }
 
     #[inline(always)]
-    fn record(&mut self, step: Step, context: &Context, command: &[u8], group: &Group) {
+    fn record(&mut self, step: StateChange, context: &Context, command: &[u8], group: &Group) {
         self.changed_at = context.index;
         self.executed_at = context.index;
         self.savepoint.add(step, context, command, &group.listed);

@@ -42,7 +42,6 @@ impl<A: ?Sized> Replica<A> {
     }
 
     /// Names the group in the advice to skip a command.
-    #[doc(hidden)]
     pub fn name_group(&mut self, group: GroupId) {
         self.app.group = (group != GroupId::ROOT).then_some(group);
     }

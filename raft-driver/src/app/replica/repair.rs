@@ -52,7 +52,6 @@ impl<A: AnyApp + ?Sized> Replica<A> {
     }
 
     /// Keeps the state of an overruled replica, because no member has a better one. Returns whether it has.
-    #[doc(hidden)]
     pub fn keep_state(&mut self) -> bool {
         let Some(index) = self.tell(Supervisor::keep_state) else { return false };
         self.fetched = index; // A snapshot follows, as after a repair.

@@ -15,7 +15,6 @@ use crate::app::supervisor::gate::{Claim, Closed};
 
 /// The lock around a supervisor. Clones share it.
 #[derive(Clone, Default)]
-#[doc(hidden)]
 pub struct Supervision(Arc<RwLock<Supervisor>>);
 
 impl Supervision {
@@ -29,7 +28,6 @@ impl Supervision {
 }
 
 impl<A: ?Sized> Replica<A> {
-    #[doc(hidden)]
     pub fn supervision(&self) -> &Supervision {
         &self.app.supervision
     }
@@ -38,7 +36,6 @@ impl<A: ?Sized> Replica<A> {
     ///
     /// # Errors
     /// The gate is closed.
-    #[doc(hidden)]
     pub fn for_read(&self, at_least: Option<Index>) -> Result<&Self, Closed> {
         // The state that was passed to `start` is not the group's: a node that has lost its disk would show no data.
         if self.group.phase == Phase::New {

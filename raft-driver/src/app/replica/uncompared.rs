@@ -13,7 +13,6 @@ const REMEDY: &str = "not compared, because it differs from its own round trip; 
 
 impl<A: AnyApp + ?Sized> Replica<A> {
     /// Describes each part that differs from its own round trip, such as "`fees.*` of the state", with the remedy.
-    #[doc(hidden)]
     pub fn uncompared(&self) -> Vec<String> {
         let describe = |path: &String, owner| match path.as_str() {
             "" => format!("the outermost value of {owner}"),
@@ -34,7 +33,6 @@ impl<A: AnyApp + ?Sized> Replica<A> {
     ///
     /// # Errors
     /// Serde cannot serialize the state.
-    #[doc(hidden)]
     pub fn fingerprint(&self) -> Result<Fingerprint, CodecError> {
         let rules = Rules::newest(self.version());
         (self.app_type().digest)(self.app.state.erased(), rules, self.stability()).map(Fingerprint)

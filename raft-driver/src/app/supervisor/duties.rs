@@ -1,6 +1,6 @@
 //! The effects that a supervisor asks of its engine, and the duties to join, to report and to vote.
 //!
-//! Each [`Duty`] has at most one [`Effect`] in progress, and the engine reports its [`Outcome`]. An effect is
+//! Each [`Duty`] has at most one [`Effect`] in progress, and the engine reports its [`EffectResult`]. An effect is
 //! computed when the engine asks for it, so none is outdated before it begins. A new effect of a duty ends the
 //! pause of that duty. No duty begins before the replica has caught up.
 
@@ -25,7 +25,6 @@ const REPORT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// One of the activities that run beside each other.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-#[doc(hidden)]
 pub enum Duty {
     /// Lets a started replica serve once it was compared with the group.
     Join,
@@ -45,7 +44,6 @@ pub enum Duty {
 
 /// A step that the engine performs.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[doc(hidden)]
 pub enum Effect {
     /// Wake the calls that wait for the replica to join.
     Serve,
@@ -71,7 +69,6 @@ pub enum Effect {
 
 /// The reason for a wait.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-#[doc(hidden)]
 pub enum Pause {
     /// A proposal has failed.
     Retry,
@@ -92,8 +89,7 @@ pub enum Pause {
 /// The result of an effect.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[cfg_attr(test, derive(Hash))]
-#[doc(hidden)]
-pub enum Outcome {
+pub enum EffectResult {
     Done,
     /// A proposal has failed. It may still be appended.
     Failed,
@@ -104,7 +100,6 @@ pub enum Outcome {
 }
 
 /// The facts of the engine on which effects depend.
-#[doc(hidden)]
 pub struct Surroundings {
     pub roster: Roster,
     /// The version of the app that this node runs.
@@ -219,15 +214,17 @@ impl Supervisor {
     }
 
     /// Notes the outcome of the last effect of a duty.
-    pub fn on_outcome(&mut self, duty: Duty, outcome: Outcome, around: &Surroundings) {
-        let next = if outcome == Outcome::Failed { Lane::Failed } else { Lane::Free };
+    pub fn on_outcome(&mut self, duty: Duty, outcome: EffectResult, around: &Surroundings) {
+        let next = if outcome == EffectResult::Failed { Lane::Failed } else { Lane::Free };
         let has_paused = std::mem::replace(&mut self.lanes.0[duty as usize], next) == Lane::Pausing;
         match (duty, outcome) {
             (Duty::Join, _) => self.joining = Joining::Joined,
-            (Duty::Reject, Outcome::Polled(replies)) => self.on_polled(&replies, &around.roster),
-            (Duty::Reject, Outcome::Failed) => self.polling.on_failed(),
+            (Duty::Reject, EffectResult::Polled(replies)) => {
+                self.on_polled(&replies, &around.roster)
+            }
+            (Duty::Reject, EffectResult::Failed) => self.polling.on_failed(),
             (Duty::Reject, _) if has_paused => self.polling.on_paused(),
-            (Duty::Repair, Outcome::NotFetched(refusals)) => {
+            (Duty::Repair, EffectResult::NotFetched(refusals)) => {
                 self.on_not_fetched(&refusals, around);
             }
             (Duty::Repair, _) => self.repairing.on_done(),

@@ -25,7 +25,6 @@ use crate::values::digest::Digest;
 /// The facts that a diverged or disputed replica adds to the refusal of its state.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(Hash))]
-#[doc(hidden)]
 pub struct Evidence {
     /// `None` while the replica is only disputed.
     pub(super) cause: Option<Cause>,

@@ -17,7 +17,6 @@ use super::standing::{Divergence, Standing};
 /// The purpose for which the state is used.
 #[derive(Clone, Copy, Debug)]
 #[cfg_attr(test, derive(Hash))]
-#[doc(hidden)]
 pub enum Claim {
     /// A new call begins.
     Call,
@@ -34,7 +33,6 @@ pub enum Claim {
 
 /// The reason why the gate does not open.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[doc(hidden)]
 pub enum Closed {
     /// The replica has not caught up with its group, or with the index of its state.
     Behind,
@@ -51,7 +49,6 @@ pub enum Closed {
 }
 
 /// Responses that only the gate releases.
-#[doc(hidden)]
 pub struct Held<T> {
     value: T,
     claim: Claim,

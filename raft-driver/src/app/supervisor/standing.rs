@@ -35,7 +35,6 @@ pub struct Divergence {
 
 /// The evidence for a divergence, as far as later decisions depend on it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
-#[doc(hidden)]
 pub enum Cause {
     /// A majority has another state, or has rejected a command that this replica has executed.
     Outvoted,

@@ -36,7 +36,6 @@ const VETO_POLLS: u8 = 3;
 
 /// The reply of a replica to the request to reject commands.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
-#[doc(hidden)]
 pub struct RejectReply {
     /// The replica consents to the rejection of the commands up to this index.
     consents_through: u64,

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use super::group::{Log, Node, around, assert_says};
 use super::*;
-use crate::protocol::Outcome::Done;
+use crate::protocol::EffectResult::Done;
 use crate::protocol::{Closed, Control, Duty, Image, Response};
 
 /// A sum. Its code differs from node to node.

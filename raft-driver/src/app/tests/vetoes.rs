@@ -3,7 +3,7 @@
 use super::group::{Log, Node, around, assert_says};
 use super::replicas::{Code, Op, Sum, group, sum};
 use super::*;
-use crate::protocol::Outcome::{Done, Polled};
+use crate::protocol::EffectResult::{Done, Polled};
 use crate::protocol::{Closed, Control, Duty, Effect, RejectReply, Response};
 
 fn ask(node: &Node<Sum>, command: Index) -> Option<RejectReply> {

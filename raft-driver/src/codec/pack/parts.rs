@@ -7,7 +7,7 @@ use serde::ser::{self, Serialize};
 use super::{Done, Encoder, Value, pack_part};
 use crate::codec::CodecError;
 use crate::codec::json::{NUMBER_NAME, Number};
-use crate::codec::observer::{Item, Observer, Step};
+use crate::codec::observer::{Descent, Item, Observer};
 use crate::codec::packer::{Collection, Length};
 use crate::codec::shapes::OpenStruct;
 
@@ -23,7 +23,7 @@ pub(super) struct Elements<'a, 'b, O: Observer> {
     /// The results of the observer for this collection, and for its present entry.
     begun: bool,
     entry: u64,
-    to_value: Step,
+    to_value: Descent,
 }
 
 /// The serializer of the fields of a tuple or a struct.
@@ -59,13 +59,13 @@ impl<'a, 'b, O: Observer> Elements<'a, 'b, O> {
             count: 0,
             begun,
             entry: 0,
-            to_value: Step::Value,
+            to_value: Descent::Value,
         })
     }
 
     /// Visits an element or a value, with which an element ends.
     #[inline]
-    fn complete<T: Serialize + ?Sized>(&mut self, element: u64, step: Step, part: &T) -> Done {
+    fn complete<T: Serialize + ?Sized>(&mut self, element: u64, step: Descent, part: &T) -> Done {
         self.encoder.visit(self.place, step, part)?;
         self.encoder.observer.on_item(self.place, Item::Element(element));
         self.count += 1;
@@ -89,7 +89,7 @@ impl<O: Observer> ser::SerializeSeq for Elements<'_, '_, O> {
     #[inline]
     fn serialize_element<T: Serialize + ?Sized>(&mut self, value: &T) -> Done {
         let element = self.encoder.observer.begin_element();
-        self.complete(element, Step::Element, value)
+        self.complete(element, Descent::Element, value)
     }
 
     #[inline]
@@ -106,9 +106,9 @@ impl<O: Observer> ser::SerializeMap for Elements<'_, '_, O> {
     fn serialize_key<T: Serialize + ?Sized>(&mut self, key: &T) -> Done {
         let is_name = !self.has_length && type_name::<T>() == "str";
         self.has_keys |= !is_name;
-        self.to_value = if is_name { Step::NamedValue } else { Step::Value };
+        self.to_value = if is_name { Descent::NamedValue } else { Descent::Value };
         self.entry = self.encoder.observer.begin_element();
-        self.encoder.visit(self.place, Step::Key, key)
+        self.encoder.visit(self.place, Descent::Key, key)
     }
 
     #[inline]
@@ -181,7 +181,7 @@ macro_rules! tuples {
             #[inline]
             fn $method<T: Serialize + ?Sized>(&mut self, value: &T) -> Done {
                 self.count += 1;
-                self.encoder.visit(self.place, Step::Position(self.count), value)
+                self.encoder.visit(self.place, Descent::Position(self.count), value)
             }
 
             #[inline]
@@ -214,7 +214,7 @@ macro_rules! structs {
                     packer.name(&mut self.open, name)?;
                 }
                 self.count += 1;
-                self.encoder.visit(self.place, Step::Name(name), value)
+                self.encoder.visit(self.place, Descent::Name(name), value)
             }
 
             #[cfg_attr(not(debug_assertions), inline(always))]

@@ -14,7 +14,7 @@ use std::fmt;
 use kontiki_core::{GroupId, MemberState, Membership, NodeId};
 use serde::{Deserialize, Serialize};
 
-use super::Step;
+use super::PlannedChange;
 use super::view::{GroupView, HostState, HostView, View, is_coming, is_leaving};
 use crate::host::placement::on_host;
 
@@ -107,7 +107,7 @@ pub enum MoveReason {
 
 impl View {
     /// Describes this view, with the steps that are due. Missing groups count as unavailable.
-    pub fn status(&self, steps: &[Step], is_paused: bool) -> PlacementStatus {
+    pub fn status(&self, steps: &[PlannedChange], is_paused: bool) -> PlacementStatus {
         let groups = || [&self.root].into_iter().chain(&self.groups);
         let mut moves: Vec<_> =
             groups().filter_map(|it| self.move_of(it, &it.membership)).collect();
@@ -153,7 +153,7 @@ impl View {
     }
 
     /// Returns the move that a step begins.
-    pub fn move_in(&self, Step { group, changes }: &Step) -> Option<Move> {
+    pub fn move_in(&self, PlannedChange { group, changes }: &PlannedChange) -> Option<Move> {
         self.move_of(group, &group.membership.changed(changes, |_| true).ok()?)
     }
 

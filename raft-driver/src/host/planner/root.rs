@@ -9,7 +9,7 @@
 
 use kontiki_core::Change;
 
-use super::{HostState, HostView, Planner, Step, View};
+use super::{HostState, HostView, PlannedChange, Planner, View};
 
 impl Planner<'_> {
     /// Moves at most one vote.
@@ -23,7 +23,7 @@ impl Planner<'_> {
         let exchange = self.replace_root_voter(&voters, &others);
         if let Some((old, new)) = exchange.or_else(|| self.spread_root(&voters, &others)) {
             let changes = vec![Change::Promote(hosts[new].id), Change::Demote(hosts[old].id)];
-            self.steps.push(Step { group: root.clone(), changes });
+            self.steps.push(PlannedChange { group: root.clone(), changes });
         }
     }
 

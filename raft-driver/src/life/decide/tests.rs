@@ -2,7 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use kontiki_core::{Change, Membership, NewMember, Term, successor_id};
+use kontiki_core::internal::successor_id;
+use kontiki_core::{Change, Membership, NewMember, Term};
 
 use super::*;
 use crate::life::ID_STEP;
@@ -110,17 +111,17 @@ fn outcome(content: &str, group: &str, setting: &str) -> &'static str {
     let mut heard = Heard::NotAsked;
     loop {
         match decide(&intent(setting), &disk, heard) {
-            Step::Ask => heard = Heard::First(&replies),
-            Step::Open { cluster: 0, .. } => disk = Disk::Open(log.clone()),
-            Step::Open { .. } => return "owner",
-            Step::Recover(_) => return "recover",
-            Step::Found(_) => return "found",
-            Step::Restore(_) => return "restore",
-            Step::Resume(_) => return "resume",
-            Step::Join { id, .. } if id == log.id => return "join",
-            Step::Join { .. } => return "next",
-            Step::Request { .. } => return "request",
-            Step::Wait(obstacle) | Step::Refuse(obstacle) => return name(obstacle),
+            StartAction::Ask => heard = Heard::First(&replies),
+            StartAction::Open { cluster: 0, .. } => disk = Disk::Open(log.clone()),
+            StartAction::Open { .. } => return "owner",
+            StartAction::Recover(_) => return "recover",
+            StartAction::Found(_) => return "found",
+            StartAction::Restore(_) => return "restore",
+            StartAction::Resume(_) => return "resume",
+            StartAction::Join { id, .. } if id == log.id => return "join",
+            StartAction::Join { .. } => return "next",
+            StartAction::Request { .. } => return "request",
+            StartAction::Wait(obstacle) | StartAction::Refuse(obstacle) => return name(obstacle),
         }
     }
 }
@@ -188,11 +189,11 @@ fn a_backup_in_the_settings_yields_to_a_majority_that_lists_the_node() {
     let backup = intent("backup");
     let rejoins = Intent { rejoins: true, ..backup.clone() };
     let (reply, id, need) = (0, id(3), Need::Replacement);
-    assert_eq!(step(&rejoins, &majority("recorded")), Step::Request { reply, id, need });
-    let lost = Step::Refuse(Cause::NotExpected { reply, id, need });
+    assert_eq!(step(&rejoins, &majority("recorded")), StartAction::Request { reply, id, need });
+    let lost = StartAction::Refuse(Cause::NotExpected { reply, id, need });
     assert_eq!(step(&backup, &majority("recorded")), lost);
 
-    let restore = Step::Restore(Standing::Founding);
+    let restore = StartAction::Restore(Standing::Founding);
     assert_eq!(step(&rejoins, &replies("recorded")), restore, "a minority");
     let staged = Intent { is_backup_staged: true, ..rejoins.clone() };
     assert_eq!(step(&staged, &majority("recorded")), restore, "an operator's act");
@@ -210,10 +211,13 @@ fn a_backup_in_the_settings_yields_to_a_majority_that_lists_the_node() {
 fn only_a_node_that_has_always_been_alone_is_refused_beside_another_group() {
     let alone = Log { marks: [(id(3), 3)].into(), is_alone: true, ..used_log() };
     let step = |log: &Log, heard| decide(&intent("join"), &Disk::Open(log.clone()), heard);
-    let resume = Step::Resume(Standing::Expected);
+    let resume = StartAction::Resume(Standing::Expected);
     let [other, own, waiting] = ["unknown", "recorded", "leaderless"].map(replies);
-    assert_eq!(step(&alone, Heard::NotAsked), Step::Ask);
-    assert_eq!(step(&alone, Heard::First(&other)), Step::Refuse(Cause::OwnGroup { peer: id(1) }));
+    assert_eq!(step(&alone, Heard::NotAsked), StartAction::Ask);
+    assert_eq!(
+        step(&alone, Heard::First(&other)),
+        StartAction::Refuse(Cause::OwnGroup { peer: id(1) })
+    );
     for replies in [&own[..], &waiting, &[]] {
         assert_eq!(step(&alone, Heard::First(replies)), resume, "{replies:?}");
     }
@@ -224,19 +228,25 @@ fn only_a_node_that_has_always_been_alone_is_refused_beside_another_group() {
 fn a_node_that_its_group_has_called_only_joins() {
     let called = Intent { was_called: true, ..intent("rejoin") };
     let unused = Disk::Open(new_log(Provisional::Unused));
-    assert_eq!(decide(&called, &unused, Heard::First(&[])), Step::Wait(Cause::FoundedBefore));
-    assert_eq!(decide(&called, &Disk::Empty, Heard::First(&[])), Step::Wait(Cause::Unreachable));
+    assert_eq!(
+        decide(&called, &unused, Heard::First(&[])),
+        StartAction::Wait(Cause::FoundedBefore)
+    );
+    assert_eq!(
+        decide(&called, &Disk::Empty, Heard::First(&[])),
+        StartAction::Wait(Cause::Unreachable)
+    );
     let step = decide(&called, &unused, Heard::First(&replies("recorded")));
-    assert!(matches!(step, Step::Request { need: Need::Replacement, .. }), "{step:?}");
+    assert!(matches!(step, StartAction::Request { need: Need::Replacement, .. }), "{step:?}");
     let member = Disk::Open(used_log());
-    assert_eq!(decide(&called, &member, Heard::NotAsked), Step::Resume(Standing::Expected));
+    assert_eq!(decide(&called, &member, Heard::NotAsked), StartAction::Resume(Standing::Expected));
 }
 
 #[test]
 fn a_node_that_has_met_its_group_founds_none_when_that_falls_silent() {
     for disk in [Disk::Empty, Disk::Open(new_log(Provisional::Unused))] {
         let step = decide(&intent("rejoin"), &disk, Heard::Again(&[]));
-        assert_eq!(step, Step::Wait(Cause::Unreachable));
+        assert_eq!(step, StartAction::Wait(Cause::Unreachable));
     }
 }
 
@@ -249,9 +259,9 @@ fn a_used_log_is_set_aside_only_after_its_own_group_has_removed_it() {
     let step =
         |log| decide(&intent("return"), &Disk::Open(log), Heard::First(&replies("returned")));
     let old = Some(OldLog::SetAside);
-    assert_eq!(step(used_log()), Step::Join { reply: 0, id: id(3 + ID_STEP), old });
+    assert_eq!(step(used_log()), StartAction::Join { reply: 0, id: id(3 + ID_STEP), old });
     let of_other_group = Log { marks: [(id(1), 7)].into(), ..used_log() };
-    assert_eq!(step(of_other_group), Step::Resume(Standing::Expected));
+    assert_eq!(step(of_other_group), StartAction::Resume(Standing::Expected));
 }
 
 #[test]
@@ -260,5 +270,5 @@ fn a_successor_keeps_its_empty_log_if_a_stale_answer_lacks_it() {
     let stale = replies("recorded");
     assert_eq!(superseding(&intent("rejoin"), &log, &stale), None);
     let step = decide(&intent("rejoin"), &Disk::Open(log), Heard::First(&stale));
-    assert!(matches!(step, Step::Wait(_)), "{step:?}");
+    assert!(matches!(step, StartAction::Wait(_)), "{step:?}");
 }

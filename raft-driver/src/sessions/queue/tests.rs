@@ -13,7 +13,7 @@ use kontiki_core::{Entry, Index, Payload, Term};
 use super::session::{IDLE_TIME, KEPT_BYTES_MAX};
 use super::*;
 use crate::sessions::linger::Callers;
-use crate::sessions::{Admission, Head, Sessions};
+use crate::sessions::{Freshness, Head, Sessions};
 
 const CALL_TIMEOUT: Duration = Duration::from_secs(7);
 const MILLI: Duration = Duration::from_millis(1);
@@ -69,8 +69,8 @@ impl Group {
             return answer.expect("applied").expect("it has an answer");
         };
         match self.table.admit(&entry, head) {
-            Admission::Answered(answer) => answer,
-            Admission::New(run) => {
+            Freshness::Answered(answer) => answer,
+            Freshness::New(run) => {
                 self.executed.push(number_in(command));
                 let mut answer = None;
                 run.end(bytes.slice_ref(command), Vec::new(), |only| answer = Some(only));

@@ -11,7 +11,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::task::{Context, Poll};
 
 use http::Uri;
-use kontiki_core::transfer::{Extent, Receipt, Sender, Step};
+use kontiki_core::transfer::{Extent, Receipt, Sender, SenderTask};
 use kontiki_core::{LogPosition, NodeId, SnapshotSource, Term};
 use tokio::sync::{Notify, mpsc, oneshot};
 use tokio::time::{Instant, sleep, timeout};
@@ -174,7 +174,7 @@ impl Transfer {
                     }
                     Err(AttemptError::PublishFailed(reason)) => {
                         let is_stream = self.sender.extent() == Extent::Stream;
-                        if is_stream || self.on_receipt(Receipt::Failed) != Step::Offer {
+                        if is_stream || self.on_receipt(Receipt::Failed) != SenderTask::Offer {
                             return Err(SnapshotSendError::PublishFailed(reason));
                         }
                         self.sender.renumber(kontiki_platform::random());
@@ -182,7 +182,7 @@ impl Transfer {
                     }
                 }
             }
-            if self.sender.on_loss(self.began.elapsed()) != Step::Offer {
+            if self.sender.on_loss(self.began.elapsed()) != SenderTask::Offer {
                 return Err(self.no_progress(last_error));
             }
             tracing::debug!(peer = %self.peer.id.display(), last_error, "snapshot transfer interrupted");
@@ -193,7 +193,7 @@ impl Transfer {
         }
     }
 
-    fn on_receipt(&mut self, receipt: Receipt) -> Step {
+    fn on_receipt(&mut self, receipt: Receipt) -> SenderTask {
         self.sender.on_receipt(self.began.elapsed(), receipt)
     }
 
@@ -268,7 +268,7 @@ impl Transfer {
         };
         match receipt?.map(|receipt| receipt.state) {
             Some(Some(State::Received(bytes))) => match self.on_receipt(Receipt::Received(bytes)) {
-                Step::Continue(offset) => Ok(Some(offset)),
+                SenderTask::Continue(offset) => Ok(Some(offset)),
                 _ => {
                     let reason = "the receiver has lost the beginning of the state".to_owned();
                     Err(AttemptError::Permanent(self.no_progress(reason)))

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use kontiki_core::{Incarnation, Lane, NodeId, Transport as _};
+use kontiki_core::{Incarnation, Lane, NodeId};
 use tokio::net::TcpListener;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;

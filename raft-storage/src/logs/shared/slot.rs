@@ -26,7 +26,7 @@ use kontiki_core::{
 };
 
 use crate::format::frame::{NUMBER_MAX, TermAndVote, is_within_limit};
-use crate::format::state::{State, Step};
+use crate::format::state::{LogChange, State};
 
 /// The decoded state of a group.
 #[derive(Clone, Debug, Default)]
@@ -150,19 +150,19 @@ impl Replica {
         let state = &mut self.state;
         if let Some(last) = write.truncate.filter(|&last| last < state.log.last_index()) {
             let term = state.log.term_at(last).expect("a truncation is within the log");
-            state.apply_new(&Step::Truncate(LogPosition { term, index: last }));
+            state.apply_new(&LogChange::Truncate(LogPosition { term, index: last }));
         }
         for entry in &*write.entries {
-            state.apply_new(&Step::entry(entry.position(), 0));
+            state.apply_new(&LogChange::entry(entry.position(), 0));
             if let Payload::Membership(membership) = &entry.payload {
-                state.apply_new(&Step::Members(Arc::clone(membership)));
+                state.apply_new(&LogChange::Members(Arc::clone(membership)));
             }
         }
         if let Some(hard_state) = write.hard_state {
-            state.apply_new(&Step::HardState(hard_state));
+            state.apply_new(&LogChange::HardState(hard_state));
         }
         if let Some(mark) = &write.snapshot {
-            state.apply_new(&Step::Mark((**mark).clone()));
+            state.apply_new(&LogChange::Mark((**mark).clone()));
         }
         let promised = LogPosition { term: state.hard_state.term, index: state.hard_state.commit };
         for position in [promised, state.log.last()] {

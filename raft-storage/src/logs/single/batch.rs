@@ -12,13 +12,13 @@ use kontiki_core::{Entry, HardState, LogPosition, NodeId, Payload, SnapshotMark,
 use crate::format::checksum::link;
 use crate::format::frame::{Commit, Frame, Kind, TermAndVote, encode_mark, is_within_limit};
 use crate::format::sector::{Salt, Sectors};
-use crate::format::state::{State, Step};
+use crate::format::state::{LogChange, State};
 
 /// An encoded batch. The buffers are reused, so writing normally allocates no memory.
 #[derive(Debug, Default)]
 pub(crate) struct Batch {
     sectors: Sectors,
-    steps: Vec<Step>,
+    steps: Vec<LogChange>,
     frames: u32,
     chain: u32,
     /// The payload of the last run.
@@ -46,7 +46,7 @@ impl Batch {
                 entries = &entries[self.entries(entries, state)..];
             }
             if let Some(hard_state) = write.hard_state {
-                state.apply_new(&Step::HardState(hard_state));
+                state.apply_new(&LogChange::HardState(hard_state));
                 if newest == Some(number) {
                     self.hard_state(hard_state);
                 }
@@ -70,7 +70,7 @@ impl Batch {
     }
 
     /// Returns the steps of the batch. Their stream offsets are relative to the start of the batch.
-    pub(crate) fn steps(&self) -> &[Step] {
+    pub(crate) fn steps(&self) -> &[LogChange] {
         &self.steps
     }
 
@@ -90,7 +90,7 @@ impl Batch {
     }
 
     fn truncate(&mut self, last: LogPosition, state: &mut State) {
-        let step = Step::Truncate(last);
+        let step = LogChange::Truncate(last);
         state.apply_new(&step);
         self.steps.push(step);
         self.frame(Kind::Truncate, last, &[]);
@@ -110,7 +110,7 @@ impl Batch {
         let (first, last) = (entries[0].position(), entries[count - 1].position());
         assert!(is_within_limit(last), "{last:?} exceeds the on-disk limit");
         let stream_offset = self.sectors.stream_offset();
-        let step = Step::Entries { first, last: last.index, stream_offset };
+        let step = LogChange::Entries { first, last: last.index, stream_offset };
         state.apply_new(&step);
         self.steps.push(step);
         let payload = std::mem::take(&mut self.run);
@@ -120,14 +120,14 @@ impl Batch {
     }
 
     fn entry(&mut self, entry: &Entry, state: &mut State) {
-        let step = Step::entry(entry.position(), self.sectors.stream_offset());
+        let step = LogChange::entry(entry.position(), self.sectors.stream_offset());
         state.apply_new(&step);
         self.steps.push(step);
         match &entry.payload {
             Payload::Empty => self.frame(Kind::EmptyEntry, entry.position(), &[]),
             Payload::Command(bytes) => self.frame(Kind::CommandEntry, entry.position(), bytes),
             Payload::Membership(membership) => {
-                let step = Step::Members(Arc::clone(membership));
+                let step = LogChange::Members(Arc::clone(membership));
                 state.apply_new(&step);
                 self.steps.push(step);
                 self.frame(Kind::MembershipEntry, entry.position(), &membership.encode());
@@ -136,14 +136,14 @@ impl Batch {
     }
 
     fn hard_state(&mut self, hard_state: HardState) {
-        self.steps.push(Step::HardState(hard_state));
+        self.steps.push(LogChange::HardState(hard_state));
         let vote = hard_state.vote.map_or(0, NodeId::get).to_le_bytes();
         let position = LogPosition { term: hard_state.term, index: hard_state.commit };
         self.frame(Kind::HardState, position, &vote);
     }
 
     fn mark(&mut self, mark: &SnapshotMark, state: &mut State) {
-        let step = Step::Mark(mark.clone());
+        let step = LogChange::Mark(mark.clone());
         state.apply_new(&step);
         self.steps.push(step);
         self.frame(Kind::Mark, mark.base, &encode_mark(&mark.snapshot));
@@ -212,7 +212,7 @@ mod tests {
         batch.encode(&[write(None, &lengths, 1)], &mut state());
         let mut stream_offset = 0;
         for (step, length) in batch.steps().iter().zip(lengths) {
-            let Step::Entries { stream_offset: found, .. } = step else { panic!("{step:?}") };
+            let LogChange::Entries { stream_offset: found, .. } = step else { panic!("{step:?}") };
             assert_eq!(*found, stream_offset);
             stream_offset += (HEADER_BYTES + length) as u64;
         }

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use kontiki_core::{Index, TermRuns};
 
 use crate::files::segment::Segment;
-use crate::format::state::Step;
+use crate::format::state::LogChange;
 
 /// The maximum distance between anchors in bytes, and so the most that a reader has to skip.
 const ANCHOR_INTERVAL_BYTES: u64 = 64 << 10;
@@ -63,10 +63,10 @@ impl Map {
 
     /// Applies a durable step. Offsets in the step are relative to `origin` in this segment. `log`
     /// is the log after the step.
-    pub(crate) fn apply(&mut self, step: &Step, segment: u64, origin: u64, log: &TermRuns) {
+    pub(crate) fn apply(&mut self, step: &LogChange, segment: u64, origin: u64, log: &TermRuns) {
         match step {
-            Step::Truncate(last) => self.truncate(last.index),
-            Step::Entries { first, last, stream_offset } => {
+            LogChange::Truncate(last) => self.truncate(last.index),
+            LogChange::Entries { first, last, stream_offset } => {
                 let anchor =
                     Anchor { first: first.index, segment, stream_offset: origin + stream_offset };
                 let is_covered = self.anchors.back().is_some_and(|back| {
@@ -78,8 +78,8 @@ impl Map {
                 }
                 (self.last, self.needs_anchor) = (*last, false);
             }
-            Step::Mark(_) => self.begin_after(log.base().index, log.last_index()),
-            Step::Members(_) | Step::HardState(_) => {}
+            LogChange::Mark(_) => self.begin_after(log.base().index, log.last_index()),
+            LogChange::Members(_) | LogChange::HardState(_) => {}
         }
     }
 

@@ -19,7 +19,7 @@ use kontiki_core::{
 use crate::disk::DiskError;
 use crate::error::{SnapshotError, WalError};
 use crate::files::store::Store;
-use crate::format::state::{State, Step};
+use crate::format::state::{LogChange, State};
 use crate::logs::shared::slot::Replica;
 use crate::logs::shared::writer::SharedLog;
 use crate::snapshots::groups::SnapshotDirs;
@@ -34,7 +34,7 @@ impl Replica {
         };
         for index in missing {
             if index > self.state.snapshot.index {
-                self.state.apply_new(&Step::Truncate(at(&self.state.log, index.prev())));
+                self.state.apply_new(&LogChange::Truncate(at(&self.state.log, index.prev())));
                 break;
             }
             self.state.log.compact(at(&self.state.log, index));
@@ -51,7 +51,7 @@ impl Replica {
             Some(snapshot) => {
                 let is_in_log = log.term_at(snapshot.last.index) == Some(snapshot.last.term);
                 let base = if is_in_log { log.base() } else { snapshot.last };
-                self.state.apply_new(&Step::Mark(SnapshotMark { snapshot, base }));
+                self.state.apply_new(&LogChange::Mark(SnapshotMark { snapshot, base }));
             }
             None => {
                 self.state = State { hard_state: *hard_state, ..State::initial(Arc::new(first)) }

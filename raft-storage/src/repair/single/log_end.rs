@@ -16,7 +16,7 @@ use crate::files::segment::{Header, HeaderError, Segment, number_in};
 use crate::files::stream::{Stop, Stream};
 use crate::format::frame::{COMMIT_BYTES, Commit, Kind, TermAndVote};
 use crate::format::sector::{DATA_BYTES, SECTOR_BYTES, Salt, SectorState, stamp_of};
-use crate::format::state::{State, Step};
+use crate::format::state::{LogChange, State};
 use crate::repair::single::replay::{Failure, Replay, read_steps};
 use crate::repair::tail::ReplayedSegment;
 
@@ -48,7 +48,10 @@ impl LogEnd {
     /// the vote does not hold the newest vote.
     pub(crate) fn may_follow(&self, state: &State) -> bool {
         let TermAndVote { term, vote } = self.term_and_vote;
-        state.clone().apply(&Step::HardState(HardState { term, vote, ..state.hard_state })).is_ok()
+        state
+            .clone()
+            .apply(&LogChange::HardState(HardState { term, vote, ..state.hard_state }))
+            .is_ok()
     }
 }
 
@@ -281,7 +284,7 @@ fn read_batch(stream: &mut Stream<'_>) -> Result<(CompleteBatch, LogPosition), S
         steps.clear();
         read_steps(stream, &frame, stream_offset, &mut steps)?;
         for step in &steps {
-            if let Step::Mark(mark) = step {
+            if let LogChange::Mark(mark) = step {
                 snapshot = snapshot.max(mark.snapshot.last);
             }
         }

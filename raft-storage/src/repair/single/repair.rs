@@ -39,7 +39,7 @@ use crate::files::preallocate::Preallocator;
 use crate::files::segment::{Header, chunks, header_bytes, number_in, publish};
 use crate::files::store::Store;
 use crate::format::sector::{SECTOR_BYTES, is_zero};
-use crate::format::state::{State, Step};
+use crate::format::state::{LogChange, State};
 use crate::logs::single::SingleLog;
 use crate::options::{OnDamage, Options};
 use crate::repair::single::log_end::{self, LogEnd};
@@ -365,8 +365,8 @@ fn validate_repair(
     if keep < state.log.last_index() {
         let term = state.log.term_at(keep);
         let term = term.ok_or_else(|| format!("truncating after {keep}, which is compacted"))?;
-        state.apply(&Step::Truncate(LogPosition { term, index: keep }))?;
+        state.apply(&LogChange::Truncate(LogPosition { term, index: keep }))?;
     }
-    state.apply(&Step::HardState(hard_state))?;
-    mark.map_or(Ok(()), |mark| state.apply(&Step::Mark(mark.clone())))
+    state.apply(&LogChange::HardState(hard_state))?;
+    mark.map_or(Ok(()), |mark| state.apply(&LogChange::Mark(mark.clone())))
 }

@@ -46,7 +46,7 @@ use crate::format::frame::{
 };
 use crate::format::preamble::FORMAT;
 use crate::format::sector::{DATA_BYTES, SECTOR_BYTES, Salt, SectorState, stamp_of};
-use crate::format::state::{State, Step};
+use crate::format::state::{LogChange, State};
 use crate::logs::single::map::Map;
 use crate::repair::tail::{ReplayedSegment, Tail};
 
@@ -72,7 +72,7 @@ pub(crate) struct Replay<'a> {
     pub(crate) state: State,
     pub(crate) map: Map,
     pub(crate) found: Vec<ReplayedSegment>,
-    steps: Vec<Step>,
+    steps: Vec<LogChange>,
 }
 
 impl<'a> Replay<'a> {
@@ -216,7 +216,7 @@ impl<'a> Replay<'a> {
         for step in &self.steps {
             self.state.apply(step).map_err(|_| Stop::Bad { offset, reason })?;
             self.map.apply(step, found.segment.number, 0, &self.state.log);
-            if let Step::Entries { first, last, .. } = *step {
+            if let LogChange::Entries { first, last, .. } = *step {
                 found.entries += last.0 - first.index.0 + 1;
                 let oldest = found.span.map_or(first, |(oldest, _)| oldest);
                 found.span = Some((oldest, LogPosition { index: last, ..first }));
@@ -313,7 +313,7 @@ pub(crate) fn read_steps(
     stream: &mut Stream<'_>,
     frame: &Frame,
     stream_offset: u64,
-    steps: &mut Vec<Step>,
+    steps: &mut Vec<LogChange>,
 ) -> Result<(), Stop> {
     let offset = stream.offset();
     let malformed = Stop::Bad { offset, reason: "the snapshot mark is malformed" };
@@ -321,32 +321,32 @@ pub(crate) fn read_steps(
     match frame.kind {
         Kind::EmptyEntry | Kind::CommandEntry => {
             stream.payload(frame, |_| {})?;
-            steps.push(Step::entry(position, stream_offset));
+            steps.push(LogChange::entry(position, stream_offset));
         }
         Kind::Run => {
             let (_, lengths) = stream.run(frame)?;
             let last = Index(position.index.0 + lengths.len() as u64 - 1);
-            steps.push(Step::Entries { first: position, last, stream_offset });
+            steps.push(LogChange::Entries { first: position, last, stream_offset });
         }
         Kind::MembershipEntry => {
             let membership =
                 Membership::decode(&stream.bytes(frame)?).map_err(membership_error(offset))?;
-            steps.push(Step::entry(position, stream_offset));
-            steps.push(Step::Members(Arc::new(membership)));
+            steps.push(LogChange::entry(position, stream_offset));
+            steps.push(LogChange::Members(Arc::new(membership)));
         }
         Kind::HardState => {
             let vote = NodeId::new(u64_at(&stream.fixed::<VOTE_BYTES>(frame)?, 0));
             let LogPosition { term, index: commit } = position;
-            steps.push(Step::HardState(HardState { term, vote, commit }));
+            steps.push(LogChange::HardState(HardState { term, vote, commit }));
         }
         Kind::Mark => {
             let snapshot = decode_mark(&stream.bytes(frame)?).ok_or(malformed)?;
             let snapshot = snapshot.map_err(membership_error(offset))?;
-            steps.push(Step::Mark(SnapshotMark { snapshot, base: position }));
+            steps.push(LogChange::Mark(SnapshotMark { snapshot, base: position }));
         }
         Kind::Truncate | Kind::Commit => {
             stream.payload(frame, |_| {})?;
-            steps.push(Step::Truncate(position));
+            steps.push(LogChange::Truncate(position));
         }
     }
     Ok(())

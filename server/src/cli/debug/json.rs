@@ -1,7 +1,7 @@
 //! Writes MessagePack as JSON while it is read, so that a state of any size needs little memory.
 
-use std::fmt::{self, Write as _};
-use std::io::{self, Read};
+use std::fmt;
+use std::io::{self, Read, Write};
 
 use kontiki::codec::unpack;
 use serde::de::{DeserializeSeed, Deserializer, Error, MapAccess, SeqAccess, Visitor};

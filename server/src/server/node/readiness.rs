@@ -10,7 +10,7 @@ use tonic::Status;
 
 use super::backend::{Backend, stopped};
 use super::corruption::Checks;
-use crate::backup::{Continuation, LONG_REVISION, Step, recovery};
+use crate::backup::{Continuation, LONG_REVISION, Resumption, recovery};
 use crate::proto::kontiki::NodeCommand;
 use crate::server::observe::service_manager::ServiceManager;
 use crate::store::At;
@@ -137,9 +137,9 @@ async fn raise_revision(backend: &Backend, restore: Continuation) -> Result<(), 
     let skip = loop {
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         match restore.step(from, now) {
-            Step::Serve => return Ok(()),
-            Step::Wait => sleep(RETRY_PAUSE).await,
-            Step::WrongClock => {
+            Resumption::Serve => return Ok(()),
+            Resumption::Wait => sleep(RETRY_PAUSE).await,
+            Resumption::WrongClock => {
                 tracing::error!(
                     unix_time = now.as_secs(),
                     "waiting until the clock of this machine is set, because the revisions after a \
@@ -147,8 +147,8 @@ async fn raise_revision(backend: &Backend, restore: Continuation) -> Result<(), 
                 );
                 sleep(CLOCK_PAUSE).await;
             }
-            Step::SkipToClock(skip) => break skip,
-            Step::SkipWithoutClock(skip) => {
+            Resumption::SkipToClock(skip) => break skip,
+            Resumption::SkipWithoutClock(skip) => {
                 tracing::warn!(
                     revision = from,
                     unix_time = now.as_secs(),

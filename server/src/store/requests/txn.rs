@@ -25,10 +25,10 @@ use crate::store::state::{NEWEST, State};
 /// A transaction whose compares have been evaluated: the operations of the selected branch.
 pub(super) struct Plan {
     succeeded: bool,
-    steps: Vec<Step>,
+    steps: Vec<PlanItem>,
 }
 
-enum Step {
+enum PlanItem {
     Operation(Request),
     Txn(Plan),
 }
@@ -40,8 +40,8 @@ impl Plan {
         let branch = if succeeded { request.success } else { request.failure };
         let step = |operation: RequestOp| match operation.request {
             None => Err(KvError::KeyNotFound.into()),
-            Some(Request::RequestTxn(nested)) => Ok(Step::Txn(Self::new(state, nested)?)),
-            Some(request) => Ok(Step::Operation(request)),
+            Some(Request::RequestTxn(nested)) => Ok(PlanItem::Txn(Self::new(state, nested)?)),
+            Some(request) => Ok(PlanItem::Operation(request)),
         };
         let steps = branch.into_iter().map(step).collect::<Result<_, Failure>>()?;
         Ok(Self { succeeded, steps })
@@ -51,15 +51,15 @@ impl Plan {
     /// the error.
     pub fn check(&self, state: &State) -> Result<(), Failure> {
         self.steps.iter().try_for_each(|step| match step {
-            Step::Operation(Request::RequestPut(put)) => check_put(state, put),
-            Step::Operation(Request::RequestRange(range)) => match range.revision {
+            PlanItem::Operation(Request::RequestPut(put)) => check_put(state, put),
+            PlanItem::Operation(Request::RequestRange(range)) => match range.revision {
                 0 => Ok(()),
                 revision if revision > state.mark.revision => Err(KvError::FutureRevision.into()),
                 revision if revision < state.mark.compacted => Err(KvError::Compacted.into()),
                 _ => Ok(()),
             },
-            Step::Operation(_) => Ok(()),
-            Step::Txn(nested) => nested.check(state),
+            PlanItem::Operation(_) => Ok(()),
+            PlanItem::Txn(nested) => nested.check(state),
         })
     }
 
@@ -89,10 +89,10 @@ impl Plan {
         self,
         perform: &mut impl FnMut(Request) -> Result<Response, StoreError>,
     ) -> Result<TxnResponse, StoreError> {
-        let step = |step: Step| {
+        let step = |step: PlanItem| {
             let response = match step {
-                Step::Operation(operation) => perform(operation)?,
-                Step::Txn(nested) => Response::ResponseTxn(nested.run(perform)?),
+                PlanItem::Operation(operation) => perform(operation)?,
+                PlanItem::Txn(nested) => Response::ResponseTxn(nested.run(perform)?),
             };
             Ok(ResponseOp { response: Some(response) })
         };

@@ -23,7 +23,6 @@ use crate::proto::etcdserverpb::{
 use crate::proto::kontiki::auth_change::Change;
 use crate::proto::kontiki::command::Action;
 use crate::proto::kontiki::{AuthChange, Limits, SetLimitsRequest};
-use crate::store::model::mark::{LocalMark, encode_mark};
 use crate::store::{
     Answer, AuthError, Caller, KvError, RevisionBump, Store, UserId, snapshot_status,
 };

@@ -6,7 +6,6 @@ use std::path::{Path, PathBuf};
 use kontiki::Index;
 use lsm_tree::{Config, SequenceNumberCounter};
 
-use super::snapshot::sample;
 use super::{ANYONE, Fixture, lazy, put, range};
 use crate::proto::kontiki::command::Action;
 use crate::store::model::format::key_row;

@@ -67,7 +67,7 @@ fn puts_and_gets_do_not_wait_for_the_end_of_a_merge() {
     let tables = fixture.reader().0.read().base.tables.clone();
     let (sender, receiver) = std::sync::mpsc::channel();
     std::thread::scope(|scope| {
-        let _locks = [&tables.keys, &tables.revisions].map(|it| it.turn.lock().expect("no panic"));
+        let _locks = [&tables.keys, &tables.revisions].map(|it| it.turn.lock());
         scope.spawn(|| {
             fixture.put("b", "short");
             sender.send(fixture.reader().range(ANYONE, &range("a", ""))).is_ok()

@@ -17,7 +17,6 @@ use crate::proto::etcdserverpb::{LeaseGrantRequest, LeaseTimeToLiveRequest, PutR
 use crate::proto::kontiki::command::Action;
 use crate::proto::kontiki::{LeaseCheckpoint, LeaseExpired, LeaseRemaining, LeaseRevoke};
 use crate::proto::mvccpb::event::EventType;
-use crate::store::model::mark::{LocalMark, decode_mark, encode_mark};
 use crate::store::{
     Answer, KvError, LEASE_TTL_MAX, Lease, Response, RevisionBump, Store, StoreReader,
 };

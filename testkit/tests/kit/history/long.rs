@@ -1,8 +1,8 @@
 //! Long histories: the checker decides them quickly, or reports that it gave up.
 
-use kontiki_testkit::cluster::Dice;
 use kontiki_testkit::history::{Failure, History, ListAppend, Register, check, check_within};
 use kontiki_testkit::history::{list, register};
+use kontiki_testkit::internal::cluster::Dice;
 
 const CLIENTS: u64 = 8;
 

@@ -7,7 +7,7 @@ use kontiki_core::{
     Message, Payload, Term,
 };
 use kontiki_driver::host::Host;
-use kontiki_testkit::cluster::node;
+use kontiki_testkit::internal::cluster::node;
 use kontiki_testkit::simulation::Outcome::{Executed, NotExecuted, Pending};
 use kontiki_testkit::simulation::Refused::Invalid;
 use kontiki_testkit::simulation::hosts::{Change, HostLimits};

@@ -4,7 +4,7 @@ use kontiki_core::{
     Append, Config, Entry, Envelope, Event, Index, Instant, LogPosition, Membership, Message,
     Payload, Raft, Saved, Term, Ticket,
 };
-use kontiki_testkit::cluster::node;
+use kontiki_testkit::internal::cluster::node;
 use kontiki_testkit::simulation::Outcome::{Executed, Pending};
 use kontiki_testkit::simulation::hosts::{Change, Hosts};
 

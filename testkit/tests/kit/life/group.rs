@@ -10,8 +10,8 @@ use kontiki_core::{
     RoleKind,
 };
 use kontiki_driver::life::{
-    Claim, Heard, Intent, Liveness, Need, OldLog, Policy, Reply, Request, Step, admit, decide,
-    successor,
+    Claim, Heard, Intent, Liveness, Need, OldLog, Policy, Reply, Request, StartAction, admit,
+    decide, successor,
 };
 
 use super::machine::{Machine, Process, Volume};
@@ -147,18 +147,18 @@ impl Group {
         };
         let disk = self.machines[at].disk();
         let step = match decide(&intent, &disk, Heard::NotAsked) {
-            Step::Ask => decide(&intent, &disk, Heard::First(&replies)),
+            StartAction::Ask => decide(&intent, &disk, Heard::First(&replies)),
             step => step,
         };
         let process = self.machines[at].process.take();
         match step {
-            Step::Resume(_) | Step::Join { old: Some(OldLog::Keep), .. } => {
+            StartAction::Resume(_) | StartAction::Join { old: Some(OldLog::Keep), .. } => {
                 self.machines[at].process = process
             }
-            Step::Found(_) => self.create(at, intent.id, founders()),
-            Step::Join { id, .. } => self.create(at, id, Membership::unknown()),
-            Step::Request { need: Need::Replacement, .. } => return Some(Claim::LostDisk),
-            Step::Request { .. } => return Some(Claim::NewVoter),
+            StartAction::Found(_) => self.create(at, intent.id, founders()),
+            StartAction::Join { id, .. } => self.create(at, id, Membership::unknown()),
+            StartAction::Request { need: Need::Replacement, .. } => return Some(Claim::LostDisk),
+            StartAction::Request { .. } => return Some(Claim::NewVoter),
             _ => return None,
         }
         if self.machines[at].process.is_none() {

@@ -65,7 +65,7 @@ fn a_cluster_without_faults_answers_all_calls() {
 
 #[test]
 fn rejects_a_node_with_a_replaced_disk() {
-    let node = |number| kontiki_testkit::cluster::node(number);
+    let node = |number| kontiki_testkit::internal::cluster::node(number);
     let wiped = (1..=3).map(|number| (4000, Action::Wipe(node(number)))).collect();
     let plan = Plan { seed: 1, nodes: 3, settings: Default::default(), actions: wiped };
     let report = sim::run(&plan).expect("two of three nodes work");
@@ -84,7 +84,7 @@ fn a_durable_state_machine_builds_snapshots_only_for_peers() {
         fault_phase_ms: 6000,
         ..Settings::default()
     };
-    let node = kontiki_testkit::cluster::node;
+    let node = kontiki_testkit::internal::cluster::node;
     let actions = vec![
         (2000, Action::PowerCut(node(1))),
         (2500, Action::Restart(node(1))),
@@ -113,7 +113,7 @@ fn a_durable_state_machine_builds_snapshots_only_for_peers() {
 /// stays leader.
 #[test]
 fn commits_nothing_without_a_quorum() {
-    let node = kontiki_testkit::cluster::node;
+    let node = kontiki_testkit::internal::cluster::node;
     let settings = Settings { check_quorum: false, fault_phase_ms: 6000, ..Settings::default() };
     let actions = vec![
         (2000, Action::Transfer(Some(node(2)))),

@@ -2,7 +2,7 @@
 
 use std::sync::mpsc;
 
-use kontiki_testkit::cluster::faults;
+use kontiki_testkit::internal::cluster::faults;
 use kontiki_testkit::sim;
 use kontiki_testkit::trace::{Figures, Record, RecordKind, Sink};
 

@@ -10,7 +10,7 @@ use super::node::{Code, Conduct, Entry, Fate, MEMBERS, Node, State};
 use super::nodes::{Input, NodeRef, Nodes, Output};
 use super::world::{Budget, Faults, World, peers_of};
 use crate::app::entry::{Contents, Control};
-use crate::app::supervisor::duties::{Duty, Outcome};
+use crate::app::supervisor::duties::{Duty, EffectResult};
 
 /// The number of turns in which each member must come to serve, once the faults have ended.
 const ROUNDS: usize = 12;
@@ -171,13 +171,14 @@ impl Search<'_> {
                     let Output::Reply(reply) = output else { return None };
                     Some((MEMBERS[peer], reply))
                 });
-                Input::End(duty, Outcome::Polled(replies.collect()))
+                Input::End(duty, EffectResult::Polled(replies.collect()))
             }
             Output::Fetch => {
                 let peers = peers_of(at).map(|peer| (MEMBERS[peer], world.nodes[peer]));
                 let refusal =
                     |(member, node)| Some((member, nodes.get(node).supervisor.evidence()?));
-                let refused = Outcome::NotFetched(peers.into_iter().filter_map(refusal).collect());
+                let refused =
+                    EffectResult::NotFetched(peers.into_iter().filter_map(refusal).collect());
                 let source = peers.into_iter().find(|(_, node)| nodes.get(*node).can_snapshot());
                 source.map_or(Input::End(duty, refused), |(_, node)| Input::Install(node))
             }

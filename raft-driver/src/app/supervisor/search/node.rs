@@ -7,7 +7,7 @@ use bytes::Bytes;
 use kontiki_core::Index;
 
 use crate::app::entry::{Contents, Control, Roster};
-use crate::app::supervisor::duties::{Duty, Effect, Outcome, Pause, Surroundings};
+use crate::app::supervisor::duties::{Duty, Effect, EffectResult, Pause, Surroundings};
 use crate::app::supervisor::gate::{Claim, Closed};
 use crate::app::supervisor::standing::{Cause, Remedy, Standing};
 use crate::app::supervisor::{OwnDigest, Replacement, Supervisor};
@@ -173,7 +173,7 @@ impl Node {
     fn on_applied(&mut self) {
         while let Some(at) = self.proposing.iter().position(|(_, last)| *last <= self.applied) {
             let (duty, _) = self.proposing.remove(at);
-            self.end(duty, Outcome::Done);
+            self.end(duty, EffectResult::Done);
         }
         self.release();
     }
@@ -187,13 +187,13 @@ impl Node {
                 Effect::Serve | Effect::StepDown(_) | Effect::Pause(_) => {}
                 Effect::KeepState => {
                     self.fetched = self.supervisor.keep_state().map_or(0, |index| index.0 as usize);
-                    self.end(duty, Outcome::Done);
+                    self.end(duty, EffectResult::Done);
                     return None;
                 }
                 Effect::Confirm { entry, .. } => return Some(Effect::Propose(vec![entry])),
                 effect => return Some(effect),
             }
-            self.end(duty, Outcome::Done);
+            self.end(duty, EffectResult::Done);
         }
     }
 
@@ -202,7 +202,7 @@ impl Node {
         self.proposing.push((duty, last));
     }
 
-    pub(super) fn end(&mut self, duty: Duty, outcome: Outcome) {
+    pub(super) fn end(&mut self, duty: Duty, outcome: EffectResult) {
         self.supervisor.on_outcome(duty, outcome, &surroundings());
         self.release();
     }
@@ -211,7 +211,7 @@ impl Node {
     pub(super) fn install(&mut self, source: &Self) {
         self.replace(source, Replacement::Repair);
         self.fetched = source.applied;
-        self.end(Duty::Repair, Outcome::Done);
+        self.end(Duty::Repair, EffectResult::Done);
     }
 
     /// Takes the snapshot of a leader that is ahead.

@@ -8,7 +8,7 @@ use kontiki_core::Index;
 use rustc_hash::FxHashMap;
 
 use super::node::{Entry, Node};
-use crate::app::supervisor::duties::{Duty, Effect, Outcome};
+use crate::app::supervisor::duties::{Duty, Effect, EffectResult};
 use crate::app::supervisor::veto::RejectReply;
 
 pub(super) type NodeRef = u32;
@@ -19,7 +19,7 @@ pub(super) enum Input {
     Apply(EntryRef),
     Begin(Duty),
     Appended(Duty, usize),
-    End(Duty, Outcome),
+    End(Duty, EffectResult),
     Poll(Rc<[Index]>),
     Install(NodeRef),
     Restore(NodeRef),

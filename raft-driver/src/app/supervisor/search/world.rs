@@ -11,7 +11,7 @@ use kontiki_core::Index;
 use super::node::{Entry, Fate, MEMBERS};
 use super::nodes::{EntryRef, Input, NodeRef, Nodes, Output};
 use crate::app::entry::{Contents, Control};
-use crate::app::supervisor::duties::{Duty, Outcome};
+use crate::app::supervisor::duties::{Duty, EffectResult};
 use crate::app::supervisor::veto::RejectReply;
 
 /// The number of steps of each kind that a search may still take.
@@ -167,7 +167,7 @@ impl World {
         next: &mut Vec<Successor>,
     ) {
         if self.budget.delays > 0 && self.delayed.is_none() {
-            let failed = nodes.after(self.nodes[at], Input::End(duty, Outcome::Failed));
+            let failed = nodes.after(self.nodes[at], Input::End(duty, EffectResult::Failed));
             let mut world = self.with(at, failed);
             world.budget.delays -= 1;
             world.delayed = Some(Rc::clone(entries));
@@ -199,7 +199,7 @@ impl World {
                 world.nodes[peer] = answer.node;
                 replies.extend(answer.reply.map(|reply| (MEMBERS[peer], reply)));
             }
-            let polled = Input::End(Duty::Reject, Outcome::Polled(replies));
+            let polled = Input::End(Duty::Reject, EffectResult::Polled(replies));
             world.nodes[at] = nodes.after(world.nodes[at], polled);
             next.push((
                 world,
@@ -248,7 +248,7 @@ impl World {
             world.budget.refusals = refusals;
             let evidence = vec![(MEMBERS[peers[0]], one), (MEMBERS[peers[1]], other)];
             let refused =
-                nodes.after(fetcher, Input::End(Duty::Repair, Outcome::NotFetched(evidence)));
+                nodes.after(fetcher, Input::End(Duty::Repair, EffectResult::NotFetched(evidence)));
             let (node, output) = nodes.step(refused, Input::Begin(Duty::Repair));
             let world = world.with(at, node);
             match output {
@@ -327,7 +327,7 @@ fn begin(nodes: &mut Nodes, node: NodeRef, duty: Duty) -> (NodeRef, Output) {
     if output != Output::Check {
         return (node, output);
     }
-    let checked = nodes.after(node, Input::End(duty, Outcome::Done));
+    let checked = nodes.after(node, Input::End(duty, EffectResult::Done));
     nodes.step(checked, Input::Begin(duty))
 }
 

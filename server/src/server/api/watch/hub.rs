@@ -47,7 +47,7 @@ pub(crate) struct Hub {
 
 /// The result of a step.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Step {
+pub(super) enum HubProgress {
     /// There may be more work.
     Done,
     /// There is no work.
@@ -148,8 +148,8 @@ impl Hub {
         loop {
             newest.borrow_and_update();
             match self.step(Self::dispatch_new).await? {
-                Step::Done => tokio::task::yield_now().await,
-                Step::Idle | Step::MustBlock => {
+                HubProgress::Done => tokio::task::yield_now().await,
+                HubProgress::Idle | HubProgress::MustBlock => {
                     let has_watches = !self.registry.lock().await.is_empty();
                     if !has_watches {
                         self.first_watch.notified().await;
@@ -164,8 +164,8 @@ impl Hub {
     async fn run_catch_up(self: Arc<Self>) -> Result<(), Failure> {
         loop {
             match self.step(Self::read_history).await? {
-                Step::Done => tokio::task::yield_now().await,
-                Step::Idle | Step::MustBlock => self.history_needed.notified().await,
+                HubProgress::Done => tokio::task::yield_now().await,
+                HubProgress::Idle | HubProgress::MustBlock => self.history_needed.notified().await,
             }
         }
     }
@@ -182,24 +182,26 @@ impl Hub {
     /// Runs a step on this task, or on a blocking thread if necessary.
     async fn step(
         self: &Arc<Self>,
-        step: fn(&Self, RunOn) -> Result<Step, Failure>,
-    ) -> Result<Step, Failure> {
+        step: fn(&Self, RunOn) -> Result<HubProgress, Failure>,
+    ) -> Result<HubProgress, Failure> {
         match step(self, RunOn::Task)? {
-            Step::MustBlock => {
+            HubProgress::MustBlock => {
                 let hub = Arc::clone(self);
                 let done = tokio::task::spawn_blocking(move || step(&hub, RunOn::Thread)).await;
                 // Ignore the error: the runtime is shutting down.
-                done.unwrap_or(Ok(Step::Idle))
+                done.unwrap_or(Ok(HubProgress::Idle))
             }
             step => Ok(step),
         }
     }
 
     /// Dispatches new events to the synced watches.
-    pub(super) fn dispatch_new(&self, on: RunOn) -> Result<Step, Failure> {
-        let Some(next) = self.registry(on).map(|it| it.next()) else { return Ok(Step::MustBlock) };
+    pub(super) fn dispatch_new(&self, on: RunOn) -> Result<HubProgress, Failure> {
+        let Some(next) = self.registry(on).map(|it| it.next()) else {
+            return Ok(HubProgress::MustBlock);
+        };
         let Some(from) = next.filter(|from| *from <= self.reader.revision()) else {
-            return Ok(Step::Idle);
+            return Ok(HubProgress::Idle);
         };
         let events = match on {
             RunOn::Task => {
@@ -209,30 +211,30 @@ impl Hub {
         };
         let Events { events, until } = match events {
             Ok(Some(events)) => events,
-            Ok(None) => return Ok(Step::MustBlock),
+            Ok(None) => return Ok(HubProgress::MustBlock),
             Err(Failure::Refused(KvError::Compacted)) if on == RunOn::Task => {
-                return Ok(Step::MustBlock);
+                return Ok(HubProgress::MustBlock);
             }
             Err(Failure::Refused(KvError::Compacted)) => {
                 // A restored snapshot has skipped these events. Watches either catch up from the
                 // remaining history or are canceled.
                 self.registry.blocking_lock().skip_to(self.reader.revision());
                 self.history_needed.notify_one();
-                return Ok(Step::Done);
+                return Ok(HubProgress::Done);
             }
             Err(failure) => return Err(failure),
         };
         let mut changes: Vec<Change> = events.into_iter().map(Change::new).collect();
         let wanted: Vec<&mut Change> = {
-            let Some(registry) = self.registry(on) else { return Ok(Step::MustBlock) };
+            let Some(registry) = self.registry(on) else { return Ok(HubProgress::MustBlock) };
             if on == RunOn::Task && !registry.matches_at_most(&changes, QUICK_MATCHES_MAX) {
-                return Ok(Step::MustBlock);
+                return Ok(HubProgress::MustBlock);
             }
             let unread = changes.iter_mut().filter(|change| change.is_previous_unread());
             unread.filter(|change| registry.wants_previous(change)).collect()
         };
         if !wanted.is_empty() && on == RunOn::Task {
-            return Ok(Step::MustBlock);
+            return Ok(HubProgress::MustBlock);
         }
         let mut bytes = 0;
         for change in wanted {
@@ -243,41 +245,41 @@ impl Hub {
             }
         }
         let changes: Vec<_> = changes.into_iter().map(Arc::new).collect();
-        let Some(mut registry) = self.permitted(on) else { return Ok(Step::MustBlock) };
+        let Some(mut registry) = self.permitted(on) else { return Ok(HubProgress::MustBlock) };
         registry.dispatch(&changes, until);
         if registry.needs_history() {
             self.history_needed.notify_one();
         }
-        Ok(Step::Done)
+        Ok(HubProgress::Done)
     }
 
     /// Reads a part of the history for unsynced watches.
-    pub(super) fn read_history(&self, on: RunOn) -> Result<Step, Failure> {
+    pub(super) fn read_history(&self, on: RunOn) -> Result<HubProgress, Failure> {
         let next = self.registry(on).map(|mut registry| registry.next_history_read());
-        let Some(next) = next else { return Ok(Step::MustBlock) };
-        let Some(from) = next else { return Ok(Step::Idle) };
+        let Some(next) = next else { return Ok(HubProgress::MustBlock) };
+        let Some(from) = next else { return Ok(HubProgress::Idle) };
         if on == RunOn::Task {
-            return Ok(Step::MustBlock);
+            return Ok(HubProgress::MustBlock);
         }
         let Events { events, until } = match self.reader.events(from, HISTORY_LIMITS) {
             Ok(events) => events,
             Err(Failure::Refused(KvError::Compacted)) => {
                 self.registry.blocking_lock().cancel_compacted(self.reader.compacted());
-                return Ok(Step::Done);
+                return Ok(HubProgress::Done);
             }
             Err(failure) => return Err(failure),
         };
         let changes: Vec<_> = events.into_iter().map(Change::new).map(Arc::new).collect();
         let revision = self.reader.revision();
         let part = HistoryPart { from, until, changes: &changes, revision };
-        let Some(mut registry) = self.permitted(on) else { return Ok(Step::MustBlock) };
+        let Some(mut registry) = self.permitted(on) else { return Ok(HubProgress::MustBlock) };
         registry.deliver(&part);
-        Ok(Step::Done)
+        Ok(HubProgress::Done)
     }
 
     /// Ends the watches that are no longer permitted.
-    pub(super) fn check_permissions(&self, on: RunOn) -> Result<Step, Failure> {
-        Ok(self.permitted(on).map_or(Step::MustBlock, |_| Step::Idle))
+    pub(super) fn check_permissions(&self, on: RunOn) -> Result<HubProgress, Failure> {
+        Ok(self.permitted(on).map_or(HubProgress::MustBlock, |_| HubProgress::Idle))
     }
 
     /// Returns the registry without the watches that are no longer permitted, or `None` if a task

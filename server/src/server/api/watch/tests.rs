@@ -13,7 +13,7 @@ use kontiki::machine::{Entry, Payload};
 use kontiki::{Index, Term};
 use tonic::Status;
 
-use super::hub::{Hub, RunOn, Step};
+use super::hub::{Hub, HubProgress, RunOn};
 use super::index::Keys;
 use super::message::{MessageLimits, Messages};
 use super::queue::{Bounds, Next, Queue, Reply};
@@ -82,10 +82,12 @@ impl Node {
 
     /// Runs the hub until there is no more work.
     fn settle(&self) {
-        let step = |step: fn(&Hub, RunOn) -> Result<Step, Failure>| {
+        let step = |step: fn(&Hub, RunOn) -> Result<HubProgress, Failure>| {
             step(&self.hub, RunOn::Thread).expect("the store works")
         };
-        while step(Hub::dispatch_new) == Step::Done || step(Hub::read_history) == Step::Done {}
+        while step(Hub::dispatch_new) == HubProgress::Done
+            || step(Hub::read_history) == HubProgress::Done
+        {}
     }
 
     /// Returns the next reply, if there is one.

@@ -1,6 +1,6 @@
 //! The steps that may run on a task, and those that need a blocking thread.
 
-use super::super::hub::{QUICK_WATCHES_MAX, RunOn, Step};
+use super::super::hub::{HubProgress, QUICK_WATCHES_MAX, RunOn};
 use super::super::queue::BOUNDS;
 use super::{Node, ROOMY, create, permissions, put};
 use crate::proto::etcdserverpb::request_op::Request;
@@ -23,14 +23,14 @@ fn a_task_neither_waits_for_the_registry_nor_dispatches_many_matches() {
 
     node.put("a", "1");
     let held = node.hub.blocking_lock();
-    assert_eq!(on_task(&node), Step::MustBlock);
+    assert_eq!(on_task(&node), HubProgress::MustBlock);
     drop(held);
-    assert_eq!(on_task(&node), Step::Done);
+    assert_eq!(on_task(&node), HubProgress::Done);
 
     let put = |n| RequestOp { request: Some(Request::RequestPut(put(&format!("k{n}"), ""))) };
     let success = (0..100).map(put).collect();
     node.apply(Action::Txn(TxnRequest { success, ..TxnRequest::default() }));
-    assert_eq!(on_task(&node), Step::MustBlock);
+    assert_eq!(on_task(&node), HubProgress::MustBlock);
 }
 
 #[test]
@@ -40,8 +40,11 @@ fn a_task_does_not_check_permissions_again() {
     permissions::enable(&mut node);
     node.put("a", "1");
     let hub = &node.hub;
-    assert_eq!(hub.dispatch_new(RunOn::Task).expect("the store works"), Step::MustBlock);
-    assert_eq!(hub.check_permissions(RunOn::Task).expect("the store works"), Step::MustBlock);
+    assert_eq!(hub.dispatch_new(RunOn::Task).expect("the store works"), HubProgress::MustBlock);
+    assert_eq!(
+        hub.check_permissions(RunOn::Task).expect("the store works"),
+        HubProgress::MustBlock
+    );
     assert_eq!(hub.counts().watches, 1);
     hub.check_permissions(RunOn::Thread).expect("the store works");
     assert_eq!(hub.counts().watches, 0);
