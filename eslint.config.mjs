@@ -14,7 +14,7 @@ const rules = [
 export default [
   { ignores: ["**/target/"] },
   {
-    files: ["server/src/**/*.js", "play/src/**/*.js"],
+    files: ["server/member/src/**/*.js", "play/src/**/*.js"],
     languageOptions: { globals: Object.fromEntries([...browser, ...player].map((name) => [name, "readonly"])) },
     rules: {
       ...Object.fromEntries(rules.map((name) => [name, "error"])),

@@ -2,7 +2,7 @@
 //! transactions, compactions, reads of old revisions, flushes, and crashes followed by replaying
 //! the log.
 
-#[path = "../../server/src/store/tests/model.rs"]
+#[path = "../../server/store/src/store/tests/model.rs"]
 mod model;
 mod requests;
 

@@ -9,7 +9,7 @@ pub mod peer_messages;
 #[cfg(all(test, any(feature = "kv", feature = "grpc")))]
 mod seeds;
 
-// `server/src/store/tests/model.rs`, which `kv_store` includes, expects these modules here.
+// `server/store/src/store/tests/model.rs`, which `kv_store` includes, expects these modules here.
 #[cfg(feature = "kv")]
 pub use kontiki_server::{proto, store};
 

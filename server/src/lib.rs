@@ -6,17 +6,11 @@
 
 #![doc(hidden)]
 
-pub mod admin;
 pub mod allocator;
-pub mod backup;
-pub mod certificates;
-mod checksum;
 pub mod cli;
 pub mod cluster;
-pub mod config;
-pub mod import;
-mod output;
 pub mod ports;
-pub mod proto;
-pub mod server;
-pub mod store;
+
+use kontiki_member::output;
+pub use kontiki_member::{admin, backup, certificates, config, server};
+pub use kontiki_store::{import, proto, store};

@@ -212,7 +212,7 @@ const LOG: Layers = Layers {
 };
 
 const SERVER: Layers = Layers {
-    source: "server/src",
+    source: "server/member/src",
     folder: "server",
     order: &["routing", "api", "node", "observe", "net", "error"],
     exported: &["ServeError"],
@@ -254,7 +254,7 @@ const STORE_LAYERS: [Layers; 5] = [
 ];
 
 const fn in_store(folder: &'static str, order: &'static [&'static str]) -> Layers {
-    Layers { source: "server/src", folder, order, exported: &[] }
+    Layers { source: "server/store/src", folder, order, exported: &[] }
 }
 
 #[test]

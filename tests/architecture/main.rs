@@ -49,7 +49,12 @@ const DEPENDENCIES: &[(&str, &[&str])] = &[
     ("kontiki-benchkit", &["kontiki-core"]),
     ("kontiki-bench", &["kontiki-client", "kontiki-harness", "kontiki-server"]),
     ("kontiki-client", &["kontiki-tls"]),
-    ("kontiki-server", &["kontiki", "kontiki-client", "kontiki-tls"]),
+    ("kontiki-store", &["kontiki", "kontiki-client"]),
+    ("kontiki-member", &["kontiki", "kontiki-client", "kontiki-store", "kontiki-tls"]),
+    (
+        "kontiki-server",
+        &["kontiki", "kontiki-client", "kontiki-member", "kontiki-store", "kontiki-tls"],
+    ),
     (
         "kontiki-torture",
         &["kontiki-client", "kontiki-harness", "kontiki-server", "kontiki-testkit"],

@@ -11,7 +11,7 @@ use crate::kit::namespace::{Disk, run_in_namespaces};
 use crate::kit::{Cluster, Ran, Serve, command, kontiki, program, run_to_end, until};
 
 /// A snapshot of etcd: its database, and a hash of 32 bytes.
-const SNAPSHOT: &[u8] = include_bytes!("../../src/import/sample/etcd.db");
+const SNAPSHOT: &[u8] = include_bytes!("../../store/src/import/sample/etcd.db");
 
 fn run_in(dir: &Path, args: &str) -> Ran {
     run_to_end(command().args(args.split(' ')).current_dir(dir))

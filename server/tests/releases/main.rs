@@ -7,7 +7,6 @@
 //! killed      so do groups and hosts that were killed under load, and the backup of an `App`
 //! sessions    so does a state machine with sessions
 //! interface   commands, flags, variables, files, routes and metrics are still there
-//! names       so are the first release's names at the root of the crate `kontiki`
 //! upgrade     a cluster of the newest release is stopped under load, and starts with today's binary
 //! incident    an upgrade is followed by a mistake, its repair, and restores
 //! ```

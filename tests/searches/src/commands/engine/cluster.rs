@@ -158,7 +158,7 @@ impl Cluster {
     pub(super) async fn members(&self, group: GroupId) -> Vec<Member> {
         let mut members = Vec::new();
         for machine in self.shuffled(self.world.machines()) {
-            let node = on!(machine, |server| Some(Handle::clone(&*server.open(group).await.ok()?)));
+            let node = on!(machine, |server| Some(bytes_handle(&server.open(group).await.ok()?)));
             members.extend(node.flatten().map(|node| Member {
                 id: node.status().id,
                 machine,

@@ -1,1 +1,0 @@
-../../client/build/server_traits.rs

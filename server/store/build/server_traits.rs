@@ -1,0 +1,1 @@
+../../../client/build/server_traits.rs
