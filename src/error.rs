@@ -254,10 +254,10 @@ pub enum NotExecuted {
          raise Builder::key_memory_bytes, or lower App::KEY_RETENTION"
     )]
     KeysFull,
-    /// The call needs a feature that a member may lack: it runs an earlier release of Kontiki, or has not
-    /// started since the upgrade or the restore. Upgrade, start or remove that member.
+    /// The call needs a feature that a member may lack: it runs the previous release of Kontiki. Upgrade or
+    /// remove that member.
     #[error(
-        "the command was not executed: keys need Kontiki 0.1.4 on all members; start, upgrade or \
+        "the command was not executed: it needs this release of Kontiki on all members; upgrade or \
          remove the others, and retry"
     )]
     NotUpgraded,

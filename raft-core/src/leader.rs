@@ -168,7 +168,6 @@ impl Leader {
             self.expire_pending_joint(node);
             self.continue_change(node);
             self.heartbeat(node);
-            // Polls follow the heartbeat: a voter of 0.1.5 without a leader would pass them unasked.
             self.seek_successor(node);
             self.poll_preferred(node);
             self.confirm_round(node); // A membership change may have made the quorum smaller.

@@ -154,7 +154,7 @@
 //! A host writes all of its groups to one log with [`Wal::persist_groups`], still with one write and
 //! one sync for each batch. [`Wal::saved_groups`] returns them after a restart, and [`GroupFiles`]
 //! provides their readers and snapshots. The first write of a group other than the root group
-//! converts the directory to format 3, which Kontiki 0.1.0 refuses:
+//! converts the directory to format 3:
 //!
 //! ```text
 //!   LOCK  meta.0  meta.1  meta.2  next.tmp  as above, and so are the snapshots of the root

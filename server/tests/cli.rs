@@ -369,7 +369,7 @@ fn a_node_that_reaches_no_member_creates_no_log() {
 #[test]
 fn restores_an_etcd_for_members_with_tls() {
     let dir = directory();
-    let sample = concat!(env!("CARGO_MANIFEST_DIR"), "/src/import/sample/etcd.db");
+    let sample = concat!(env!("CARGO_MANIFEST_DIR"), "/store/src/import/sample/etcd.db");
     // An interrupted import has left its file.
     std::fs::write(dir.path().join("backup.part"), "part").expect("written");
     let output = kontiki(dir.path(), &["import", "backup", "--from-file", sample], &[]);
@@ -384,7 +384,7 @@ fn restores_an_etcd_for_members_with_tls() {
 #[test]
 fn restore_accepts_the_flags_of_etcd() {
     let dir = directory();
-    let sample = concat!(env!("CARGO_MANIFEST_DIR"), "/src/import/sample/etcd.db");
+    let sample = concat!(env!("CARGO_MANIFEST_DIR"), "/store/src/import/sample/etcd.db");
     succeed(dir.path(), &["import", "backup", "--from-file", sample]);
     let restore = |flags: &'static str| {
         Vec::from_iter(["snapshot", "restore", "backup"].into_iter().chain(flags.split(' ')))

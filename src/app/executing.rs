@@ -57,7 +57,6 @@ impl<A: App> Node<A> {
     /// An error describes only this call, so an earlier one with the key may have been executed.
     /// [`KeyReused`](NotExecuted::KeyReused) means that the key was executed with another command, and
     /// [`KeysFull`](NotExecuted::KeysFull) that the keys have reached [`App::KEY_MEMORY_BYTES`].
-    /// [`NotUpgraded`](NotExecuted::NotUpgraded) means that the group cannot use keys yet.
     ///
     /// # Examples
     /// ```
@@ -114,8 +113,7 @@ impl<A: App> Node<A> {
     ///
     /// One call timeout applies to all commands, and those that have not begun by then are not executed.
     /// For a long list, use [`execute_stream`](Self::execute_stream). Dropping the future leaves the
-    /// outcomes open. While a member runs Kontiki 0.1.3 or earlier, a change of the leader may reorder the
-    /// commands.
+    /// outcomes open.
     ///
     /// # Examples
     /// ```
@@ -148,8 +146,7 @@ impl<A: App> Node<A> {
     /// outcomes, the first few may be executed, now or later. Only a command that
     /// [panics](NotExecuted::Rejected) does not end the stream.
     ///
-    /// Dropping the result leaves the remaining outcomes open, under the same rule. While a member runs
-    /// Kontiki 0.1.3 or earlier, only one command is in flight.
+    /// Dropping the result leaves the remaining outcomes open, under the same rule.
     ///
     /// # Examples
     /// ```

@@ -198,7 +198,7 @@ pub enum HostError {
     /// This host, or the leader of the root, was started without placement.
     #[error("host {0} has no placement; start all hosts with Builder::placement")]
     NoPlacement(u64),
-    /// A host may run a release of Kontiki without placement and backups of all groups.
+    /// The answer of a host cannot be read, because it runs another release of Kontiki.
     #[error("a host may run an earlier release of Kontiki; upgrade or remove it, and retry")]
     NotUpgraded,
     /// The group was never created, or was removed.

@@ -36,6 +36,7 @@ mod overload;
 mod own_parts;
 mod past;
 mod progress;
+mod queries;
 mod reacting;
 mod rejoin;
 mod replay;

@@ -6,8 +6,7 @@
 //! the next election only if the majority needs it, and only until its write completes.
 //!
 //! Without PreVote, a node cannot ask the other voters, so it waits for the time of two more of its
-//! own writes. Voters of earlier releases follow neither rule, so a node also backs off
-//! exponentially after several failed elections.
+//! own writes. A node also backs off exponentially after several failed elections.
 
 use core::time::Duration;
 

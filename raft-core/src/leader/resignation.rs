@@ -5,8 +5,6 @@
 //! ends, so a group without a leader would be worse off. The leader therefore
 //! [polls](crate::straw_poll) the other voters with each heartbeat. It resigns once a voter replies
 //! that it reaches a working majority without the leader.
-//!
-//! A voter of an earlier release replies at once, and so always counts as a successor.
 
 use super::Leader;
 use crate::election_timer::{Input, Resignation};

@@ -1,5 +1,5 @@
 //! The receiving side of InstallSnapshot for a replica with tables. A stream goes straight into the
-//! database, so its rows are written once. Only backups and peers of earlier releases need files.
+//! database, so its rows are written once. Only backups need files.
 //!
 //! A received state counts only once it is published. The newest snapshot is the later of that
 //! state and the newest file, and the file if they end at the same index. A received state has no

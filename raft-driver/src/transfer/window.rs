@@ -42,8 +42,7 @@ pub fn time_on_slow_link(bytes: usize) -> Duration {
 impl Window {
     /// The size of the largest chunk.
     pub const CHUNK_BYTES_MAX: usize = 512 << 10;
-    /// The most chunks in flight. A peer of an earlier release takes 32 RPCs at a time, and needs
-    /// capacity for other RPCs.
+    /// The most chunks in flight. A peer needs capacity for other RPCs too.
     pub const CHUNKS_MAX: usize = 6;
 
     /// Creates a window for a peer that takes this many chunks at a time.

@@ -2162,7 +2162,7 @@ pub struct MemberView {
     /// Only set by the leader, for the other members.
     #[prost(message, optional, tag = "6")]
     pub replication: ::core::option::Option<Replication>,
-    /// The id in the node's settings, and the number of disks that it has lost. Zero in earlier releases.
+    /// The id in the node's settings, and the number of disks that it has lost.
     #[prost(uint64, tag = "7")]
     pub given_id: u64,
     #[prost(uint32, tag = "8")]

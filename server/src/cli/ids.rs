@@ -32,7 +32,7 @@ impl MemberArg {
         let is_given = |id: NodeId| node.members.iter().any(|member| member.given_id == id.get());
         let is_hex_known =
             was_removed(hex) || node.members.iter().any(|member| is_named(member, hex));
-        // A node of an earlier release has no given ids.
+        // The members of a store have no given ids.
         let has_given_ids = node.members.iter().any(|member| member.given_id != 0);
         match self.decimal.filter(|&id| id != hex && has_given_ids) {
             Some(decimal) if is_hex_known && (is_given(decimal) || was_removed(decimal)) => {
@@ -77,7 +77,7 @@ pub(super) fn is_named(member: &MemberView, id: NodeId) -> bool {
     [member.id, member.given_id].contains(&id.get())
 }
 
-/// Formats a member of the group of `node`. A node of an earlier release knows only hexadecimal ids.
+/// Formats a member of the group of `node`. A store has only hexadecimal ids.
 pub(super) fn in_group(node: &NodeState, id: u64) -> String {
     match node.members.iter().find(|member| member.id == id && member.given_id != 0) {
         Some(member) => shown(id, member.given_id, member.generation),
@@ -85,7 +85,7 @@ pub(super) fn in_group(node: &NodeState, id: u64) -> String {
     }
 }
 
-/// Formats an embedded member. A node of an earlier release reports zero as the given id.
+/// Formats an embedded member. Without a given id, it shows `id`.
 pub(super) fn shown(id: u64, given: u64, generation: u32) -> String {
     match (NodeId::new(given).or(NodeId::new(id)), generation) {
         (None, _) => String::new(),

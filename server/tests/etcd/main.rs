@@ -71,7 +71,7 @@ fn the_tests_of_settings_know_every_flag_of_etcd() {
         Ok(etcd) => etcd,
         Err(reason) => return kontiki_harness::skip(reason),
     };
-    let tested = include_str!("../../src/config/flags/etcd.txt");
+    let tested = include_str!("../../member/src/config/flags/etcd.txt");
     let tested: Vec<&str> = tested.lines().filter_map(|line| line.split('=').next()).collect();
     let flags = etcd.flags();
     assert!(flags.len() > 100, "{flags:?}");

@@ -81,7 +81,7 @@ async fn the_files_are_small_and_foreign_pages_get_no_data() {
     let node = start_with_key(serve).await;
     let port = node.serve.client_port;
 
-    let sources = concat!(env!("CARGO_MANIFEST_DIR"), "/src/server/routing/ui");
+    let sources = concat!(env!("CARGO_MANIFEST_DIR"), "/member/src/server/routing/ui");
     let mut bytes = 0;
     for file in std::fs::read_dir(sources).expect("the files of the page") {
         let name = file.expect("a file").file_name().into_string().expect("a name");

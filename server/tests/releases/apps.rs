@@ -56,6 +56,21 @@ async fn directories_open_with_their_state_and_their_clock() {
     }
 }
 
+/// The replay of the old log would read such a call by the old rules, which know no keys.
+#[tokio::test]
+async fn a_call_at_the_start_waits_for_the_newest_format() {
+    for release in Release::all().iter().filter(|release| !release.is_first()) {
+        let dir = release.unpack("app-log");
+        for _ in 0..2 {
+            let builder = Node::builder(1).data_dir(dir.path().join("node"));
+            let node =
+                builder.call_timeout(DEADLINE).start(Ledger::default()).await.expect("starts");
+            assert_eq!(node.execute_with_key("audit", Command::Audit).await, Ok(11));
+            node.shutdown().await;
+        }
+    }
+}
+
 #[tokio::test]
 async fn hosts_open_with_all_their_groups() {
     for release in Release::all().iter().filter(|release| release.has_hosts()) {

@@ -18,7 +18,7 @@ use crate::release::{Release, assert_acknowledged, name_in, read};
 #[path = "../../../tests/releases/programs/journal/lines.rs"]
 mod lines;
 #[path = "../../../tests/releases/programs/first/plain.rs"]
-mod plain;
+pub(crate) mod plain;
 #[path = "../../../tests/releases/programs/journal/timed.rs"]
 mod timed;
 

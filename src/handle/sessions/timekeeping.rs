@@ -80,7 +80,7 @@ impl Session {
     async fn ask_leader(&self, leader: NodeId, term: Term) -> bool {
         match self.ask(leader).await {
             Ok(reading) => reading.is_some_and(|reading| reading.is_of(term)),
-            // The leader runs an earlier release, or the transport carries no RPCs.
+            // The leader does not answer yet, or the transport carries no RPCs.
             Err(AskError::NotAnswering(_) | AskError::Unsupported(_)) => {
                 let has_ticked = !self.sender.is_tick_due(false);
                 if has_ticked {

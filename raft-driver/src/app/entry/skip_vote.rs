@@ -8,7 +8,7 @@
 use bytes::{Buf, Bytes};
 use kontiki_core::Index;
 
-/// A vote changes no replicated state, so it needs no format: earlier releases ignore such an entry.
+/// A vote changes no replicated state, so it is the same in every format.
 const VOTE: &[u8] = b"\xf5kontiki-skip";
 
 /// The entry in which a member says that it has skipped a command.

@@ -7,7 +7,7 @@
 //! In between, the time follows the monotonic clock. The leader continues the time that it knows,
 //! and corrects it only if the clocks of a majority of the voters are all ahead of it, or all behind
 //! it. So neither a new leader nor a jump of a minority's clocks changes it. Nothing is written to the
-//! log. A node that gets no answers, such as from a leader of an older release, uses its own clock.
+//! log. A node that gets no answers uses its own clock.
 //!
 //! Times are microseconds since 1970.
 

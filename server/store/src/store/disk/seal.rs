@@ -5,7 +5,7 @@
 //! ```
 //! Each table can be intact by itself, and still not belong to the others. The seal lists a version
 //! that each one has reached durably. It is only a lower bound, so it needs no sync: a seal that is
-//! old, incomplete or missing is never wrong. Older releases ignore it.
+//! old, incomplete or missing is never wrong.
 
 use std::fs::{self, File};
 use std::io::ErrorKind;

@@ -42,7 +42,7 @@ pub struct Transfers(Arc<Inner>);
 struct Inner {
     shared: Arc<Shared>,
     flush_bytes: usize,
-    /// The files for members of earlier releases, and those that such a release or a restore has left.
+    /// The snapshot files that a restore or a release of 0.1 has left.
     files: Arc<dyn SnapshotStore>,
     complete: Mutex<BTreeMap<Index, Complete>>,
     /// The transfer of a file whose connection has broken.

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use prost::Message;
 
 /// The first byte of these messages. No protobuf message begins with it, so they cannot be taken for
-/// other questions, and a leader of an older release refuses them.
+/// other questions.
 const MARK: u8 = 0;
 
 /// A member's description of itself.
