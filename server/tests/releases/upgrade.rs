@@ -51,6 +51,27 @@ async fn an_upgrade_loses_no_write_and_no_lease() {
     until("kontiki status succeeds", is_healthy).await;
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+#[ignore = "builds an earlier release"]
+async fn a_node_that_is_upgraded_too_early_says_what_to_do_and_can_go_back() {
+    let old = Release::newest().binary();
+    let mut cluster = Cluster::plan("early");
+    cluster.nodes.iter_mut().for_each(|node| node.start_with(command(&old)));
+    cluster.settled().await;
+    cluster.client(0).put_with_retry("before", "1").await;
+
+    assert_eq!(cluster.nodes[2].stop(), Some(0));
+    cluster.nodes[2].start();
+    cluster.nodes[2].wait_for_log("take a backup, stop all nodes").await;
+    cluster.client(0).put_with_retry("meanwhile", "2").await;
+
+    assert_eq!(cluster.nodes[2].stop(), Some(0));
+    cluster.nodes[2].start_with(command(&old));
+    assert_eq!(cluster.client(2).get_with_retry("before").await.as_deref(), Some("1"));
+    assert_eq!(cluster.client(2).get_with_retry("meanwhile").await.as_deref(), Some("2"));
+    cluster.same_hash().await;
+}
+
 /// Waits until the other nodes no longer have the entries that the stopped node needs. They truncate
 /// their logs only after their stores have flushed.
 async fn wait_for_truncation(cluster: &Cluster, stopped: usize) {
