@@ -76,7 +76,7 @@ where
         });
     let (transport, inbox) = started.map_err(|error| {
         StartError::new(
-            crate::StartErrorKind::Transport,
+            crate::error::StartErrorKind::Transport,
             format!("cannot start the transport: {error}"),
         )
     })?;

@@ -135,7 +135,7 @@ async fn only_founders_with_the_same_backup_share_a_cluster_id() {
     assert_ne!(other_id, 7, "the old group has the given id");
     let refused = site.founder(5).cluster_id(8).open().await;
     assert!(
-        refused.as_ref().is_err_and(|error| error.kind() == kontiki::StartErrorKind::Backup),
+        refused.as_ref().is_err_and(|error| error.kind() == kontiki::StartErrorKind::WrongOwner),
         "{refused:?}"
     );
 }

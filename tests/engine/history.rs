@@ -36,11 +36,9 @@ impl<const RELEASE: u32> App for Sum<RELEASE> {
     }
 }
 
-/// Starts a node whose entries expire at once, and waits for the snapshot that follows the founding.
+/// Starts a node whose entries expire at once.
 async fn start<const RELEASE: u32>(builder: Builder) -> Node<Sum<RELEASE>> {
-    let node = builder.log_retention(Duration::ZERO).start(Sum::default()).await.expect("starts");
-    eventually("the first snapshot", || node.status().base > Index::ZERO).await;
-    node
+    builder.log_retention(Duration::ZERO).start(Sum::default()).await.expect("starts")
 }
 
 fn commands<const RELEASE: u32>(source: impl Into<Source>) -> Vec<u64> {

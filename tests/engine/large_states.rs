@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use kontiki::machine::SnapshotError;
-use kontiki::{App, Builder, Context, Index, Node, Table, Tables};
+use kontiki::{App, Builder, Context, Node, Table, Tables};
 use kontiki_testkit::nodes::Nodes;
 use serde::{Deserialize, Serialize, Serializer};
 use tokio::time::{sleep, timeout};
@@ -46,7 +46,6 @@ async fn commands_continue_while_the_standby_is_captured() {
     let mut nodes =
         Nodes::builder(1).configure(|config| config.call_timeout = LIMIT).start(Sum::default);
     let node = nodes[1].clone();
-    eventually("the first snapshot", || node.status().snapshot > Index::ZERO).await;
     assert_eq!(node.execute(1).await, Ok(1));
 
     let gate = SERIALIZING.write();
@@ -119,7 +118,8 @@ impl App for Slow {
 async fn the_status_has_the_time_that_captures_have_taken() {
     let nodes = Nodes::builder(1).start(Slow::default);
     let wait_ms = || nodes[1].status().app.expect("an app").capture_wait_ms;
-    eventually("the first snapshot", || nodes[1].status().snapshot > Index::ZERO).await;
+    nodes[1].read(|_| ()).await.expect("founded");
+    nodes[1].snapshot().await.expect("taken");
     let before = wait_ms();
     nodes[1].execute(()).await.expect("executed");
     eventually("a comparison is counted", || wait_ms() >= before + 20).await;

@@ -71,11 +71,8 @@ async fn execute(node: &Node<Queue>, command: Command) -> Index {
     Index(node.execute(command).await.expect("executed").0)
 }
 
-/// Starts a node, and waits for the snapshot that follows the founding.
 async fn start(site: &Site) -> Node<Queue> {
-    let node = site.founder(1).start(Queue::default()).await.expect("starts");
-    eventually("the first snapshot", || node.status().base > Index::ZERO).await;
-    node
+    site.founder(1).start(Queue::default()).await.expect("starts")
 }
 
 fn contents(dir: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
@@ -174,7 +171,6 @@ async fn a_replay_starts_from_a_backup_that_was_taken_right_after_the_start() {
     let node: Node<Queue> = site.founder(1).start(Queue::default()).await.expect("starts");
     node.backup(site.path("backup")).await.expect("written");
     execute(&node, add("a")).await;
-    eventually("the first snapshot", || node.status().base > Index::ZERO).await;
     node.shutdown().await;
     let mut replay =
         open(Source::new(site.path(1)).start_from(site.path("backup"))).expect("opens");

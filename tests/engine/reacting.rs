@@ -103,7 +103,8 @@ async fn alone(shop: &Shop) -> Nodes<Node<Shop>> {
     let shop = shop.clone();
     let nodes =
         Nodes::builder(1).configure(|it| it.call_timeout = LIMIT).start(move || shop.clone());
-    eventually("the first snapshot", || nodes[1].status().snapshot > Index::ZERO).await;
+    nodes[1].read(|_| ()).await.expect("founded");
+    nodes[1].snapshot().await.expect("taken");
     nodes
 }
 

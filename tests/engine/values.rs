@@ -71,7 +71,8 @@ async fn a_state_that_would_come_back_changed_keeps_its_log_and_shows_why() {
         matches!(refused, Err(ExecuteError::NotExecuted(NotExecuted::Encode(_)))),
         "{refused:?}"
     );
-    eventually("the first state is saved", || nodes[1].status().snapshot.0 > 0).await;
+    nodes[1].read(|_| ()).await.expect("founded");
+    nodes[1].snapshot().await.expect("taken");
     nodes[1].execute(Order::Open { amount: 7 }).await.expect("executed");
     assert_eq!(nodes[1].snapshot().await, Err(SnapshotError::Failed));
     let reason = nodes[1].status().snapshot_failure.expect("a reason");
@@ -155,7 +156,8 @@ impl App for Stopwatch {
 #[tokio::test(start_paused = true)]
 async fn a_node_that_restarts_from_a_normalised_state_serves_and_names_the_field() {
     let mut nodes = Nodes::start(3, Stopwatch::default);
-    eventually("the first state is saved", || nodes[1].status().snapshot.0 > 0).await;
+    nodes[1].read(|_| ()).await.expect("founded");
+    nodes[1].snapshot().await.expect("taken");
     nodes[1].execute(0.1 + 0.2).await.expect("executed");
     nodes[1].snapshot().await.expect("taken");
     nodes.crash(1).await;

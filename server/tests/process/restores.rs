@@ -9,8 +9,7 @@ use kontiki_client::proto::mvccpb::KeyValue;
 use kontiki_server::backup::{Backup, Origin, Sealed};
 
 use crate::files::copy_dir;
-use crate::kit::attacker::{Connection, Hello, TALK, VERSION};
-use crate::kit::{self, Client, ClientError, Cluster, Node, Serve, kontiki, run_to_end, until};
+use crate::kit::{self, Client, ClientError, Cluster, Node, Serve, kontiki, run_to_end};
 
 /// Lua prints lower numbers exactly.
 const LUA_LIMIT: i64 = 100_000_000_000_000;
@@ -220,50 +219,6 @@ async fn long_revisions_keep_growing_until_the_backup_is_renumbered() {
     assert!(after.iter().all(|kv| kv.mod_revision < revision), "{after:?}");
     assert_eq!(ranked(after), ranked(before));
     assert_eq!(client.keep_alive(7).await.expect("renewed"), 3600);
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
-async fn a_release_that_would_ignore_the_raised_revision_is_refused() {
-    let dir = tempfile::tempdir().expect("a directory");
-    let file = format!("{}/backup", dir.path().display());
-    let node = Serve::new(kit::program(), dir.path(), "old").start();
-    Client::new(node.serve.client_port).put_with_retry("key", "").await;
-    std::fs::write(&file, save(&node.serve.endpoint())).expect("written");
-
-    let (mut node, _) = restore_alone(&file, "clock", &[]);
-    for _ in 0..2 {
-        assert!(is_old_release_refused(&node).await, "{}", node.log());
-        assert_eq!(node.stop(), Some(0));
-        node.start();
-    }
-    let (node, _) = restore_alone(&file, "fixed", &["--bump-revision=1000"]);
-    assert!(!is_old_release_refused(&node).await);
-}
-
-/// Greets the node as an unknown peer of the first release, and returns whether its release is the reason
-/// for the rejection.
-async fn is_old_release_refused(node: &Node) -> bool {
-    let mut client = Client::new(node.serve.client_port);
-    client.put_with_retry("key", "").await;
-    let own = client.inspect().await.expect("an answer");
-    let hello = Hello {
-        version: VERSION,
-        cluster: own.cluster_id,
-        from: 7,
-        to: own.member_id,
-        incarnation: 7,
-        lane: 1,
-        ..Hello::default()
-    };
-    let earlier = node.log().len();
-    let connection = Connection::open(node.serve.peer_port).await.expect("connected");
-    connection.call(TALK, &prost::Message::encode_to_vec(&hello), &[]).await;
-    until("the handshake is rejected", async || {
-        let log = node.log();
-        let line = log[earlier..].lines().find(|line| line.contains("handshake rejected"))?;
-        Some(line.contains("upgrade node 7"))
-    })
-    .await
 }
 
 /// Replaces each revision by the number of lower ones.

@@ -12,6 +12,9 @@ use crate::release::{Release, serve};
 /// The setting of the first release that is accepted, but has no effect.
 const IGNORED: &str = "snapshot-catchup-entries";
 
+/// Members needed these only to reach a leader of 0.1.0.
+const IGNORED_VARIABLES: [&str; 2] = ["KONTIKI_CLIENT_CERT_FILE", "KONTIKI_CLIENT_KEY_FILE"];
+
 /// Returns the words of each line about a command that the binary runs itself.
 fn commands(file: &str) -> Vec<Vec<String>> {
     let words = |line: String| line.split(' ').map(str::to_owned).collect::<Vec<_>>();
@@ -53,6 +56,9 @@ fn reads_all_environment_variables() {
     let mut helps = BTreeMap::new();
     for words in commands("variables.txt") {
         let (variable, command) = words.split_last().expect("a word");
+        if IGNORED_VARIABLES.contains(&variable.as_str()) {
+            continue;
+        }
         let (shown, _) = helps.entry(command.to_vec()).or_insert_with(|| help(command));
         let is_read =
             ['=', ']'].iter().any(|end| shown.contains(&format!("[env: {variable}{end}")));

@@ -34,8 +34,8 @@ story! { a_preferred_member_leads_although_it_never_has_the_newest_entry, r#"
     deliver 1 append N1>N3
     run 100ms
     > N1: x committed at 3
-    deliver pre-vote N1>N3
-    deliver pre-vote-reply
+    deliver poll N1>N3
+    deliver poll-reply
     # The transfer has begun, so N3 can catch up.
     propose N1 y
     > N1: y refused: leadership transfer in progress

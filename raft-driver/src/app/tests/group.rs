@@ -46,6 +46,18 @@ impl Log {
         log
     }
 
+    /// Gives each control entry the head that 0.1.5 wrote, so that the group stays in format 5.
+    pub(super) fn in_format_5(mut self) -> Self {
+        for entry in &mut self.entries {
+            if let Payload::Command(bytes) = &mut entry.payload
+                && let Some(control) = bytes.strip_prefix(b"\xf5K\x07")
+            {
+                *bytes = [b"\xf5K\x05", control].concat().into();
+            }
+        }
+        self
+    }
+
     pub(super) fn push(&mut self, bytes: Bytes) -> u64 {
         let index = Index(self.entries.len() as u64 + 1);
         self.entries.push(Entry { index, term: self.term, payload: Payload::Command(bytes) });

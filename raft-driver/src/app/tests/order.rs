@@ -79,7 +79,7 @@ fn the_recorded_entries_and_their_snapshot_give_the_recorded_state() {
     restored.0.restore(replayed.0.applied(), &mut &snapshot[..]).expect("readable");
     append_with_key(&mut log, Some("key"), 7, 6, Order::Any, 6);
     for mut node in [replayed, restored] {
-        assert!(node.0.view().look(Replica::format) >= Format::Four);
+        assert_eq!(node.0.view().look(Replica::format), Format::Four);
         let Ok(Some(Outcome::Executed(response))) = node.try_follow(&log) else {
             panic!("refused")
         };

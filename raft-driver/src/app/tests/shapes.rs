@@ -231,19 +231,6 @@ fn the_log_and_a_snapshot_have_the_names_of_a_struct_once() {
 }
 
 #[test]
-fn a_group_in_an_earlier_format_gets_names() {
-    let mut log = Log::founded(First::default());
-    // The recorded entry that begins format 5.
-    log.push(Bytes::from_static(b"\xf5K\x05\x0a"));
-    let mut node = Node::new(1, First::default());
-    for _ in 0..2 {
-        node.follow(&log);
-        let command = log.command_of(&node, &[1, 2, 3, 4].into());
-        assert_eq!(command.labelled(), [command.label(), command.command()].concat());
-    }
-}
-
-#[test]
 fn a_command_with_the_shapes_of_a_group_before_its_restore_is_rejected() {
     let (mut log, mut before) = started::<First>();
     book(&mut before, &mut log, [1, 2, 3, 4]);

@@ -274,7 +274,7 @@ fn the_savepoint_and_the_standby_may_differ_in_unstable_fields() {
 
 #[test]
 fn a_group_before_format_6_takes_no_snapshot_that_a_member_would_misjudge() {
-    let mut log = Log::founded(Ledger::<false>::default());
+    let mut log = Log::founded(Ledger::<false>::default()).in_format_5();
     let mut node = Node::new(1, Ledger::<false>::default());
     node.execute(&mut log, Step::Charge);
     assert_says(&node.snapshot().expect_err("too early"), &["`fees.*`", "upgrade Kontiki"]);
@@ -282,7 +282,7 @@ fn a_group_before_format_6_takes_no_snapshot_that_a_member_would_misjudge() {
 
 #[test]
 fn a_group_before_format_6_refuses_a_row_that_a_member_would_refuse() {
-    let mut log = Log::founded(with_tables());
+    let mut log = Log::founded(with_tables()).in_format_5();
     assert!(matches!(
         Node::new(1, with_tables()).execute(&mut log, Step::Charge),
         Response::Panicked(_)

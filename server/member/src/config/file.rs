@@ -7,12 +7,12 @@ use serde::Deserialize as _;
 use toml::de::{DeTable, Deserializer, ValueDeserializer};
 
 use super::flags::{UNKNOWN_KEY, translate_pairs};
-use super::ignored::IgnoredFlag;
+use super::ignored::{IgnoredFlag, Kind};
 use super::yaml::Document;
 use super::{ConfigError, Settings, yaml};
 
-/// A setting of the first release, whose `--print-config` wrote it into every file.
-const FORMER_KEY: &str = "snapshot-catchup-entries";
+/// Settings of 0.1 that have no effect any more, and that the files of users may have.
+const FORMER_KEYS: [&str; 3] = ["client-cert-file", "client-key-file", "snapshot-catchup-entries"];
 
 impl Settings {
     /// Reads a configuration file in TOML or in etcd's YAML. The format depends on the file
@@ -83,13 +83,17 @@ impl Settings {
     /// Fails if `text` is not TOML or contains an unknown key or an invalid value.
     pub fn from_toml(text: &str) -> Result<Self, toml::de::Error> {
         let mut table = DeTable::parse(text)?;
-        let former = table.get_mut().remove(FORMER_KEY);
+        let former =
+            FORMER_KEYS.map(|key| table.get_mut().remove(key).zip(IgnoredFlag::named(key)));
         let read = || {
             let mut settings = Self::deserialize(Deserializer::from(table))?;
-            if let Some(value) = former {
-                u64::deserialize(ValueDeserializer::from(value))?;
-                let reason = IgnoredFlag::named(FORMER_KEY).map_or("", |flag| flag.reason);
-                settings.warnings.push(format!("{FORMER_KEY} is ignored: {reason}"));
+            for (value, IgnoredFlag { name, kind, reason, .. }) in former.into_iter().flatten() {
+                let value = ValueDeserializer::from(value);
+                match kind {
+                    Kind::Text => drop(String::deserialize(value)?),
+                    _ => drop(u64::deserialize(value)?),
+                }
+                settings.warnings.push(format!("{name} is ignored: {reason}"));
             }
             Ok(settings)
         };

@@ -58,13 +58,13 @@ mod tests {
     fn commands_repeat_the_credentials_without_the_password_and_quote_names() {
         let given = ["status", "--cacert=my ca", "--cert=c", "--key=k", "--user=root:secret"];
         let flags = Flags::parse_from(given).connect.flags_for(&["a:1".into(), "b:1".into()]);
-        assert_eq!(flags, "--endpoints=a:1,b:1 '--cacert=my ca' --cert=c --key=k --user=root");
+        assert_eq!(flags, "--endpoints='a:1,b:1' --cacert='my ca' --cert=c --key=k --user=root");
         let member = InspectedMember {
             name: "-n; ls".to_owned(),
             peer_urls: vec!["http://[::1]:2".to_owned()],
             ..Default::default()
         };
         let text = advice(&member, "FLAGS");
-        assert!(text.ends_with("add FLAGS '--peer-urls=http://[::1]:2' -- '-n; ls'"), "{text}");
+        assert!(text.ends_with("add FLAGS --peer-urls='http://[::1]:2' -- '-n; ls'"), "{text}");
     }
 }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use kontiki::{App, Context, GroupId, Index, Table, Tables};
+use kontiki::{App, Context, GroupId, Table, Tables};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
@@ -55,7 +55,8 @@ async fn prints_the_commands_and_the_state_of_an_app_without_its_types() {
     let group = Group::planned(1);
     let dir = &group.data_dir(1);
     let node = group.founder(1).start(Shelf::default()).await.expect("starts");
-    until("the first snapshot", async || (node.status().base > Index::ZERO).then_some(())).await;
+    node.read(|_| ()).await.expect("founded");
+    node.snapshot().await.expect("taken");
     let put = |name: &str, number| Command::Put { name: name.into(), number };
     let first = node.execute(put("a\"\n", 1)).await.expect("executed");
     let second = node.execute_with_key("key", put("b", 2)).await.expect("executed");
@@ -132,7 +133,8 @@ async fn skips_only_the_command_that_a_node_has_named() {
     let group = Group::planned(1);
     let dir = &group.data_dir(1);
     let node = group.founder(1).start(Sum::default()).await.expect("starts");
-    until("the first snapshot", async || (node.status().base > Index::ZERO).then_some(())).await;
+    node.read(|_| ()).await.expect("founded");
+    node.snapshot().await.expect("taken");
     for amount in [1, 2] {
         node.execute(amount).await.expect("executed");
     }

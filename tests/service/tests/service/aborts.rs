@@ -36,7 +36,6 @@ fn skip(group: &Group, ids: &[usize], index: Index) {
 #[test]
 fn the_nodes_name_the_command_and_lose_no_other_one_when_they_skip_it() {
     let group = Group::new("abort");
-    group.settle();
     group.ok(1, "deposit anna 1");
     group.ok(2, "deposit bob 2");
     group.tell(1, "deposit anna 13");

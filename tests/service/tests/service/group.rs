@@ -147,12 +147,4 @@ impl Group {
             });
         }
     }
-
-    /// Waits until all nodes have taken the snapshot that follows the founding of a group, so that
-    /// later commands are only in the log.
-    pub fn settle(&self) {
-        for id in ALL {
-            self.until(id, "status", |it| it.as_ref().is_ok_and(|it| it["base"] != 0));
-        }
-    }
 }

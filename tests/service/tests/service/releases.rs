@@ -10,7 +10,6 @@ const WITHDRAW: &str = r#"execute {"Withdraw": {"name": "Anna", "amount": 30}}"#
 /// Returns a group in which Anna has 100, as an entry of the log.
 fn bank() -> Group {
     let group = Group::new("first");
-    group.settle();
     group.ok(1, "deposit Anna 100");
     group
 }

@@ -34,7 +34,6 @@ fn a_replica_that_diverges_takes_the_state_of_the_group_once() {
 #[test]
 fn three_different_states_are_not_served_until_one_is_chosen() {
     let group = Group::new("careless");
-    group.settle();
     drop(group.ask(1, "deposit anna 1")); // The outcome is unknown if the divergence is noticed first.
     for id in ALL {
         group.until(id, "read", |it| it.as_ref().is_err_and(|it| it.contains("force_state")));

@@ -9,6 +9,7 @@
 
 mod accounts;
 mod documents;
+#[cfg(feature = "today")]
 mod memory;
 mod orders;
 mod orders_by_hand;
@@ -108,6 +109,7 @@ fn main() -> Result<(), Error> {
             program.serve(&[Executing::<1, _>(node)])
         }
         "orders-by-hand" => program.serve(&[runtime.block_on(orders_by_hand::start(builder))?]),
+        #[cfg(feature = "today")]
         "memory" => program.serve(&memory::start()?),
         other => Err(format!("unknown variant {other}").into()),
     }

@@ -16,6 +16,8 @@ struct Trace {
     checker: Checker,
     /// The disk of each member that has started.
     members: BTreeMap<u64, Option<u64>>,
+    /// The members that have received a message, or applied an entry. Nothing rests on the disk of another.
+    contacted: BTreeSet<u64>,
     /// The members that run with a provisional log on another disk.
     provisional: BTreeSet<u64>,
     has_lost_entries: bool,
@@ -51,11 +53,17 @@ impl Traces {
         let mut groups = self.groups();
         let trace = groups.entry(group).or_default();
         if let RecordKind::Start(start) = &record.what {
+            if !trace.contacted.contains(&record.node) {
+                trace.members.remove(&record.node);
+            }
             let first = *trace.members.entry(record.node).or_insert(start.disk);
             trace.provisional.remove(&record.node);
             if first != start.disk {
                 trace.provisional.insert(record.node);
             }
+        }
+        if matches!(record.what, RecordKind::Receive { .. } | RecordKind::Apply { .. }) {
+            trace.contacted.insert(record.node);
         }
         // Excuse: provisional log.
         if trace.provisional.contains(&record.node) {
