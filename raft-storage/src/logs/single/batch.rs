@@ -209,7 +209,8 @@ mod tests {
     #[test]
     fn stream_offsets_count_the_preceding_frames() {
         let (mut batch, lengths) = (Batch::default(), [10, DATA_BYTES, 1000, 3, 2000, 5]);
-        batch.encode(&[write(None, &lengths, 1)], &mut state());
+        let writes = (1..).zip(lengths).map(|(index, length)| write(None, &[length], index));
+        batch.encode(&Vec::from_iter(writes), &mut state());
         let mut stream_offset = 0;
         for (step, length) in batch.steps().iter().zip(lengths) {
             let LogChange::Entries { stream_offset: found, .. } = step else { panic!("{step:?}") };
