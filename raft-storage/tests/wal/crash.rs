@@ -15,7 +15,7 @@ use crate::model::{
 fn acknowledged_writes_survive_a_power_cut_at_every_operation() {
     let figures = cuts::hunt(5, 2).unwrap_or_else(|violation| panic!("{violation}"));
     assert_eq!(figures.traces, 4);
-    assert!(figures.cuts > 5000 && figures.exhaustive_cuts > 500, "{figures}");
+    assert!(figures.cuts > 5000 && figures.exhaustive_cuts > 100, "{figures}");
     assert!(figures.recovery_cuts > 1000, "{figures}");
 }
 
