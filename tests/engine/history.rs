@@ -38,7 +38,9 @@ impl<const RELEASE: u32> App for Sum<RELEASE> {
 
 /// Starts a node whose entries expire at once.
 async fn start<const RELEASE: u32>(builder: Builder) -> Node<Sum<RELEASE>> {
-    builder.log_retention(Duration::ZERO).start(Sum::default()).await.expect("starts")
+    let node = builder.log_retention(Duration::ZERO).start(Sum::default()).await.expect("starts");
+    node.read(|_| ()).await.expect("founded");
+    node
 }
 
 fn commands<const RELEASE: u32>(source: impl Into<Source>) -> Vec<u64> {

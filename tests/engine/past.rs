@@ -72,7 +72,9 @@ async fn execute(node: &Node<Queue>, command: Command) -> Index {
 }
 
 async fn start(site: &Site) -> Node<Queue> {
-    site.founder(1).start(Queue::default()).await.expect("starts")
+    let node = site.founder(1).start(Queue::default()).await.expect("starts");
+    node.read(|_| ()).await.expect("founded");
+    node
 }
 
 fn contents(dir: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
@@ -135,6 +137,13 @@ async fn a_replay_has_the_commands_that_took_effect_and_undoes_a_purge() {
 #[tokio::test]
 async fn tables_are_replayed_from_the_directory_or_from_a_backup() {
     let site = Site::new(1);
+    // With the founding in the log, a replay would begin there.
+    let builder = site.founder(1).log_retention(Duration::ZERO);
+    let node: Node<Queue> = builder.start(Queue::default()).await.expect("starts");
+    node.read(|_| ()).await.expect("founded");
+    node.snapshot().await.expect("taken");
+    eventually("the log is compacted", || node.status().base > Index::ZERO).await;
+    node.shutdown().await;
     let node = start(&site).await;
     let first = execute(&node, Command::Finish("a".into())).await;
     let backup = node.backup(site.path("backup")).await.expect("written").snapshot.last.index;

@@ -113,9 +113,7 @@ fn pack(entries: &[Entry]) -> Option<(Bytes, usize)> {
         Payload::Command(_) | Payload::Empty | Payload::Membership(_) => None,
     });
     let small = commands.take_while(|command| command.len() <= PACKED_BYTES_MAX);
-    if small.clone().nth(PACKED_COUNT_MIN - 1).is_none() {
-        return None;
-    }
+    small.clone().nth(PACKED_COUNT_MIN - 1)?;
     let mut packed = Vec::with_capacity(PACKED_COUNT_MIN * PACKED_BYTES_MAX);
     let count = run::encode(small, &mut packed);
     Some((packed.into(), count))

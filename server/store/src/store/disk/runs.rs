@@ -93,7 +93,7 @@ fn named<R: Iterator<Item = RunRow>>(
     rows: R,
 ) -> impl Iterator<Item = RunRow> + use<R> {
     let path = Arc::clone(&file.path);
-    rows.map(move |row| row.map_err(|error| fault::name(&path, error.into()).into()))
+    rows.map(move |row| row.map_err(|error| fault::name(&path, error).into()))
 }
 
 /// Merges runs, and keeps the newest row of each key unless it was removed.
