@@ -14,7 +14,7 @@ use crate::commands::engine::service::Lists;
 
 const HOUR: Duration = Duration::from_secs(3600);
 /// The machine of a node that runs alone.
-const LONER: u64 = 102;
+const LONER: u64 = 103;
 
 /// Starts all founders but one. They must wait for it and say so, and the group must begin when it starts,
 /// even if one of them has lost its disk meanwhile.
