@@ -4,25 +4,40 @@
 //! its storage, and `Group` the network and the clock. Three nodes commit a command, lose power, and
 //! restart from their disks. docs/test/drive-the-core.md explains the loop.
 //!
-//! This loop has no snapshots, and does not survive a lost disk. examples/own-loop handles both.
+//! This loop has no snapshots, and its network refuses no node that has lost its disk.
+//! examples/own-loop handles both.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use bytes::Bytes;
 use kontiki_core::{
-    Config, Effect, Entries, Entry, Envelope, Event, HardState, Index, Instant, Membership, NodeId,
-    Payload, Raft, RequestId, Requests, RestoreError, RoleKind, Saved, Write,
+    Config, Effect, Entries, Entry, Envelope, Event, HardState, Incarnation, Index, Instant,
+    Knowledge, Membership, NodeId, Payload, Raft, RequestId, Requests, RestoreError, RoleKind,
+    Saved, Write,
 };
 
 /// The data that survives a restart.
 struct Disk {
+    /// The identity of this disk. A real one draws it at random.
+    incarnation: Incarnation,
     founders: Membership,
     hard_state: HardState,
+    knowledge: Knowledge,
     log: Vec<Entry>,
 }
 
 impl Disk {
+    fn empty(id: NodeId, founders: &Membership) -> Self {
+        Self {
+            incarnation: Incarnation::new(id.get()).expect("not zero"),
+            founders: founders.clone(),
+            hard_state: HardState::default(),
+            knowledge: Knowledge::default(),
+            log: Vec::new(),
+        }
+    }
+
     /// Performs a write. A real disk does that atomically, and syncs it.
     fn write(&mut self, write: &Write) {
         if let Some(last) = write.truncate {
@@ -30,6 +45,9 @@ impl Disk {
         }
         self.log.extend(write.entries.iter().cloned());
         self.hard_state = write.hard_state.unwrap_or(self.hard_state);
+        if let Some(knowledge) = &write.knowledge {
+            self.knowledge.clone_from(knowledge);
+        }
     }
 
     /// Returns the entries of `first..=last` that the log has.
@@ -50,7 +68,9 @@ impl Disk {
     /// Describes the disk to a core that starts.
     fn saved(&self) -> Saved {
         let mut saved = Saved::first_start(self.founders.clone());
+        saved.incarnation = Some(self.incarnation);
         saved.hard_state = self.hard_state;
+        saved.knowledge = self.knowledge.clone();
         for entry in &self.log {
             saved.log.push(entry.index, entry.index, entry.term);
             if let Payload::Membership(membership) = &entry.payload {
@@ -129,6 +149,14 @@ impl Group {
     fn start(&mut self, id: NodeId, disk: Disk) -> Result<(), RestoreError> {
         self.starts += 1; // Each start needs a new seed. In production, use a random one.
         self.nodes.insert(id, Node::start(id, disk, self.starts, self.now)?);
+        // The nodes tell each other their disks, as in the handshake of a transport.
+        let disks: Vec<_> =
+            self.nodes.iter().map(|(id, node)| (*id, node.disk.incarnation)).collect();
+        for &(node, _) in &disks {
+            for &(peer, incarnation) in disks.iter().filter(|(peer, _)| *peer != node) {
+                self.handle(node, Event::Identified { peer, incarnation });
+            }
+        }
         Ok(())
     }
 
@@ -175,13 +203,14 @@ impl Group {
 fn main() -> Result<(), RestoreError> {
     let ids = [1, 2, 3].map(|id| NodeId::new(id).expect("not zero"));
     let founders = Membership::new(ids).expect("three voters");
-    let empty =
-        || Disk { founders: founders.clone(), hard_state: HardState::default(), log: vec![] };
     let mut group = Group::default();
 
-    println!("-- two of three nodes start, elect a leader, and commit a command");
-    group.start(ids[0], empty())?;
-    group.start(ids[1], empty())?;
+    println!("-- three nodes elect a leader; one crashes, and the others commit a command");
+    for id in ids {
+        group.start(id, Disk::empty(id, &founders))?;
+    }
+    group.run_for(Duration::from_secs(5));
+    let third = group.crash(ids[2]);
     group.run_for(Duration::from_secs(5));
     group.propose("x = 1");
 
@@ -193,8 +222,8 @@ fn main() -> Result<(), RestoreError> {
     group.run_for(Duration::from_secs(5));
     group.propose("y = 2");
 
-    println!("-- the third node starts, and the leader loads the old entries for it");
-    group.start(ids[2], empty())?;
+    println!("-- the third node returns, and the leader loads the old entries for it");
+    group.start(ids[2], third)?;
     group.run_for(Duration::from_secs(1));
     for (id, node) in &group.nodes {
         println!("{id:?} has applied {:?}", node.state);

@@ -101,3 +101,16 @@ fn figure_7_a_leader_repairs_every_log() -> Result<(), Box<dyn std::error::Error
     }
     Ok(())
 }
+
+#[test]
+fn a_proposal_reports_its_outcome() {
+    use kontiki_testkit::cores::{Effect, Index, Outcome, Requests};
+
+    let mut cores = Cores::new(3);
+    cores.elect(1);
+    cores.settle();
+    let requests = Requests::one(cores.propose(2, "x"));
+    cores.settle();
+    let outcome = Outcome::Committed { first: Index(2) };
+    assert!(cores.take_effects().contains(&(2, Effect::Resolve { requests, outcome })));
+}

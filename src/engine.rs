@@ -68,8 +68,6 @@ pub(crate) struct Engine<R> {
     /// The root's [`Knowledge`], which is not stored yet: for rollback protection, the disk stays
     /// marked as restored while other groups still need that mark.
     pub(crate) withheld: Option<Knowledge>,
-    /// Set once a peer has refused this node, because another process runs as the same member.
-    pub(crate) is_second_copy: bool,
 }
 
 /// The groups of a host besides its root.
@@ -163,10 +161,6 @@ impl<R: Send + 'static> Engine<R> {
         };
         self.root.halt(&reason);
         self.route();
-        if self.is_second_copy {
-            // After the last knowledge of the root, which would overwrite the mark.
-            self.writes.send(Job::MarkRestored);
-        }
         self.root.transport.on_stopping();
         let send_grace = self.root.config().raft.heartbeat_interval;
         let Self { root, groups, writes, inbox, .. } = self;

@@ -249,13 +249,3 @@ pub enum Notice {
     /// leadership and stops.
     Damaged(String),
 }
-
-/// Returns whether a membership may be older than this node. A new member replays such memberships
-/// while it catches up. It must not refuse a peer because of them, since a recovery frees ids for
-/// other disks.
-fn predates(membership: &Membership, own: NodeId, own_disk: Incarnation) -> bool {
-    match membership.member(own) {
-        Some(member) => member.incarnation.is_some_and(|disk| disk != own_disk),
-        None => true,
-    }
-}

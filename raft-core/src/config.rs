@@ -8,7 +8,7 @@
 use core::fmt;
 use core::time::Duration;
 
-use crate::{Incarnation, NodeId};
+use crate::NodeId;
 
 /// The settings of a Raft node. The defaults are safe and match etcd's.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -72,11 +72,8 @@ pub struct Config {
     pub disk_stall_timeout: Duration,
     /// Serve reads under a lease (thesis §6.4.1). Safe only if the clocks of all voters are as
     /// accurate as [`Lease`] says. A leader has a lease only if it and a majority of the voters
-    /// have this setting. Store the node's [`Knowledge`](crate::Knowledge) if this setting or the
-    /// election timeout may change across a restart. Default off.
+    /// have this setting. Default off.
     pub lease: Option<Lease>,
-    /// The identity of this node's disk, which the leader records in the configuration.
-    pub incarnation: Option<Incarnation>,
     /// Check the invariants after every event, and panic if one is violated. Default: on in debug
     /// builds.
     pub check_invariants: bool,
@@ -186,7 +183,6 @@ impl Config {
             log_retention_bytes: 512 << 20,
             disk_stall_timeout: Duration::from_secs(3),
             lease: None,
-            incarnation: None,
             check_invariants: cfg!(debug_assertions),
         }
     }

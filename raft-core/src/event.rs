@@ -11,8 +11,9 @@ use alloc::vec::Vec;
 use core::mem::ManuallyDrop;
 
 use crate::{
-    AdminRequest, ChangeError, Entries, Envelope, HardState, Incarnation, Index, Instant,
-    LogPosition, Membership, NodeId, RequestId, Requests, Snapshot, SnapshotMark, Term, Ticket,
+    AdminRequest, Entries, Envelope, HardState, Incarnation, Index, Instant, Knowledge,
+    LogPosition, Membership, NodeId, Refusal, RequestId, Requests, Snapshot, SnapshotMark, Stop,
+    Term, Ticket,
 };
 
 /// An event, to be passed to [`Raft::handle`](crate::Raft::handle).
@@ -51,7 +52,8 @@ pub enum Event {
         /// The change or the transfer.
         operation: AdminRequest,
     },
-    /// A peer has identified its disk. The leader records it in the configuration.
+    /// A peer has identified its disk. Report that before the peer's first message. The leader records the
+    /// disk in the configuration, and only then do the peer's votes and acknowledgements count.
     Identified {
         /// The peer.
         peer: NodeId,
@@ -93,6 +95,9 @@ pub enum Event {
     },
     /// The state machine has applied all entries up to this one.
     Applied(Index),
+    /// The transport has learned that this node must stop for good. The node takes no further part,
+    /// stores what a restart must know, and then returns [`Effect::Stop`].
+    Stop(Stop),
 }
 
 /// An action that the caller must perform.
@@ -182,6 +187,14 @@ pub enum Effect {
         /// The members.
         membership: Arc<Membership>,
     },
+    /// The configuration in force is committed. Let the transport refuse the removed members, which
+    /// then stop. The first event after a start repeats this effect.
+    MembershipCommitted {
+        /// The index of the configuration.
+        index: Index,
+        /// The members.
+        membership: Arc<Membership>,
+    },
     /// The outcome of these proposals is known. This effect precedes the [`Apply`](Effect::Apply)
     /// of their entries, with one exception: if the leader's reply to a forwarded proposal is late,
     /// its entry may have been applied already.
@@ -210,9 +223,13 @@ pub enum Effect {
     },
     /// The role, the term or the known leader changed. Nothing needs to be done.
     RoleChanged(RoleChange),
+    /// Show the reason to the operator, and end the process. All writes are durable. The node takes no
+    /// further part, and refuses all requests.
+    Stop(Stop),
 }
 
-/// An atomic write to storage: after a crash, either all of it is there or nothing.
+/// An atomic write to storage: after a crash, either all of it is there or nothing. Only the
+/// knowledge may be stored in a second step.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Write {
     /// The ticket to be returned in [`Event::Persisted`].
@@ -225,6 +242,9 @@ pub struct Write {
     pub hard_state: Option<HardState>,
     /// Record this snapshot, and remove the log up to its base. Boxed because it is rare and large.
     pub snapshot: Option<Box<SnapshotMark>>,
+    /// Last, replace the knowledge, and return it as [`Saved::knowledge`](crate::Saved::knowledge) at the
+    /// next start.
+    pub knowledge: Option<Box<Knowledge>>,
 }
 
 /// The outcome of a proposal.
@@ -239,49 +259,6 @@ pub enum Outcome {
     Superseded,
     /// Unknown: the entries may have been committed, or may be committed later.
     Unknown,
-}
-
-/// The reason why a request was refused. Refused requests are never executed.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
-pub enum Refusal {
-    /// This node is not the leader. Ask the leader, or retry once one is known.
-    NotLeader {
-        /// The leader, if known.
-        leader: Option<NodeId>,
-    },
-    /// Too many bytes are waiting to be committed. Retry later.
-    #[doc(alias = "backpressure")]
-    Overloaded,
-    /// An entry exceeds [`Config::entry_bytes_max`](crate::Config::entry_bytes_max). Do not retry.
-    TooLarge,
-    /// The storage of this node has failed. Use another node.
-    StorageFailed,
-    /// The leader is transferring its leadership. Retry once there is a new leader.
-    Transferring,
-    /// The membership change is invalid, or cannot be made now.
-    Change(ChangeError),
-    /// The leadership transfer is invalid, or has failed.
-    Transfer(TransferError),
-}
-
-/// The reason why leadership was not transferred. The leader stays, unless another one was elected.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
-pub enum TransferError {
-    /// The node is not a member.
-    UnknownMember(NodeId),
-    /// The member does not vote, so it cannot lead.
-    NotVoter(NodeId),
-    /// The member does not answer, its log is not up to date, or its state machine is behind those of
-    /// the others.
-    Lags(NodeId),
-    /// Another transfer is in progress.
-    InProgress,
-    /// No other voter is able to lead.
-    NoSuitableVoter,
-    /// The member did not win an election in time.
-    Failed(NodeId),
 }
 
 /// The role, the term and the leader of a node.

@@ -117,7 +117,6 @@ impl Follower {
         if let Some(uplink) = &mut self.uplink.0 {
             uplink.on_heartbeat(node);
         }
-        node.confirm_stored_promise();
         let promise_ms = node.lease_promise_ms();
         node.send(leader, Message::HeartbeatReply { round, sent_at, promise_ms });
         if commit > node.log.last_index() && node.repair_target.is_none() {

@@ -201,15 +201,13 @@ pub struct SavedReplica {
     pub founding: Founding,
     /// Its log. `applied` is zero until the state machine is known.
     pub saved: Saved,
-    /// The knowledge that it has last remembered.
-    pub knowledge: Knowledge,
 }
 
 impl SavedReplica {
     /// Returns a replica that was just created.
     pub fn new(id: ReplicaId, founding: Founding) -> Self {
         let saved = Saved::first_start(founding.first_membership(id));
-        Self { id, founding, saved, knowledge: Knowledge::default() }
+        Self { id, founding, saved }
     }
 }
 

@@ -12,7 +12,15 @@
 //! [`decide`] serves the gRPC handshake and the greeting on a transport of the user's. Each of them
 //! gathers the [`Facts`] from its own wire format, and has its own message for each [`Verdict`].
 
-use crate::id::Incarnation;
+use crate::{Incarnation, Membership, NodeId};
+
+/// Returns whether a membership may be older than the node with this id and disk. A new member replays
+/// such memberships while it catches up. It must not refuse a peer because of them, since a recovery
+/// frees ids for other disks.
+pub fn predates(membership: &Membership, own: NodeId, own_disk: Incarnation) -> bool {
+    let member = membership.member(own);
+    member.is_none_or(|member| member.incarnation.is_some_and(|disk| disk != own_disk))
+}
 
 /// A handshake, and the knowledge of the node that receives it.
 #[derive(Clone, Copy, Debug)]

@@ -13,9 +13,8 @@ use crate::{Index, LogPosition, NodeId, RepairTarget, Term};
 /// The number of terms whose leadership a node remembers.
 pub(crate) const LEADERSHIPS_MAX: usize = 64;
 
-/// Facts about the group's past that a node's log does not show. Store them with
-/// [`LogStore::remember`](crate::LogStore::remember), and pass them to
-/// [`Raft::with_knowledge`](crate::Raft::with_knowledge) at the next start.
+/// Facts about the group's past that a node's log does not show. The core passes them to
+/// storage in a [`Write`](crate::Write::knowledge), and needs them in [`Saved`](crate::Saved::knowledge).
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub struct Knowledge {

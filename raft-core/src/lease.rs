@@ -30,26 +30,20 @@ pub(crate) struct LeasePromises {
     wanted_ms: u32,
     /// The part of `wanted_ms` that was already stored when this node started.
     stored_ms: u32,
-    /// A write whose completion proves that the whole promise is stored.
+    /// The write that stores the whole promise.
     proof: Option<Ticket>,
 }
 
 impl LeasePromises {
-    /// Assumes that the node had the same settings before its restart, until
-    /// [`restore`](Self::restore) is called.
-    pub(crate) fn new(now: Instant, config: &Config) -> Self {
+    /// Honours `stored_ms`, the longest promise that this node may have made before its restart.
+    pub(crate) fn new(now: Instant, config: &Config, stored_ms: u32) -> Self {
         let wanted_ms = config.lease.map_or(0, |_| config.election_timeout.as_millis());
         let wanted_ms = u32::try_from(wanted_ms).unwrap_or(u32::MAX);
-        let mut promises =
-            Self { until: Instant(0), started: now, wanted_ms, stored_ms: wanted_ms, proof: None };
+        let until = now + millis(stored_ms);
+        let stored_ms = stored_ms.min(wanted_ms);
+        let mut promises = Self { until, started: now, wanted_ms, stored_ms, proof: None };
         promises.renew(now, config); // This node may have answered a heartbeat just before it stopped.
         promises
-    }
-
-    /// Honours the longest promise that this node may have made before its restart.
-    pub(crate) fn restore(&mut self, stored_ms: u32) {
-        self.extend(self.started + millis(stored_ms));
-        self.stored_ms = stored_ms.min(self.wanted_ms);
     }
 
     pub(crate) fn until(&self) -> Instant {
@@ -74,8 +68,9 @@ impl LeasePromises {
         if is_stored { self.wanted_ms } else { self.stored_ms }
     }
 
-    /// Returns the promise that must replace `stored_ms` in storage before the write `next`
-    /// completes. A shorter promise is stored only after those from before the restart have ended.
+    /// Returns the promise that must replace `stored_ms` in storage, with the write `next`. A shorter
+    /// promise is stored only after those from before the restart have ended.
+    #[inline(always)]
     pub(crate) fn take_update(
         &mut self,
         stored_ms: u32,
@@ -90,9 +85,9 @@ impl LeasePromises {
         Some(self.wanted_ms)
     }
 
-    /// Returns whether a longer promise waits for a write that was not requested yet.
-    pub(crate) fn needs_write(&self, newest: Ticket) -> bool {
-        self.proof > Some(newest)
+    /// Returns whether the settings ask for a longer promise than this one.
+    pub(crate) fn exceeds(&self, stored_ms: u32) -> bool {
+        self.wanted_ms > stored_ms
     }
 }
 
@@ -119,8 +114,7 @@ mod tests {
 
     #[test]
     fn a_longer_promise_is_stated_only_once_it_is_stored() {
-        let mut promises = LeasePromises::new(at(0), &config(3000));
-        promises.restore(1000);
+        let mut promises = LeasePromises::new(at(0), &config(3000), 1000);
         assert_eq!(promises.stated_ms(Ticket(4)), 1000);
         assert_eq!(promises.take_update(1000, Ticket(5), at(0)), Some(3000));
         assert_eq!(promises.stated_ms(Ticket(4)), 1000);
@@ -130,8 +124,7 @@ mod tests {
 
     #[test]
     fn a_shorter_promise_is_stored_only_after_the_longer_one_has_ended() {
-        let mut promises = LeasePromises::new(at(50), &config(1000));
-        promises.restore(3000);
+        let mut promises = LeasePromises::new(at(50), &config(1000), 3000);
         promises.renew(at(100), &config(1000));
         assert_eq!(promises.until(), at(3050));
         assert_eq!(promises.stated_ms(Ticket::ZERO), 1000);

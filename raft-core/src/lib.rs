@@ -24,6 +24,8 @@
 //! | Snapshots and log compaction (§7) | `node/history.rs` |
 //! | InstallSnapshot: resumable transfer in chunks | `transfer.rs` |
 //! | Rollback protection: a disk that was restored from an older copy | `raft/reports.rs` |
+//! | Lost disks: only a recorded disk counts, and a new group needs every founder | `node/disks.rs`, `node/founding.rs` |
+//! | A node that must stop for good | `stop.rs` |
 //! | Quiescence: idle groups send no heartbeats | `raft/sleep.rs`, `leader/quiet.rs` |
 //! | Outcomes of proposals | `proposals.rs`, `forwarded.rs` |
 //! | A state machine that lags behind the commit index | `backlog.rs` |
@@ -66,10 +68,12 @@ mod progress;
 mod proposals;
 mod raft;
 mod reads;
+mod refusal;
 mod report;
 mod retention;
 pub mod run;
 mod saved;
+mod stop;
 mod straw_poll;
 mod successor;
 pub mod transfer;
@@ -81,7 +85,7 @@ mod vote;
 pub use admin::{AdminOutcome, AdminRequest};
 pub use config::{Config, ConfigError, Lease};
 pub use entry::{Entries, Entry, Payload};
-pub use event::{Effect, Event, Outcome, Refusal, RoleChange, RoleKind, TransferError, Write};
+pub use event::{Effect, Event, Outcome, RoleChange, RoleKind, Write};
 pub use group::{Founding, GroupChange, GroupId, GroupWrite, HostMessage, ReplicaId, SavedReplica};
 pub use id::{
     Incarnation, Index, Instant, LogPosition, NodeId, RequestId, Requests, Round, Term, Ticket,
@@ -98,8 +102,10 @@ pub use ports::{
     SnapshotStoreError, Transport,
 };
 pub use raft::{Raft, RestoreError};
+pub use refusal::{Refusal, TransferError};
 pub use report::PeerReport;
 pub use saved::{HardState, RepairTarget, Saved, Snapshot, SnapshotMark, TermRuns};
+pub use stop::Stop;
 pub use view::PeerView;
 
 /// Items that Kontiki's own crates share. They may change in any release.
@@ -109,5 +115,6 @@ pub mod internal {
     pub mod handshake {
         pub use crate::handshake::*;
     }
+    pub use crate::raft::restore_hosted;
     pub use crate::successor::{is_successor, successor_id};
 }

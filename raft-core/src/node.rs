@@ -11,6 +11,7 @@ mod history;
 mod lost;
 mod outbox;
 mod promises;
+mod remember;
 
 use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, VecDeque};
@@ -35,6 +36,7 @@ use crate::pace::{self, OwnPace, PeerPace};
 use crate::proposals::Proposals;
 use crate::raft::ReportCollector;
 use crate::retention::Retention;
+use crate::stop::PendingStop;
 use crate::untracked::Untracked;
 use crate::{
     Config, Effect, Entries, HardState, Incarnation, Index, Instant, Knowledge, LogPosition,
@@ -50,10 +52,14 @@ use crate::{
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Node {
     pub(crate) config: Config,
+    /// The identity of this node's disk. The replicas of a host need none, except the root.
+    pub(crate) incarnation: Option<Incarnation>,
     /// The configurations in the snapshot and in the log.
     pub(crate) configurations: Configurations,
     /// The configuration in force.
     pub(crate) membership: Arc<Membership>,
+    /// True if an effect has reported that `membership` is committed.
+    is_commit_reported: bool,
     pub(crate) term: Term,
     pub(crate) vote: Option<NodeId>,
     pub(crate) election_timer: Untracked<ElectionTimer>,
@@ -88,7 +94,7 @@ pub(crate) struct Node {
     /// Facts that the log does not show. `repair_target` and `report_collector` override their
     /// copies in it.
     pub(crate) knowledge: Box<Knowledge>,
-    /// True if the knowledge has changed since it was last taken for storage.
+    /// True if the knowledge has changed since it was last written.
     pub(crate) is_knowledge_new: bool,
     /// Set while this restored node waits for the reports of the other voters.
     pub(crate) report_collector: Option<Box<ReportCollector>>,
@@ -105,9 +111,9 @@ pub(crate) struct Node {
     /// True if the messages of other groups may be queued before those of this node.
     pub(crate) shares_links: bool,
     pub(crate) lease_promises: Untracked<LeasePromises>,
-    /// True if storage has failed, or the log contradicts a leader's. No vote or acknowledgement is
-    /// sent afterwards.
+    /// True if storage has failed, or the node stops. No vote or acknowledgement is sent afterwards.
     pub(crate) failed: bool,
+    pub(crate) pending_stop: Option<Box<PendingStop>>,
     /// A random number, drawn at each start, that tells this process from the node's earlier ones.
     pub(crate) session: Untracked<u64>,
     /// The number of the last read request to a leader.
@@ -161,9 +167,12 @@ impl Node {
         let base = log.base();
         let retention = Retention::restored(base.index, log.last_index(), now);
         let mut rng = Pcg32::seed_from_u64(seed);
+        let lease_promises = LeasePromises::new(now, &config, saved.knowledge.lease_promise_ms);
         Self {
+            incarnation: saved.incarnation,
             configurations,
             membership,
+            is_commit_reported: false,
             term,
             vote,
             // Applied entries and those in a snapshot are committed.
@@ -181,18 +190,19 @@ impl Node {
             withheld: Untracked(Index::ZERO),
             snapshot: saved.snapshot.max(base),
             repair_target: saved.repair_target,
-            knowledge: Box::default(),
+            knowledge: Box::new(saved.knowledge),
             is_knowledge_new: false,
             report_collector: None,
             proposals: Proposals::default(),
             forwarded: Forwarded::default(),
             open_transfer: None,
             identified: BTreeMap::new(),
-            needs_records: false,
+            needs_records: true,
             awaited_founders: Untracked::default(),
             shares_links: false,
-            lease_promises: Untracked(LeasePromises::new(now, &config)),
+            lease_promises: Untracked(lease_promises),
             failed: false,
+            pending_stop: None,
             session: Untracked(rng.next_u64()),
             last_read_request: Untracked(rng.next_u64() >> 1),
             election_timer: Untracked(ElectionTimer::new(&config, rng)),
@@ -456,9 +466,14 @@ impl Node {
             (self.written_state.term, self.written_state.vote) != (state.term, state.vote);
         if has_new_term_or_vote || self.change.is_some() || self.mark.is_some() {
             self.write();
+        } else if self.is_knowledge_new {
+            self.write_new_knowledge();
         }
         if self.deferred_in_event > 0 {
             self.assign_write();
+        }
+        if !self.is_commit_reported {
+            self.report_committed_membership();
         }
         if self.apply_ticket > self.durable_ticket {
             return;
@@ -516,9 +531,10 @@ impl Node {
         let snapshot = self.mark.take();
         self.log.on_write(self.newest_ticket, self.now.0);
         let ticket = self.newest_ticket;
+        let knowledge = self.take_new_knowledge(ticket);
         emit(
             &mut self.effects,
-            Effect::Persist(Write { ticket, truncate, entries, hard_state, snapshot }),
+            Effect::Persist(Write { ticket, truncate, entries, hard_state, snapshot, knowledge }),
         );
     }
 

@@ -28,6 +28,9 @@ pub trait LogStore: Send + 'static {
     ///
     /// After an error, every later call must fail. Entries before the base of a
     /// [`SnapshotMark`](crate::SnapshotMark) may be removed only once the mark is durable.
+    ///
+    /// The engine takes [`Write::knowledge`] out of the writes, and passes it to
+    /// [`remember`](Self::remember).
     #[doc(alias("group commit", "fsync"))]
     fn persist(&mut self, writes: &[Write]) -> Result<(), Self::Error>;
 

@@ -1,25 +1,24 @@
-//! [`Raft`], the entry point of the sans-I/O core: restores a node, and dispatches each event to
-//! the current role (follower, pre-candidate, candidate or leader).
+//! [`Raft`], the entry point of the sans-I/O core: dispatches each event to the current role
+//! (follower, pre-candidate, candidate or leader).
 //!
-//! Handling an event never fails: an outdated event is ignored, and a refusal is an effect. A node
-//! restarts as a follower. It refuses to start if its log lacks committed or applied entries,
-//! unless the log is known to be damaged. After a storage failure, the node refuses all requests
-//! and no longer takes part in the protocol.
+//! Handling an event never fails: an outdated event is ignored, and a refusal is an effect. After a
+//! storage failure or a [stop](crate::Stop), the node refuses all requests and no longer takes part
+//! in the protocol.
 
 mod receive;
 mod reports;
+mod restore;
 mod roles;
 mod sleep;
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
-use core::fmt;
 use core::mem;
 
 pub(crate) use self::reports::ReportCollector;
+pub use self::restore::{RestoreError, restore_hosted};
 use crate::admin::Caller;
 use crate::candidate::{Candidate, PreCandidate};
-use crate::configurations::Configurations;
 use crate::election_timer::Input;
 use crate::follower::Follower;
 use crate::invariants::Summary;
@@ -27,8 +26,8 @@ use crate::leader::Leader;
 use crate::node::Node;
 use crate::reads::Reader;
 use crate::{
-    AdminRequest, Config, ConfigError, Effect, Entries, Event, Incarnation, Index, Instant, NodeId,
-    Refusal, RequestId, Requests, RoleChange, RoleKind, Saved, Ticket,
+    AdminRequest, Effect, Entries, Event, Incarnation, Index, Instant, NodeId, Refusal, RequestId,
+    Requests, RoleChange, Stop, Ticket,
 };
 
 /// A node of a Raft group.
@@ -37,10 +36,11 @@ use crate::{
 /// keep their order, and so do [`Effect::Apply`] and [`Effect::Install`] effects.
 ///
 /// ```
-/// use kontiki_core::{Config, Event, Instant, Membership, NodeId, Raft, RoleKind, Saved};
+/// use kontiki_core::{Config, Event, Incarnation, Instant, Membership, NodeId, Raft, RoleKind, Saved};
 ///
 /// let id = NodeId::new(1).expect("not zero");
-/// let saved = Saved::first_start(Membership::new([id]).expect("not empty"));
+/// let mut saved = Saved::first_start(Membership::new([id]).expect("not empty"));
+/// saved.incarnation = Incarnation::new(0x5eed); // A random number that the log keeps.
 /// let mut raft = Raft::restore(Config::new(id), saved, 42, Instant(0))?;
 ///
 /// let mut effects = Vec::new();
@@ -67,102 +67,7 @@ pub(crate) enum Role {
     Leader(Box<Leader>),
 }
 
-/// The reason why a node cannot start from the recovered state.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum RestoreError {
-    /// The settings are invalid.
-    Config(ConfigError),
-    /// The log has lost entries that were committed or applied.
-    LogTooShort {
-        /// The last index of the log.
-        last: Index,
-        /// The last index that was committed or applied.
-        needed: Index,
-    },
-    /// The configurations are missing or out of order.
-    NoMembership,
-}
-
-impl fmt::Display for RestoreError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Config(error) => error.fmt(f),
-            Self::LogTooShort { last: Index::ZERO, needed } => write!(
-                f,
-                "the log is empty, but index {needed} was committed or applied: the log is lost, or \
-                 the state machine belongs to another node; put the log back, or delete the files \
-                 of the state machine, so that this node can receive the state as a new member"
-            ),
-            Self::LogTooShort { last, needed } => write!(
-                f,
-                "the log ends at index {last}, but index {needed} was committed or applied: the \
-                 log has lost entries, or belongs to another state machine; restore the missing \
-                 files, or replace this node with a new member"
-            ),
-            Self::NoMembership => f.write_str(
-                "the store returned no configuration of the group, or returned them out of order; \
-                 this is a defect of the store",
-            ),
-        }
-    }
-}
-
-impl core::error::Error for RestoreError {}
-
-impl From<ConfigError> for RestoreError {
-    fn from(error: ConfigError) -> Self {
-        Self::Config(error)
-    }
-}
-
 impl Raft {
-    /// Creates a node from the state that storage recovered. In production, `seed` must differ at
-    /// each start of a node. The same seed leads to the same behaviour.
-    ///
-    /// # Errors
-    /// Returns an error if the settings are invalid, or if the log has lost committed entries.
-    pub fn restore(
-        config: Config,
-        saved: Saved,
-        seed: u64,
-        now: Instant,
-    ) -> Result<Self, RestoreError> {
-        config.validate()?;
-        let needed = saved.hard_state.commit.max(saved.applied);
-        let last = saved.log.last_index();
-        // A log that is known to be damaged receives the missing entries again.
-        if needed > last && saved.repair_target.is_none() {
-            return Err(RestoreError::LogTooShort { last, needed });
-        }
-        let configurations =
-            Configurations::new(saved.memberships.clone()).ok_or(RestoreError::NoMembership)?;
-        let mut node = Node::restore(config, saved, configurations, seed, now);
-        let follower = Follower::new(&node, None);
-        node.tell_timer(Input::Reset);
-        if node.membership.voters().eq([node.id()]) && !node.membership.is_joint() {
-            node.tell_timer(Input::OnlyVoter);
-        }
-        let (term, last) = (node.term, node.log.last());
-        let reported_role = RoleChange { term, role: RoleKind::Follower, leader: None, last };
-        Ok(Self { node, role: Role::Follower(follower), reported_role })
-    }
-
-    /// Makes a voter count towards quorums only once the group has recorded its disk, apart from
-    /// the first election. Call it right after [`restore`](Self::restore). Otherwise a member can
-    /// acknowledge entries, lose its disk, and elect a stale node that has never heard of that disk.
-    ///
-    /// The first election then needs the pre-vote of [every founder](Self::awaited_founders), so that
-    /// empty disks found no second group. The only founder waits for half an election timeout if it has
-    /// an address.
-    ///
-    /// Set [`Config::incarnation`], report every peer with [`Event::Identified`], and refuse a peer whose
-    /// disk differs from that in the newest configuration.
-    #[must_use]
-    pub fn counting_recorded_disks(mut self) -> Self {
-        self.node.needs_records = true;
-        self
-    }
-
     /// Handles an event, and adds the resulting actions to `effects`.
     ///
     /// This never fails: outdated events are ignored, and refusals are effects. If `now` is earlier
@@ -196,7 +101,7 @@ impl Raft {
         }
     }
 
-    /// Ends the [retention](Config::log_retention) of the entries up to `index`, so that the next
+    /// Ends the [retention](crate::Config::log_retention) of the entries up to `index`, so that the next
     /// snapshot removes them from the log.
     pub fn release_log(&mut self, index: Index) {
         self.node.released.0 = index;
@@ -231,7 +136,7 @@ impl Raft {
         self.step(now, effects, |raft| raft.node.compact_again(raft.keep_after()));
     }
 
-    /// Returns when [`Event::Timer`] is due. `None` after a storage failure.
+    /// Returns when [`Event::Timer`] is due. `None` after a storage failure or a stop.
     pub fn deadline(&self) -> Option<Instant> {
         if self.node.failed {
             return None;
@@ -259,7 +164,7 @@ impl Raft {
         }
     }
 
-    /// Handles an event after a storage failure. This node no longer takes part in the protocol.
+    /// Handles an event after a storage failure or a stop. This node no longer takes part in the protocol.
     #[inline(always)]
     fn dispatch_failed(&mut self, event: Event) {
         match event {
@@ -269,6 +174,7 @@ impl Raft {
             Event::Admin { request, .. } => {
                 self.node.refuse(Requests::one(request), Refusal::StorageFailed);
             }
+            Event::Persisted(ticket) => self.node.end_stop(ticket),
             _ => {}
         }
     }
@@ -294,6 +200,7 @@ impl Raft {
                 self.become_follower(None);
                 self.node.on_storage_failed();
             }
+            Event::Stop(reason) => self.stop(reason),
             Event::Loaded { peer, entries } => {
                 if let Role::Leader(role) = &mut self.role {
                     role.on_loaded(&mut self.node, peer, entries);
@@ -311,6 +218,12 @@ impl Raft {
                 }
             }
         }
+    }
+
+    #[cold]
+    fn stop(&mut self, reason: Stop) {
+        self.become_follower(None);
+        self.node.begin_stop(reason);
     }
 
     /// Records the disk of a peer. A founder may return with another disk before the first election. The

@@ -9,7 +9,7 @@ use alloc::sync::Arc;
 use alloc::vec;
 use alloc::vec::Vec;
 
-use crate::{Index, LogPosition, Membership, NodeId, Term};
+use crate::{Incarnation, Index, Knowledge, LogPosition, Membership, NodeId, Term};
 
 /// The state that a node must make durable before it answers (Raft, figure 2: persistent state).
 #[doc(alias("persistent state", "currentTerm", "votedFor"))]
@@ -64,6 +64,12 @@ pub struct RepairTarget {
 #[doc(alias = "InitialState")]
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Saved {
+    /// The identity of the disk: a random number that is drawn when the log is created, and is stored
+    /// with it. By it, the group notices a member that has lost its votes and entries. The core does
+    /// not start without one.
+    pub incarnation: Option<Incarnation>,
+    /// The [knowledge](crate::Write::knowledge) that was last written.
+    pub knowledge: Knowledge,
     /// The hard state.
     pub hard_state: HardState,
     /// The terms of all entries, and where the log begins and ends.
@@ -81,10 +87,13 @@ pub struct Saved {
 
 impl Saved {
     /// Returns the initial state of a node that bootstraps a new group with this `membership`. For
-    /// a node that joins an existing group, use [`Membership::unknown`].
+    /// a node that joins an existing group, use [`Membership::unknown`]. Then set the
+    /// [`incarnation`](Self::incarnation).
     #[doc(alias = "bootstrap")]
     pub fn first_start(membership: Membership) -> Self {
         Self {
+            incarnation: None,
+            knowledge: Knowledge::default(),
             hard_state: HardState::default(),
             log: TermRuns::default(),
             memberships: vec![(Index::ZERO, Arc::new(membership))],

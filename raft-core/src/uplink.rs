@@ -92,13 +92,15 @@ fn time_of(bytes: u64, node: &Node) -> Duration {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{Config, Membership, NodeId, Raft, Saved};
+    use crate::{Config, Membership, NodeId, Saved};
 
     #[test]
     fn unanswered_proposals_are_limited_and_the_newest_reply_covers_them_all() {
         let id = NodeId::new(1).expect("not zero");
         let saved = Saved::first_start(Membership::new([id]).expect("not empty"));
-        let node = &Raft::restore(Config::new(id), saved, 1, Instant(0)).expect("valid").node;
+        let node = &crate::internal::restore_hosted(Config::new(id), saved, 1, Instant(0))
+            .expect("valid")
+            .node;
         let mut uplink = Uplink::default();
         for request in 1..=1000 {
             uplink.on_forwarded(node, RequestId(request), 125);

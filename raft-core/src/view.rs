@@ -97,7 +97,7 @@ impl Raft {
         let node = &self.node;
         node.needs_records
             && node.log.last().term < node.term
-            && !node.configurations.has_member_with_disk(self.id(), node.config.incarnation)
+            && !node.configurations.has_member_with_disk(self.id(), node.incarnation)
     }
 
     /// Returns the newest configuration that this node knows to be committed.
@@ -105,7 +105,7 @@ impl Raft {
         self.node.configurations.at(self.node.commit).map(|(_, membership)| membership)
     }
 
-    /// Returns the voters that do not [count](Self::counting_recorded_disks) yet, in a group that has had
+    /// Returns the voters that do not [count](Self::restore) yet, in a group that has had
     /// its first election.
     pub fn unrecorded_voters(&self) -> impl Iterator<Item = NodeId> {
         let group = &self.node.membership;
@@ -120,10 +120,10 @@ impl Raft {
         if is_waiting { &self.node.awaited_founders.0 } else { &[] }
     }
 
-    /// Returns the disk of this node, if it has [one](crate::Config::incarnation) and
-    /// [counts recorded disks](Self::counting_recorded_disks). Otherwise one lost disk can lose committed entries.
-    pub fn counted_incarnation(&self) -> Option<Incarnation> {
-        self.node.config.incarnation.filter(|_| self.node.needs_records)
+    /// Returns the [identity](crate::Saved::incarnation) of this node's disk. Only the replicas of a host's
+    /// other groups have none.
+    pub fn incarnation(&self) -> Option<Incarnation> {
+        self.node.incarnation
     }
 
     /// Returns the position before the first entry of the log.

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use kontiki_core::internal::restore_hosted;
 use kontiki_core::{
     AdminOutcome, AdminRequest, Append, AppendReply, Change, Config, Effect, Entries, Entry,
     Envelope, Event, HardState, Index, Instant, Lane, Lease, LogPosition, Membership, Message,
@@ -37,7 +38,7 @@ fn command() -> Entries {
 
 impl Hand {
     fn start(config: Config, saved: Saved, seed: u64, now: Instant) -> Self {
-        let raft = Raft::restore(config, saved, seed, now).expect("a valid state");
+        let raft = restore_hosted(config, saved, seed, now).expect("a valid state");
         Self { raft, now, newest: Ticket::ZERO }
     }
 
@@ -72,6 +73,8 @@ impl Hand {
     fn step(&mut self, event: Event) -> Vec<Effect> {
         let mut effects = Vec::new();
         self.raft.handle(self.now, event, &mut effects);
+        // Each start repeats this effect.
+        effects.retain(|effect| !matches!(effect, Effect::MembershipCommitted { .. }));
         let mut tickets = effects.iter().filter_map(|effect| match effect {
             Effect::Persist(write) => Some(write.ticket),
             _ => None,
@@ -223,7 +226,7 @@ fn a_term_too_far_ahead_is_ignored() {
 #[test]
 fn a_node_that_joins_accepts_the_term_of_a_restored_group() {
     let saved = Saved::first_start(Membership::unknown());
-    let raft = Raft::restore(Config::new(node(4)), saved, 7, Instant(0)).expect("sound");
+    let raft = restore_hosted(Config::new(node(4)), saved, 7, Instant(0)).expect("sound");
     assert!(raft.accepts_term(Term(1 << 62)));
     assert!(!raft.accepts_term(Term(u64::MAX >> 1)));
 }
@@ -542,4 +545,27 @@ fn the_number_of_waiting_reads_is_limited() {
     assert_eq!(taken, 4097);
     assert!(!read(&mut hand, 1));
     assert!(read(&mut hand, 2 * 4097 + 1), "a consecutive read takes no extra space");
+}
+
+#[test]
+fn a_membership_is_reported_once_when_it_is_committed() {
+    let mut hand = Hand::leader();
+    let change = AdminRequest::Change(Change::SetMetadata(node(2), "rack 2".into()).into());
+    let mut committed = |event| {
+        let mut effects = Vec::new();
+        hand.raft.handle(hand.now, event, &mut effects);
+        let index = |effect: &Effect| match effect {
+            Effect::MembershipCommitted { index, .. } => Some(index.0),
+            _ => None,
+        };
+        Vec::from_iter(effects.iter().filter_map(index))
+    };
+    let accepted = |from| {
+        let message = Message::AppendReply(AppendReply::Accept { matched: Index(2) });
+        Event::Receive(Envelope { from: node(from), to: node(1), term: Term(1), message })
+    };
+    assert_eq!(committed(Event::Admin { request: RequestId(1), operation: change }), [0; 0]);
+    assert_eq!(committed(accepted(2)), [0; 0]);
+    assert_eq!(committed(accepted(3)), [2]);
+    assert_eq!(committed(accepted(2)), [0; 0]);
 }

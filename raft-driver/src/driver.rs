@@ -102,8 +102,6 @@ pub struct Driver<W> {
     is_leader_reachable: bool,
     snapshots: Snapshots,
     snapshot_calls: SnapshotCalls<W>,
-    /// Whether the engine knows that the configuration in force is committed.
-    is_membership_committed: bool,
     /// `None` unless the engine sends and receives peer reports.
     exchanges: Option<Exchanges>,
     observed: Observed,
@@ -164,7 +162,6 @@ impl<W> Driver<W> {
             retry_timeout: election_timeout * 2,
             is_leader_reachable: true,
             snapshot_calls: SnapshotCalls::new(),
-            is_membership_committed: false,
             exchanges: None,
             timer_slack: Duration::ZERO,
             observed: Observed::default(),
@@ -178,13 +175,6 @@ impl<W> Driver<W> {
     #[must_use]
     pub fn with_retry_timeout(mut self, retry_timeout: Duration) -> Self {
         self.retry_timeout = retry_timeout;
-        self
-    }
-
-    /// Passes on [`Raft::counting_recorded_disks`].
-    #[must_use]
-    pub fn counting_recorded_disks(mut self) -> Self {
-        self.raft = self.raft.counting_recorded_disks();
         self
     }
 
@@ -360,6 +350,7 @@ impl<W> Driver<W> {
             }
             Input::Identified { peer, incarnation } => Event::Identified { peer, incarnation },
             Input::PeerGone(peer) => Event::PeerGone(peer),
+            Input::Stop(reason) => Event::Stop(reason),
         };
         self.step(now, event, work);
     }
@@ -440,26 +431,14 @@ impl<W> Driver<W> {
         self.follow_up(now, work);
     }
 
-    /// Handles everything that may be due after an event: snapshots, members, retries and reports.
+    /// Handles everything that may be due after an event: snapshots, retries and reports.
     fn follow_up(&mut self, now: Instant, work: &mut Work<W>) {
         self.follow_up_clock(now, work);
         self.follow_up_snapshots(now, work);
-        if !self.is_membership_committed && self.is_membership_known() {
-            self.is_membership_committed = true;
-            let (index, membership) =
-                (self.raft.membership_index(), self.raft.membership().clone());
-            work.members.push(MembershipUpdate::Committed(index, membership));
-        }
         if !self.pending.is_empty() {
             self.retry(now, work);
         }
         self.exchange(now, work);
-    }
-
-    /// Returns whether the configuration in force is committed, and this node has joined the group.
-    fn is_membership_known(&self) -> bool {
-        let raft = &self.raft;
-        raft.membership_index() <= raft.commit_index() && raft.membership().voters().len() > 0
     }
 
     fn handle_event(&mut self, now: Instant, event: Event, work: &mut Work<W>) {
@@ -469,15 +448,15 @@ impl<W> Driver<W> {
 
     /// Calls the core, and performs its effects.
     #[inline(always)]
-    fn run_core(
+    fn run_core<T>(
         &mut self,
         now: Instant,
         work: &mut Work<W>,
-        call: impl FnOnce(&mut Raft, &mut Vec<Effect>),
-    ) {
+        call: impl FnOnce(&mut Raft, &mut Vec<Effect>) -> T,
+    ) -> T {
         let mut effects = mem::take(&mut self.effects);
         let last_term = self.raft.last().term;
-        call(&mut self.raft, &mut effects);
+        let result = call(&mut self.raft, &mut effects);
         if let Some(observer) = &mut self.observed.0 {
             observer.on_effects(now, &self.raft, &effects);
         }
@@ -492,6 +471,7 @@ impl<W> Driver<W> {
             self.replay.on_begun(now);
         }
         self.dispatch(work);
+        result
     }
 
     fn perform(&mut self, now: Instant, effect: Effect, work: &mut Work<W>) {
@@ -520,10 +500,13 @@ impl<W> Driver<W> {
                 });
             }
             Effect::MembershipChanged { index, membership } => {
-                self.is_membership_committed = false;
                 self.begin_exchanges(now);
                 work.members.push(MembershipUpdate::InForce(index, membership));
             }
+            Effect::MembershipCommitted { index, membership } => {
+                work.members.push(MembershipUpdate::Committed(index, membership));
+            }
+            Effect::Stop(reason) => work.stop = Some(reason),
             Effect::Resolve { requests, outcome } => self.resolve(now, requests, outcome, work),
             Effect::Refuse { requests, reason } => self.refuse(now, requests, reason, work),
             Effect::PeerRegressed { peer, acknowledged, holds } => {

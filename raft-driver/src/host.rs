@@ -233,7 +233,7 @@ impl Host {
     /// Returns the settings for the core of a replica.
     pub fn config_of(&self, replica: ReplicaId) -> Config {
         // The root alone knows the disks.
-        Config { id: replica.member, incarnation: None, ..self.config.clone() }
+        Config { id: replica.member, ..self.config.clone() }
     }
 
     /// Returns the replica of a group, and the arguments with which the group was created.

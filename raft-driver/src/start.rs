@@ -7,9 +7,9 @@
 
 use std::time::Duration;
 
+use kontiki_core::internal::restore_hosted;
 use kontiki_core::{
-    Config, Contradiction, Entries, Index, Instant, Knowledge, LogReader, Raft, RestoreError,
-    Saved, SnapshotStore,
+    Config, Entries, Index, Instant, LogReader, Raft, RestoreError, Saved, SnapshotStore,
 };
 
 use crate::applier::preview;
@@ -40,8 +40,6 @@ pub struct Start {
     pub config: Config,
     /// The state that the log has recovered.
     pub saved: Saved,
-    /// The log's knowledge of its own past.
-    pub knowledge: Knowledge,
     /// The sizes at which snapshots are taken.
     pub policy: SnapshotPolicy,
     /// The time for which callers wait.
@@ -66,9 +64,6 @@ pub enum StartFailed {
     /// The settings or the saved state are invalid.
     #[error(transparent)]
     Restore(#[from] RestoreError),
-    /// An earlier run has found that the log contradicts the group's.
-    #[error("{0}")]
-    Contradiction(Contradiction),
 }
 
 impl Start {
@@ -83,7 +78,7 @@ impl Start {
         reader: &impl LogReader,
         snapshots: &dyn SnapshotStore,
     ) -> Result<Driver<W>, StartFailed> {
-        let Self { kind, config, saved, knowledge, policy, call_timeout, seed } = self;
+        let Self { kind, config, saved, policy, call_timeout, seed } = self;
         let Config { election_timeout, heartbeat_interval, .. } = config;
         let short_log = read_short_log(reader, &saved);
         match &short_log {
@@ -99,17 +94,11 @@ impl Start {
             DurableState::at_start(&saved, machine.durable(), snapshots)
                 .map_err(|reason| StartFailed::Snapshot { applied, base, reason })?
         };
-        let raft = Raft::restore(config, saved, seed, now)?;
-        let raft = raft.with_recent_entries(short_log.unwrap_or_default());
         let raft = match kind {
-            ReplicaKind::Root => raft.with_knowledge(knowledge),
-            ReplicaKind::Hosted => {
-                raft.with_knowledge_on_host(knowledge).refusing_loss().sharing_memory()
-            }
+            ReplicaKind::Root => Raft::restore(config, saved, seed, now)?,
+            ReplicaKind::Hosted => restore_hosted(config, saved, seed, now)?.sharing_memory(),
         };
-        if let Some(contradiction) = raft.contradiction() {
-            return Err(StartFailed::Contradiction(contradiction));
-        }
+        let raft = raft.with_recent_entries(short_log.unwrap_or_default());
         // Keep the last election timeout for the leader's reply.
         let retry_timeout = call_timeout.saturating_sub(election_timeout);
         let driver = Driver::new(raft, Settings { election_timeout, policy, durable_state });

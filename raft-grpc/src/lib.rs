@@ -28,7 +28,7 @@
 //!
 //! The crate uses the message types of the core, but does not interpret the messages. It depends on
 //! neither the engine nor the storage. If you drive the core from an event loop of your own, use
-//! [`CoreTransport`], which keeps the peers up to date.
+//! [`CoreTransport`], which performs the effects for the network, and hands out events for the core.
 //!
 //! # Layers
 //!
@@ -118,7 +118,7 @@ pub use peers::event::PeerEvent;
 pub use protocol::fields::DecodeError;
 pub use protocol::refusal::Refused;
 pub use services::calls::{CallerLimits, QuestionError};
-pub use services::messages::{HostInbound, Inbound};
+pub use services::messages::{HostInbound, Inbound, Receivers};
 pub use services::snapshots::{SnapshotSendError, SnapshotSending};
 pub use stats::{LaneStats, PeerStats, RoundTrips, TransferStats};
 pub use transport::GrpcTransport;

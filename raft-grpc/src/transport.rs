@@ -22,6 +22,7 @@ use std::io;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use kontiki_core::internal::handshake::predates;
 use kontiki_core::{
     Envelope, Incarnation, Index, Lane, Membership, NodeId, SnapshotSource, Term, Transport,
 };
@@ -158,16 +159,8 @@ impl GrpcTransport {
     /// or not. Adds and removes peers, and updates addresses and incarnations. A member with an
     /// unknown or invalid address keeps its previous one.
     pub fn follow(&self, membership: &Membership) {
-        for member in membership.members() {
-            if !member.address.is_empty()
-                && let Err(error) = self.set_peer(member.id, &member.address)
-            {
-                tracing::warn!(%error, "invalid member address");
-            }
-            if let Some(incarnation) = member.incarnation {
-                self.expect_incarnation(member.id, incarnation);
-            }
-        }
+        self.set_addresses(membership);
+        self.expect_disks(membership);
         for peer in self.handshaker.peers.members() {
             if membership.member(peer.id).is_none() {
                 self.handshaker.peers.remove(&peer);
@@ -186,6 +179,48 @@ impl GrpcTransport {
             self.handshaker.foreign.set_standing(Standing::Recorded);
         }
         self.handshaker.peers.set_membership(index, membership);
+    }
+
+    /// Performs [`Effect::MembershipChanged`](kontiki_core::Effect::MembershipChanged): adds the addresses
+    /// and the disks of the members. Removes no peer, because the change may still be undone.
+    pub fn adopt_membership(&self, membership: &Membership) {
+        self.set_addresses(membership);
+        if !self.is_history(membership) {
+            self.expect_disks(membership);
+        }
+    }
+
+    /// Performs [`Effect::MembershipCommitted`](kontiki_core::Effect::MembershipCommitted): disconnects
+    /// from the nodes that are no members, and refuses the removed ones.
+    pub fn commit_membership(&self, index: Index, membership: &Arc<Membership>) {
+        if self.is_history(membership) {
+            return self.set_addresses(membership);
+        }
+        self.follow(membership);
+        self.publish_membership(index, Arc::clone(membership));
+    }
+
+    fn set_addresses(&self, membership: &Membership) {
+        for member in membership.members().iter().filter(|member| !member.address.is_empty()) {
+            if let Err(error) = self.set_peer(member.id, &member.address) {
+                tracing::warn!(%error, "a member has an invalid address; correct it");
+            }
+        }
+    }
+
+    fn expect_disks(&self, membership: &Membership) {
+        for member in membership.members() {
+            if let Some(incarnation) = member.incarnation {
+                self.expect_incarnation(member.id, incarnation);
+            }
+        }
+    }
+
+    /// Returns whether a new member replays this membership while it catches up. Its disks and removals
+    /// could make that member refuse a present one.
+    fn is_history(&self, membership: &Membership) -> bool {
+        let Identity { node, incarnation, .. } = self.identity();
+        predates(membership, node, incarnation)
     }
 
     /// Describes the nodes of other groups that have called this one, or have answered at a member's

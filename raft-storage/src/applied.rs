@@ -8,7 +8,8 @@
 use std::io::{self, Read};
 
 use kontiki_core::{
-    Entry, Event, Index, LogPosition, LogReader, LogStore, Payload, Saved, SnapshotSource,
+    Entry, Event, Index, LogPosition, LogReader, LogStore, Payload, Saved, Snapshot,
+    SnapshotSource, SnapshotStore, SnapshotStoreError,
 };
 
 use crate::error::{SnapshotError, WalError};
@@ -62,12 +63,15 @@ pub enum ApplyError {
     OutOfOrder {
         /// The last index of the previous effect.
         previous: Index,
-        /// The first index of an `Apply`, or the last index of an `Install`.
+        /// The first index of an `Apply`, or the last index of an `Install` or of a snapshot.
         found: Index,
     },
     /// The log or the snapshot cannot be read.
     #[error(transparent)]
     Storage(#[from] WalError),
+    /// A snapshot cannot be written.
+    #[error(transparent)]
+    Save(SnapshotStoreError),
     /// [`MemoryState::decode`] has failed.
     #[error("cannot decode the snapshot at index {index}; run a release that knows its encoding")]
     Decode {
@@ -98,8 +102,7 @@ impl<S: MemoryState> AppliedState<S> {
         &self.state
     }
 
-    /// Returns the index of the last entry in the state. Compare the index of a read with this one, and
-    /// use it to describe a snapshot of the state.
+    /// Returns the index of the last entry in the state. Compare the index of a read with this one.
     pub fn index(&self) -> Index {
         self.index
     }
@@ -139,8 +142,7 @@ impl<S: MemoryState> AppliedState<S> {
     ///
     /// # Errors
     /// Returns an error if an earlier effect has reached `last`, or if the snapshot is missing or
-    /// cannot be read or decoded. The state is unchanged then. [Set a damaged snapshot
-    /// aside](Snapshots::set_aside) before the next start, or that start fails in the same way.
+    /// cannot be read or decoded. The state is unchanged then.
     pub fn install(&mut self, last: LogPosition) -> Result<Event, ApplyError> {
         if last.index <= self.requested {
             return Err(ApplyError::OutOfOrder { previous: self.requested, found: last.index });
@@ -155,6 +157,30 @@ impl<S: MemoryState> AppliedState<S> {
         }
         self.requested = last.index;
         Ok(Event::Applied(self.index))
+    }
+
+    /// Writes a snapshot of the state, so that the core can compact the log. Get `snapshot` from
+    /// [`Raft::snapshot_at`](kontiki_core::Raft::snapshot_at), with the last index of the last effect, and pass
+    /// the bytes that [`MemoryState::decode`] reads.
+    ///
+    /// Returns `None` if a snapshot from the leader has replaced the entries of that effect.
+    ///
+    /// # Errors
+    /// Returns an error if the last effect has ended at another index, or if the disk fails.
+    pub fn save(&self, snapshot: Snapshot, encoded: &[u8]) -> Result<Option<Event>, ApplyError> {
+        if snapshot.last.index != self.requested {
+            let found = snapshot.last.index;
+            return Err(ApplyError::OutOfOrder { previous: self.requested, found });
+        }
+        if self.index < self.requested {
+            return Ok(None);
+        }
+        let written = self.snapshots.build(&snapshot).and_then(|mut sink| {
+            sink.write(encoded)?;
+            sink.publish()
+        });
+        written.map_err(ApplyError::Save)?;
+        Ok(Some(Event::SnapshotTaken(snapshot)))
     }
 
     fn read(&self, first: Index, last: Index) -> Result<Vec<Entry>, WalError> {

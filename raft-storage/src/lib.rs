@@ -18,7 +18,8 @@
 //! let payload = Payload::Command("a command".into());
 //! let entries = Entries::from(Entry { index: Index(1), term: Term(1), payload });
 //! let ticket = Ticket(1);
-//! wal.persist(&[Write { ticket, truncate: None, entries, hard_state: None, snapshot: None }])?;
+//! let (truncate, hard_state, snapshot, knowledge) = Default::default();
+//! wal.persist(&[Write { ticket, truncate, entries, hard_state, snapshot, knowledge }])?;
 //! // Entry 1 is durable from here on.
 //! wal.close()?;
 //!

@@ -43,8 +43,8 @@ fn snapshot_damage(snapshots: &Snapshots, state: &State) -> Result<Option<Damage
     if state.snapshot == LogPosition::ZERO {
         return Ok(None);
     }
-    match snapshots.at(state.snapshot) {
-        Ok(_) => Ok(None),
+    match snapshots.verify(state.snapshot) {
+        Ok(()) => Ok(None),
         Err(SnapshotError::Damaged(damage)) => Ok(Some(damage)),
         Err(SnapshotError::Missing { file }) => {
             Ok(Some(Damage::new(file, 0, "the snapshot that the log starts after is missing")))

@@ -47,8 +47,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use kontiki_core::{
-    Index, LogPosition, Snapshot, SnapshotOffer, SnapshotSink, SnapshotSource, SnapshotStore,
-    SnapshotStoreError,
+    Index, LogPosition, Snapshot, SnapshotMark, SnapshotOffer, SnapshotSink, SnapshotSource,
+    SnapshotStore, SnapshotStoreError,
 };
 
 use crate::disk::{Disk, DiskError};
@@ -102,7 +102,7 @@ impl Snapshots {
         for last in
             self.directory.complete()?.into_iter().rev().filter(|last| last.index >= least.index)
         {
-            match self.at(last) {
+            match self.verified(last) {
                 Ok(source) => return Ok(Some(source)),
                 Err(SnapshotError::Disk(error)) => return Err(error),
                 Err(error) => tracing::warn!(%error, "ignored an unusable snapshot"),
@@ -116,7 +116,13 @@ impl Snapshots {
     /// # Errors
     /// See [`at`](Self::at). Also returns an error if a block is damaged.
     pub fn verify(&self, last: LogPosition) -> Result<(), SnapshotError> {
-        self.at(last)?.verify()
+        self.verified(last).map(drop)
+    }
+
+    fn verified(&self, last: LogPosition) -> Result<SnapshotFile, SnapshotError> {
+        let file = self.at(last)?;
+        file.verify()?;
+        Ok(file)
     }
 
     /// Renames a damaged snapshot to `*.damaged`, so that it is no longer used. If the log needs
@@ -165,7 +171,7 @@ impl Snapshots {
     /// Renames all damaged snapshots, and those of other clusters, to `*.damaged`.
     pub(crate) fn quarantine_unusable(&self) -> Result<(), DiskError> {
         for last in self.directory.complete()? {
-            match self.at(last) {
+            match self.verify(last) {
                 Err(error @ (SnapshotError::Damaged(_) | SnapshotError::Foreign { .. })) => {
                     tracing::warn!(%error, "set aside an unusable snapshot");
                     if let Err(SnapshotError::Disk(error)) = self.set_aside(last) {
@@ -177,6 +183,16 @@ impl Snapshots {
             }
         }
         Ok(())
+    }
+
+    /// Removes the snapshots that a durable mark has replaced. A durable state needs no file for its mark,
+    /// and peers then get an older file from which the log continues.
+    pub(crate) fn remove_replaced(&self, mark: &SnapshotMark) {
+        let last = mark.snapshot.last;
+        let oldest_kept = if self.at(last).is_ok() { last } else { mark.base };
+        if let Err(error) = self.retain(oldest_kept) {
+            tracing::warn!(%error, "cannot remove old snapshots");
+        }
     }
 
     /// Removes all snapshots except the one marked at `last`, and all unfinished ones except

@@ -122,7 +122,11 @@ impl Wal {
 
     /// Writes the writes of the root and those of the other groups, in order, as one batch (group
     /// commit). After a crash, the log contains either all or none of them. Changes of a removed
-    /// replica are ignored. Most calls take one sync, and [some take more](crate#syncs).
+    /// replica are ignored. Most calls take one sync, and [some take more](crate#syncs). The root's
+    /// knowledge is stored after the batch.
+    ///
+    /// Unlike [`persist`](LogStore::persist), this removes no snapshot. Call
+    /// [`retain`](kontiki_core::SnapshotStore::retain) when you no longer need the older ones.
     ///
     /// The first write of another group converts the directory, which copies the entries of the
     /// root. A call that leaves more than half of the log unused also copies entries, until the log
@@ -144,7 +148,11 @@ impl Wal {
         self.is_writing = true;
         let written = self.write(root, groups);
         self.is_writing = false;
-        self.poison_on_error(written)
+        self.poison_on_error(written)?;
+        match root.iter().rev().find_map(|write| write.knowledge.as_deref()) {
+            Some(knowledge) => self.remember(knowledge),
+            None => Ok(()),
+        }
     }
 
     /// Records that the whole log is synced, and closes it. Dropping a `Wal` also closes it and
@@ -237,8 +245,16 @@ impl LogStore for Wal {
 
     /// Writes all of `writes` as one batch. After a crash, the log contains either all or none of
     /// them. Most calls take one sync, and [some take more](crate#syncs).
+    ///
+    /// The knowledge of a write is stored too. Once the mark of a snapshot is durable, the older snapshots
+    /// are removed in the background.
     fn persist(&mut self, writes: &[Write]) -> Result<(), WalError> {
-        self.persist_groups(writes, &[])
+        self.persist_groups(writes, &[])?;
+        if let Some(mark) = writes.iter().rev().find_map(|write| write.snapshot.as_deref()) {
+            let (snapshots, mark) = (self.snapshots(), mark.clone());
+            self.store.preallocator.remove_with(move || snapshots.remove_replaced(&mark));
+        }
+        Ok(())
     }
 
     /// Writes the knowledge to the meta files. Keeps an earlier repair target that is further.

@@ -42,13 +42,11 @@ pub(crate) type Persist<S> =
 pub(crate) enum Job {
     Write(Vec<Write>),
     /// Stores the node's [`Knowledge`] after all earlier writes.
-    Remember(Knowledge),
+    Remember(Box<Knowledge>),
     /// Checks that the log has not been deleted or moved, and continues a purge.
     CheckPresence,
     /// Begins to erase the entries that the log no longer has.
     Purge,
-    /// Marks the log as restored from a copy. At the next start, the mark covers all groups of a host.
-    MarkRestored,
     /// Calls the function once these writes are durable, unless later ones are by then.
     Groups(Vec<GroupWrite>, Box<dyn FnOnce() + Send>),
 }
@@ -136,12 +134,14 @@ impl<S: LogStore, A: Send + 'static> Log for Writer<S, A> {
         let mut presence = Ok(());
         for job in jobs {
             match job {
-                Job::Write(more) if writes.is_empty() => writes = more,
-                Job::Write(more) => writes.extend(more),
-                Job::Remember(newest) => knowledge = Some(newest),
-                Job::MarkRestored => {
-                    knowledge.get_or_insert_with(|| store.knowledge()).is_restored = true;
+                Job::Write(mut more) => {
+                    // A user's log stores the knowledge only in `remember`.
+                    for write in &mut more {
+                        knowledge = write.knowledge.take().or(knowledge);
+                    }
+                    if writes.is_empty() { writes = more } else { writes.extend(more) }
                 }
+                Job::Remember(newest) => knowledge = Some(newest),
                 Job::CheckPresence => {
                     presence = presence.and_then(|()| self.look_after(&mut store))
                 }

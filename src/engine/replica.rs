@@ -24,7 +24,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
-use kontiki_core::{Index, Instant, NodeId, RoleKind, SnapshotStore};
+use kontiki_core::{Index, Instant, NodeId, RoleKind, SnapshotStore, Stop};
 use kontiki_driver::{Applied, Driver, Input, RequestResult, Work};
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::oneshot;
@@ -234,7 +234,7 @@ impl<R: Send + 'static> Replica<R> {
     /// Returns the reason to stop once the shutdown is complete or has taken too long.
     pub(crate) fn has_finished(&mut self, now: Instant) -> Option<StopReason> {
         let raft = self.driver.raft();
-        if let Some(mut contradiction) = raft.contradiction() {
+        if let Some(Stop::Contradiction(mut contradiction)) = self.work.stop {
             contradiction.leader = self.process_of()(contradiction.leader);
             return Some(StopReason::WrongDisk(contradiction.to_string()));
         }

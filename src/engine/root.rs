@@ -39,7 +39,6 @@ impl<R: Send + 'static> Engine<R> {
             if let Notice::PeerGone(peer) = notice {
                 drained.gone.push(peer);
             }
-            self.is_second_copy |= matches!(notice, Notice::RunsTwice(_));
             reason = root.on_notice(now, notice).or(reason);
         }
         reason = root.handle_mail(now).or(reason);
@@ -64,22 +63,22 @@ impl<R: Send + 'static> Engine<R> {
         if !root.work.sends.is_empty() {
             root.transport.send(&mut root.work.sends);
         }
-        if !root.work.writes.is_empty() {
-            self.writes.send(Job::Write(std::mem::take(&mut root.work.writes)));
-        }
         let is_restoring = self.groups.as_ref().is_some_and(|groups| groups.is_restoring());
-        let released = self.withheld.take_if(|_| !is_restoring);
-        if let Some(mut knowledge) = root.driver.take_knowledge().or(released) {
+        let mut writes = std::mem::take(&mut root.work.writes);
+        for knowledge in writes.iter_mut().filter_map(|write| write.knowledge.as_deref_mut()) {
             let known = root.status().repair_target;
-            if let Some(target) = knowledge.repair_target.filter(|it| Some(*it) != known) {
+            if let Some(target) = knowledge.repair_target.filter(|target| Some(*target) != known) {
                 tracing::warn!(last = ?target.last, "this node lacks entries that it may have \
                     acknowledged, as after a restore; it does not campaign until it has them again");
             }
-            if is_restoring {
-                self.withheld = Some(knowledge.clone());
-                knowledge.is_restored = true;
-            }
-            self.writes.send(Job::Remember(knowledge));
+            self.withheld = is_restoring.then(|| knowledge.clone());
+            knowledge.is_restored |= is_restoring;
+        }
+        if !writes.is_empty() {
+            self.writes.send(Job::Write(writes));
+        }
+        if let Some(knowledge) = self.withheld.take_if(|_| !is_restoring) {
+            self.writes.send(Job::Remember(Box::new(knowledge)));
         }
         if let Some(requests) = root.driver.take_questions() {
             self.exchange_reports(requests);

@@ -164,6 +164,7 @@ impl From<RestoreError> for StartError {
     fn from(error: RestoreError) -> Self {
         match error {
             RestoreError::Config(error) => error.into(),
+            RestoreError::Contradiction(contradiction) => contradiction.into(),
             error => StartErrorKind::Damaged.error(error),
         }
     }

@@ -57,8 +57,8 @@ pub struct Parts<L, T, S> {
 /// Panics outside of a tokio runtime.
 #[doc(alias("StartNode", "NewRaft"))]
 pub fn start<L, T, S>(
-    mut config: Config,
-    saved: Saved,
+    config: Config,
+    mut saved: Saved,
     parts: Parts<L, impl FnOnce(Endpoint) -> io::Result<T>, S>,
 ) -> Result<Handle<S::Response>, StartError>
 where
@@ -67,7 +67,7 @@ where
     S: StateMachine,
 {
     let Parts { cluster_id, disk, store, snapshots, transport, machine } = parts;
-    config.raft.incarnation = Some(disk);
+    saved.incarnation = Some(disk);
     let records = Records::new(cluster_id, config.raft.id, disk);
     let commit = saved.hard_state.commit.max(saved.snapshot.index);
     let started =
@@ -135,26 +135,20 @@ impl<R: Send + 'static> OpenLog<R> {
 
 impl<R: Send + 'static> Launch<R> {
     pub(crate) fn start(self) -> Result<Handle<R>, StartError> {
-        let Self { config, saved, log, snapshots, transport, inbox, machine, groups, close } = self;
+        let Self { config, mut saved, log, snapshots, transport, inbox, machine, groups, close } =
+            self;
         let OpenLog { knowledge, reader, start: start_writes } = log;
+        saved.knowledge = knowledge;
         let clock = Clock::start();
         config.validate()?;
         let raft = config.raft.clone();
-        let (id, disk) = (raft.id, raft.incarnation.map(Incarnation::get));
+        let (id, disk) = (raft.id, saved.incarnation.map(Incarnation::get));
         let recorder =
             config.trace.clone().map(|sink| Recorder::new(trace_identity(clock, disk), sink));
         let (facilities, apply_threads) =
             Facilities::start(config, clock, Arc::default(), 1, None)?;
-        let parts = ReplicaParts {
-            raft,
-            saved,
-            knowledge,
-            reader,
-            snapshots,
-            transport,
-            machine,
-            hosted: None,
-        };
+        let parts =
+            ReplicaParts { raft, saved, reader, snapshots, transport, machine, hosted: None };
         let (mut root, link, stopped) = Replica::new(&facilities, parts)?;
         if let Some(voters) = root.driver.raft().awaited_voters() {
             let voters: Vec<_> = voters.map(|voter| format!("{voter:#}")).collect();
@@ -172,8 +166,7 @@ impl<R: Send + 'static> Launch<R> {
             root.driver.observe(Box::new(recorder));
         }
         let (running, handles) = oneshot::channel();
-        let engine =
-            Engine { root, groups, handles, inbox, writes, withheld: None, is_second_copy: false };
+        let engine = Engine { root, groups, handles, inbox, writes, withheld: None };
         kontiki_platform::spawn(async move {
             let reason = engine.run([apply_threads, storage_thread]).await;
             if let Some(recorder) = recorder {

@@ -64,13 +64,13 @@ impl Records {
     }
 
     pub(crate) fn on_changed(&mut self, membership: &Membership) {
-        if !super::predates(membership, self.id, self.disk) {
+        if !kontiki_core::internal::handshake::predates(membership, self.id, self.disk) {
             self.newest = membership.clone();
         }
     }
 
     pub(crate) fn on_committed(&mut self, membership: &Membership) {
-        if !super::predates(membership, self.id, self.disk) {
+        if !kontiki_core::internal::handshake::predates(membership, self.id, self.disk) {
             self.committed = membership.clone();
         }
     }

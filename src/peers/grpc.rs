@@ -1,39 +1,21 @@
 //! The adapter that implements [`Peers`] for the built-in gRPC transport.
-//!
-//! A new member replays memberships from before its own while it catches up. The adapter takes only
-//! addresses from those, and neither disk ids nor removals, because they could make the node refuse
-//! a present member.
 
 use std::sync::Arc;
 
 use bytes::Bytes;
 use kontiki_core::{Index, Lane, Membership, NodeId};
-use kontiki_grpc::{Identity, QuestionError, SnapshotSendError};
+use kontiki_grpc::{QuestionError, SnapshotSendError};
 use kontiki_platform::Boxed;
 
 use super::{Answerer, AskError, Asking, OutgoingSnapshot, Peers};
 
 impl Peers for kontiki_grpc::GrpcTransport {
     fn on_membership_changed(&self, membership: &Membership) {
-        let is_history = predates(membership, self.identity());
-        for member in membership.members() {
-            if !member.address.is_empty()
-                && let Err(error) = self.set_peer(member.id, &member.address)
-            {
-                tracing::warn!(%error, "a member has an invalid address; correct it");
-            }
-            if let Some(incarnation) = member.incarnation.filter(|_| !is_history) {
-                self.expect_incarnation(member.id, incarnation);
-            }
-        }
+        self.adopt_membership(membership);
     }
 
     fn on_membership_committed(&self, index: Index, membership: &Arc<Membership>) {
-        if predates(membership, self.identity()) {
-            return self.on_membership_changed(membership);
-        }
-        self.follow(membership);
-        self.publish_membership(index, Arc::clone(membership));
+        self.commit_membership(index, membership);
     }
 
     fn send_snapshot(&self, outgoing: OutgoingSnapshot) {
@@ -112,8 +94,4 @@ fn ask(
             failed => AskError::Unreachable { leader: peer, reason: failed.to_string() },
         })
     })
-}
-
-fn predates(membership: &Membership, own: Identity) -> bool {
-    super::predates(membership, own.node, own.incarnation)
 }

@@ -6,11 +6,9 @@
 
 use std::collections::BTreeMap;
 
-use kontiki_core::NodeId;
+use kontiki_core::{Event, NodeId, Stop};
 use kontiki_grpc::internal::Standing;
-use kontiki_grpc::{
-    Config, GrpcTransport, HostInbound, Identity, Inbound, PeerEvent, PeerPort, Refused,
-};
+use kontiki_grpc::{Config, GrpcTransport, HostInbound, Identity, Inbound, PeerEvent, PeerPort};
 use kontiki_storage::Recovered;
 use tokio::sync::mpsc;
 
@@ -84,38 +82,21 @@ pub(super) async fn forward_events(
     reason_to_stop: impl Fn(&PeerEvent) -> Option<String>,
 ) {
     while let Some(event) = events.recv().await {
-        let notice = match event {
-            _ if let Some(reason) = reason_to_stop(&event) => Notice::WrongDisk(reason),
-            PeerEvent::Identified { peer, incarnation } => Notice::Identified { peer, incarnation },
-            PeerEvent::Gone { peer } => Notice::PeerGone(peer),
-            PeerEvent::SnapshotReceived { from, term, snapshot } => {
-                Notice::SnapshotReceived { from, term, snapshot }
-            }
-            PeerEvent::RefusedUs { reason: Refused::Removed, .. } => Notice::Removed,
-            PeerEvent::RefusedUs {
-                reason: Refused::Incarnation { .. } | Refused::NotMember,
-                message,
-                ..
-            } => Notice::WrongDisk(message),
-            PeerEvent::RefusedUs { reason: Refused::Twin, message, .. } => {
-                Notice::RunsTwice(message)
-            }
-            PeerEvent::RefusedUs { peer, message, .. } => {
-                tracing::warn!(peer = %peer.display(), message, "a peer refused this node");
-                continue;
-            }
-            PeerEvent::Unknown { node, address } => {
-                tracing::info!(node = %node.display(), address, "admitted a member that this node does not know yet");
-                continue;
-            }
-            PeerEvent::Twins { peer } => {
-                tracing::error!(peer = %peer.display(), "two processes run as this member; the second one is refused");
-                continue;
-            }
-            other => {
-                tracing::debug!(?other, "ignored a peer event");
-                continue;
-            }
+        let notice = match reason_to_stop(&event) {
+            Some(reason) => Notice::WrongDisk(reason),
+            None => match event.into_core_event() {
+                Some(Event::Identified { peer, incarnation }) => {
+                    Notice::Identified { peer, incarnation }
+                }
+                Some(Event::PeerGone(peer)) => Notice::PeerGone(peer),
+                Some(Event::SnapshotReceived { from, term, snapshot }) => {
+                    Notice::SnapshotReceived { from, term, snapshot }
+                }
+                Some(Event::Stop(Stop::Removed(_))) => Notice::Removed,
+                Some(Event::Stop(Stop::RunsTwice(reason))) => Notice::RunsTwice(reason),
+                Some(Event::Stop(reason)) => Notice::WrongDisk(reason.to_string()),
+                Some(_) | None => continue,
+            },
         };
         if notices.send(notice).await.is_err() {
             return;

@@ -301,7 +301,6 @@ fn finish(plan: &Plan, intent: Intent, entered: Entered) -> Result<Opened, Start
     let incarnation = Incarnation::new(recovered.identity.incarnation);
     let mut config = plan.config.clone();
     config.raft.id = recovered.identity.node_id;
-    config.raft.incarnation = incarnation;
     let incarnation = incarnation.ok_or_else(|| {
         storage_error("the identity file has incarnation 0, which is invalid; restore the file")
     })?;

@@ -128,6 +128,7 @@ impl OwnLog {
             memberships,
             snapshot,
             repair_target: repair_target.or(remembered),
+            knowledge: self.knowledge(),
             repairs: Vec::new(),
         }))
     }

@@ -25,6 +25,10 @@
 //! [transfer the leadership](Cores::transfer_leadership), [take snapshots](Cores::snapshot), and give a node
 //! [settings of its own](Cores::reconfigure).
 //!
+//! Each core starts with [`Raft::restore`], like a real one. The first configuration names the disks of the
+//! founders, so the first election needs only a majority. This module exports the core's types that a
+//! test needs, and [`kontiki_core`] has the rest.
+//!
 //! The invariants of Raft are checked after every event, and a violation panics: one leader per
 //! term, matching logs, committed entries on a majority of the disks and in every later leader,
 //! durable votes and acknowledgements, true outcomes of proposals, and linearizable reads.
@@ -76,7 +80,12 @@ use std::fmt::Display;
 use std::time::Duration;
 
 use bytes::Bytes;
-use kontiki_core::{Config, Effect, Entry, NodeId, Payload, Raft, RequestId, Saved};
+#[doc(no_inline)]
+pub use kontiki_core::{
+    Change, ChangeError, ChangeSet, Config, Effect, Entry, Envelope, Index, Instant, Lease,
+    LogPosition, MemberState, Membership, Message, NewMember, NodeId, Outcome, Payload, Raft,
+    Refusal, RequestId, Requests, RoleChange, RoleKind, Saved, Term, TransferError,
+};
 
 pub use crate::cluster::ballots::{Ballot, VoteRefusal};
 pub use setup::{InvalidSetup, Setup};
@@ -288,8 +297,7 @@ impl Cores {
     /// Returns the state from which a node would restart.
     #[track_caller]
     pub fn durable(&self, node: u64) -> Saved {
-        let member = self.member(node);
-        member.store().durable().saved(member.applied())
+        self.member(node).saved()
     }
 
     /// Returns the outcomes of requests and the changes of roles since the last call, each with its

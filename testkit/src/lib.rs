@@ -39,3 +39,4 @@ pub mod world;
 
 pub use dice::Dice;
 use internal::{cluster, oracles};
+pub use kontiki_core;

@@ -35,8 +35,14 @@ fn a_log_with_acknowledged_writes_stays_however_far_its_term_is_ahead() {
         let term = Term(before.hard_state.term.0 + TERM_JUMP_MIN);
         let hard_state = Some(HardState { term, vote: None, ..before.hard_state });
         let entries = Entries::default();
-        let write =
-            Write { ticket: Ticket(1), truncate: None, entries, hard_state, snapshot: None };
+        let write = Write {
+            ticket: Ticket(1),
+            truncate: None,
+            entries,
+            hard_state,
+            snapshot: None,
+            knowledge: None,
+        };
         log.persist(&[write]).expect("written");
         log.close().expect("closed");
 

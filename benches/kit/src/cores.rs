@@ -3,8 +3,8 @@
 use std::mem;
 
 use kontiki_core::{
-    Config, Effect, Entries, Event, Index, Instant, Membership, NodeId, Payload, Raft, RequestId,
-    Requests, RoleKind, Saved,
+    Config, Effect, Entries, Event, Incarnation, Index, Instant, Membership, NodeId, Payload, Raft,
+    RequestId, Requests, RoleKind, Saved,
 };
 
 use crate::{Applied, Payloads, Pump, Shape};
@@ -31,7 +31,8 @@ impl Cores {
             let mut config = Config::new(id);
             let entry_bytes = shape.bytes + kontiki_core::Entry::OVERHEAD_BYTES;
             config.recent_bytes_max = shape.kept_entries() * entry_bytes;
-            let saved = Saved::first_start(membership.clone());
+            let incarnation = Incarnation::new(id.get());
+            let saved = Saved { incarnation, ..Saved::first_start(membership.clone()) };
             Raft::restore(config, saved, id.get(), Instant(0)).expect("the configuration is valid")
         });
         let mut cores = Self {
@@ -43,6 +44,11 @@ impl Cores {
             effects: Default::default(),
             performing: Vec::new(),
         };
+        for peer in &ids[1..] {
+            let incarnation = Incarnation::new(peer.get()).expect("not zero");
+            let identified = Event::Identified { peer: *peer, incarnation };
+            cores.nodes[0].handle(cores.now, identified, &mut cores.effects[0]);
+        }
         cores.now = cores.nodes[0].deadline().expect("a follower has an election deadline");
         cores.nodes[0].handle(cores.now, Event::Timer, &mut cores.effects[0]);
         cores.run();
@@ -73,7 +79,10 @@ impl Cores {
                             apply(&nodes[at], first, last, payloads);
                             nodes[at].handle(*now, Event::Applied(last), &mut effects[at]);
                         }
-                        Effect::Resolve { .. } | Effect::RoleChanged(_) => {}
+                        Effect::Resolve { .. }
+                        | Effect::RoleChanged(_)
+                        | Effect::MembershipChanged { .. }
+                        | Effect::MembershipCommitted { .. } => {}
                         other => panic!("unexpected effect in a steady state: {other:?}"),
                     }
                 }

@@ -1,24 +1,23 @@
 //! Both sides of the client protocol. A connection carries one line with a request, and one line with
-//! its reply. The server trusts its clients, and starts a thread for each.
+//! its reply. The first word of a reply is `ok`, `retry`, `refused` or `unknown`.
 
-use std::fmt;
-use std::io::{self, BufRead, BufReader, Read, Write};
-use std::net::{TcpListener, TcpStream};
-use std::sync::mpsc::{self, Sender};
-use std::thread;
 use std::time::{Duration, Instant};
 
-use kontiki_core::{AdminRequest, Change, ChangeError, NewMember, Refusal, TransferError};
+use kontiki_core::{AdminRequest, Change, NewMember};
+use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
+use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::{mpsc, oneshot};
+use tokio::time::{sleep, timeout};
 
-use crate::node::{Inbox, Input};
 use crate::{Result, parse_id, parse_peer};
 
+pub const UNKNOWN: &str = "unknown: the request may have been executed";
 const REQUESTS: &str = "increment, get, status, add ID=HOST:PORT, remove ID, or transfer ID";
 const LINE_BYTES_MAX: u64 = 4096;
 /// The time for which a node waits for an outcome, and for which a client retries.
 const TIMEOUT: Duration = Duration::from_secs(10);
+const PAUSE: Duration = Duration::from_millis(50);
 
-/// A request of a client.
 pub enum Request {
     Increment,
     Get,
@@ -26,88 +25,43 @@ pub enum Request {
     Admin(AdminRequest),
 }
 
-/// The outcome of a request.
-pub enum Reply {
-    Value(u64),
-    Status(String),
-    /// The request was executed, and has no value.
-    Done,
-    /// The request was not executed, and may succeed later.
-    Retry(String),
-    /// The request was not executed, and a retry would not help.
-    Refused(String),
-    /// The request may have been executed, or may be executed later. A retry could execute it twice.
-    Unknown,
-}
-
 /// A client that waits for its reply.
-pub struct Caller(Sender<Reply>);
+pub struct Caller {
+    pub request: Request,
+    reply: oneshot::Sender<String>,
+}
 
 impl Caller {
-    pub fn reply(self, reply: Reply) {
+    pub fn reply(self, reply: impl Into<String>) {
         // Ignore the error: the client's time is over.
-        let _ = self.0.send(reply);
+        let _ = self.reply.send(reply.into());
     }
 }
 
-impl From<Refusal> for Reply {
-    fn from(reason: Refusal) -> Self {
-        match reason {
-            Refusal::NotLeader { .. } => Self::Retry("the leader is unknown or changing".into()),
-            Refusal::Overloaded | Refusal::Transferring => Self::Retry("the leader is busy".into()),
-            Refusal::Change(error @ (ChangeError::InProgress | ChangeError::TooEarly)) => {
-                Self::Retry(error.to_string())
+/// Serves clients, and returns the queue of their requests.
+pub fn start(listener: TcpListener) -> mpsc::Receiver<Caller> {
+    let (sender, callers) = mpsc::channel(1024);
+    tokio::spawn(async move {
+        loop {
+            match listener.accept().await {
+                // The result is dropped, because a broken connection concerns only its client.
+                Ok((stream, _)) => drop(tokio::spawn(serve(stream, sender.clone()))),
+                Err(_) => sleep(PAUSE).await,
             }
-            Refusal::Change(error) => Self::Refused(error.to_string()),
-            Refusal::Transfer(TransferError::UnknownMember(id) | TransferError::NotVoter(id)) => {
-                Self::Refused(format!("node {id:#} is no voter; `status` lists the members"))
-            }
-            Refusal::Transfer(TransferError::Lags(id) | TransferError::Failed(id)) => {
-                Self::Refused(format!("node {id:#} is down or behind; choose another voter"))
-            }
-            Refusal::Transfer(_) => Self::Retry("the leadership cannot move now".into()),
-            Refusal::TooLarge => Self::Refused("the request is too large".into()),
-            Refusal::StorageFailed => Self::Refused("the disk has failed; ask another node".into()),
-        }
-    }
-}
-
-impl fmt::Display for Reply {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Value(value) => write!(f, "ok {value}"),
-            Self::Status(status) => write!(f, "ok {status}"),
-            Self::Done => f.write_str("ok"),
-            Self::Retry(reason) => write!(f, "retry: {reason}"),
-            Self::Refused(reason) => write!(f, "refused: {reason}"),
-            Self::Unknown => f.write_str("unknown: the request may have been executed"),
-        }
-    }
-}
-
-/// Serves clients at `address`.
-pub fn start(address: &str, inbox: Inbox) -> Result {
-    let listener = TcpListener::bind(address)
-        .map_err(|error| format!("cannot listen for clients at {address}: {error}"))?;
-    thread::spawn(move || {
-        for stream in listener.incoming().flatten() {
-            let inbox = inbox.clone();
-            // The result is dropped, because a broken connection concerns only its client.
-            thread::spawn(move || serve(&stream, &inbox));
         }
     });
-    Ok(())
+    callers
 }
 
-/// Sends a request to the node at `address`, and prints the reply. Retries only a request that was
-/// certainly not executed.
-pub fn ask(address: &str, request: &str) -> Result {
+/// Sends a request, and prints the reply. Retries only a request that was certainly not executed.
+pub async fn ask(address: &str, request: &str) -> Result {
     let began = Instant::now();
     loop {
-        let mut stream = TcpStream::connect(address)
-            .map_err(|error| format!("cannot connect to {address}: {error}"))?;
-        let reply = writeln!(stream, "{request}").and_then(|()| read_line(&stream, 2 * TIMEOUT));
-        let reply = reply.unwrap_or_else(|_| Reply::Unknown.to_string());
+        let connected = TcpStream::connect(address).await;
+        let mut stream =
+            connected.map_err(|error| format!("cannot connect to {address}: {error}"))?;
+        stream.write_all(format!("{request}\n").as_bytes()).await?;
+        let reply = read_line(&mut stream).await.map_err(|_| UNKNOWN)?;
         if reply.starts_with("ok") {
             println!("{reply}");
             return Ok(());
@@ -115,28 +69,32 @@ pub fn ask(address: &str, request: &str) -> Result {
         if !reply.starts_with("retry") || began.elapsed() > TIMEOUT {
             return Err(reply.into());
         }
-        thread::sleep(Duration::from_millis(50));
+        sleep(PAUSE).await;
     }
 }
 
-fn serve(mut stream: &TcpStream, inbox: &Inbox) -> Result {
-    let reply = match parse(&read_line(stream, TIMEOUT)?) {
+async fn serve(mut stream: TcpStream, callers: mpsc::Sender<Caller>) -> Result {
+    let reply = match parse(&read_line(&mut stream).await?) {
         Ok(request) => {
-            let (sender, receiver) = mpsc::channel();
-            inbox.send(Input::Request(request, Caller(sender)))?;
-            receiver.recv_timeout(TIMEOUT).unwrap_or(Reply::Unknown)
+            let (reply, replied) = oneshot::channel();
+            callers.send(Caller { request, reply }).await?;
+            timeout(TIMEOUT, replied)
+                .await
+                .ok()
+                .and_then(|reply| reply.ok())
+                .unwrap_or(UNKNOWN.into())
         }
-        Err(error) => Reply::Refused(error.to_string()),
+        Err(error) => format!("refused: {error}"),
     };
-    Ok(writeln!(stream, "{reply}")?)
+    Ok(stream.write_all(format!("{reply}\n").as_bytes()).await?)
 }
 
 /// Reads a whole line. A line that is cut off could name another member, so it is an error.
-fn read_line(stream: &TcpStream, timeout: Duration) -> io::Result<String> {
-    stream.set_read_timeout(Some(timeout))?;
+async fn read_line(stream: &mut TcpStream) -> Result<String> {
     let mut line = String::new();
-    BufReader::new(stream.take(LINE_BYTES_MAX)).read_line(&mut line)?;
-    line.strip_suffix('\n').map(str::to_owned).ok_or(io::ErrorKind::UnexpectedEof.into())
+    timeout(2 * TIMEOUT, BufReader::new(stream.take(LINE_BYTES_MAX)).read_line(&mut line))
+        .await??;
+    Ok(line.strip_suffix('\n').ok_or("the line has no end")?.to_owned())
 }
 
 fn parse(line: &str) -> Result<Request> {

@@ -5,17 +5,17 @@ use std::collections::BTreeMap;
 use std::io::{self, Read};
 use std::sync::mpsc::{self, Sender};
 
-use kontiki_core::{Index, LogPosition};
+use kontiki_core::{Index, LogPosition, Snapshot};
 use kontiki_storage::{AppliedState, MemoryState};
 
-use crate::Result;
-use crate::clients::{Caller, Reply};
-use crate::node::{Inbox, Input, spawn};
+use crate::clients::{Caller, Request};
+use crate::node::{Results, spawn};
 
-/// The only command.
-pub const INCREMENT: &[u8] = b"+";
+/// The number of responses that are kept. A forwarded command may be applied before the leader's reply
+/// names its index.
+const RESPONSES_MAX: usize = 10_000;
 
-/// The replicated state.
+/// The replicated state. Each command increments it.
 #[derive(Default)]
 pub struct Counter(u64);
 
@@ -36,72 +36,47 @@ impl MemoryState for Counter {
 
 /// Work that needs the state.
 pub enum Task {
-    Apply {
-        first: Index,
-        last: Index,
-    },
+    Apply(Index, Index),
     Install(LogPosition),
-    /// Gives the caller the response to the command at this index.
-    Respond(Index, Caller),
-    /// Gives the caller the value, once the state has reached this index.
-    Read(Index, Caller),
-    /// Encodes the state for a snapshot.
-    Capture,
+    Save(Snapshot),
+    /// Answers the caller once the state has reached this index.
+    Answer(Index, Caller),
 }
 
 /// Starts the thread, and returns its queue.
-pub fn start(counter: AppliedState<Counter>, inbox: Inbox) -> Sender<Task> {
+pub fn start(mut counter: AppliedState<Counter>, results: &Results) -> Sender<Task> {
     let (sender, tasks) = mpsc::channel();
-    let mut machine = Machine { counter, writers: BTreeMap::new(), readers: Vec::new() };
-    spawn(inbox, move |inbox| {
+    spawn(results, move |results| {
+        let mut responses = BTreeMap::new();
+        let mut callers = Vec::new();
         for task in tasks {
-            machine.perform(task, inbox)?;
-            machine.release_callers();
+            let event = match task {
+                Task::Apply(first, last) => Some(
+                    counter
+                        .apply(first, last, |index, value| _ = responses.insert(index, value))?,
+                ),
+                Task::Install(last) => Some(counter.install(last)?),
+                Task::Save(snapshot) => counter.save(snapshot, &counter.state().0.to_le_bytes())?,
+                Task::Answer(index, caller) => {
+                    callers.push((index, caller));
+                    None
+                }
+            };
+            event.map(|event| results.send(Ok(event))).transpose()?;
+            for (index, caller) in callers.extract_if(.., |(index, _)| *index <= counter.index()) {
+                let reply = match (&caller.request, responses.get(&index)) {
+                    (Request::Get, _) => format!("ok {}", counter.state().0),
+                    (_, Some(value)) => format!("ok {value}"),
+                    // A change of the members has no response, nor has a command inside a snapshot.
+                    (_, None) => "ok".into(),
+                };
+                caller.reply(reply);
+            }
+            while responses.len() > RESPONSES_MAX {
+                responses.pop_first();
+            }
         }
         Ok(())
     });
     sender
-}
-
-/// The state, and the callers that wait for an index.
-struct Machine {
-    counter: AppliedState<Counter>,
-    writers: BTreeMap<Index, Caller>,
-    readers: Vec<(Index, Caller)>,
-}
-
-impl Machine {
-    fn perform(&mut self, task: Task, inbox: &Inbox) -> Result {
-        match task {
-            Task::Apply { first, last } => {
-                let applied = self.counter.apply(first, last, |index, value| {
-                    if let Some(caller) = self.writers.remove(&index) {
-                        caller.reply(Reply::Value(value));
-                    }
-                })?;
-                inbox.send(Input::Core(applied))?;
-            }
-            Task::Install(last) => inbox.send(Input::Core(self.counter.install(last)?))?,
-            Task::Respond(index, caller) => _ = self.writers.insert(index, caller),
-            Task::Read(index, caller) => self.readers.push((index, caller)),
-            Task::Capture => {
-                let bytes = self.counter.state().0.to_le_bytes().to_vec();
-                inbox.send(Input::Captured(self.counter.index(), bytes))?;
-            }
-        }
-        Ok(())
-    }
-
-    /// Replies to the callers whose index the state has reached.
-    fn release_callers(&mut self) {
-        let applied = self.counter.index();
-        for (_, caller) in self.readers.extract_if(.., |(index, _)| *index <= applied) {
-            caller.reply(Reply::Value(self.counter.state().0));
-        }
-        // These commands were executed, but their responses are gone: they were in a snapshot, or were
-        // applied before the leader's reply named their index.
-        for (_, caller) in self.writers.extract_if(..=applied, |_, _| true) {
-            caller.reply(Reply::Done);
-        }
-    }
 }

@@ -1,57 +1,41 @@
-//! The thread that owns the log. It stores its jobs in order, and syncs waiting writes together.
+//! Writes and reads the log, on other threads than the loop's.
 
 use std::sync::mpsc::{self, Sender};
 
-use kontiki_core::{Event, Knowledge, LogStore, SnapshotStore, Write};
-use kontiki_storage::Wal;
+use kontiki_core::{Event, Index, LogReader, LogStore, NodeId, Write};
+use kontiki_storage::{Wal, WalError, WalReader};
 
 use crate::Result;
-use crate::node::{Inbox, Input, spawn};
+use crate::node::{Results, spawn};
 
-/// Data that must become durable.
-pub enum Job {
-    Write(Write),
-    Remember(Knowledge),
-    /// Marks the log as an outdated copy, and stops the node with this message.
-    StopAsCopy(String),
-}
-
-/// Starts the thread, and returns its queue.
-pub fn start(mut wal: Wal, inbox: Inbox) -> Sender<Job> {
-    let (sender, jobs) = mpsc::channel();
-    spawn(inbox, move |inbox| {
-        while let Ok(first) = jobs.recv() {
-            let batch: Vec<Job> = [first].into_iter().chain(jobs.try_iter()).collect();
-            let mut writes = Vec::new();
-            for job in batch {
-                match job {
-                    Job::Write(write) => writes.push(write),
-                    Job::Remember(knowledge) => {
-                        persist(&mut wal, &std::mem::take(&mut writes), inbox)?;
-                        wal.remember(&knowledge)?;
-                    }
-                    Job::StopAsCopy(message) => {
-                        let mut knowledge = wal.knowledge();
-                        knowledge.is_restored = true;
-                        wal.remember(&knowledge)?;
-                        return Err(message.into());
-                    }
-                }
-            }
-            persist(&mut wal, &writes, inbox)?;
+/// Starts the thread that owns the log, and returns its queue. Waiting writes share one sync.
+pub fn start(mut wal: Wal, results: &Results) -> Sender<Write> {
+    let (sender, writes) = mpsc::channel::<Write>();
+    spawn(results, move |results| {
+        for first in &writes {
+            let batch: Vec<Write> = [first].into_iter().chain(writes.try_iter()).collect();
+            wal.persist(&batch)?;
+            results.send(Ok(Event::Persisted(batch[batch.len() - 1].ticket)))?;
         }
         Ok(())
     });
     sender
 }
 
-fn persist(wal: &mut Wal, writes: &[Write], inbox: &Inbox) -> Result {
-    let Some(last) = writes.last() else { return Ok(()) };
-    wal.persist(writes)?;
-    inbox.send(Input::Core(Event::Persisted(last.ticket)))?;
-    // A restart needs the older snapshot until the log's mark of the newer one is durable.
-    if let Some(mark) = writes.iter().rev().find_map(|write| write.snapshot.as_ref()) {
-        wal.snapshots().retain(mark.snapshot.last)?;
+/// Reads entries for a peer.
+pub fn load(
+    log: &WalReader,
+    peer: NodeId,
+    first: Index,
+    last: Index,
+    bytes_max: usize,
+) -> Result<Event> {
+    let mut entries = Vec::new();
+    match log.read(first, last, bytes_max, &mut entries) {
+        // The log may have been truncated meanwhile. The core expects a reply in any case.
+        Ok(()) | Err(WalError::Absent { .. }) => {
+            Ok(Event::Loaded { peer, entries: entries.into() })
+        }
+        Err(error) => Err(error.into()),
     }
-    Ok(())
 }

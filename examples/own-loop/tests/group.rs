@@ -5,6 +5,7 @@ use std::io::{self, Write};
 use std::net::TcpStream;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::SeqCst};
+use std::time::Duration;
 use std::{fs, thread};
 
 use kontiki_harness::{DEADLINE, Process, command, free_address, poll, run_to_end};
@@ -30,11 +31,14 @@ fn send(address: &str, request: &str) -> io::Result<String> {
 }
 
 impl Group {
-    fn found() -> Self {
+    fn new() -> Self {
         let addresses = || std::array::from_fn(|_| free_address());
         let dir = tempfile::tempdir().expect("a directory");
-        let mut group =
-            Self { running: BTreeMap::new(), clients: addresses(), peers: addresses(), dir };
+        Self { running: BTreeMap::new(), clients: addresses(), peers: addresses(), dir }
+    }
+
+    fn found() -> Self {
+        let mut group = Self::new();
         for node in 1..=3 {
             group.start(node);
         }
@@ -52,14 +56,34 @@ impl Group {
 
     /// Starts a node. The first three are the founders.
     fn start(&mut self, node: usize) {
+        self.start_among(node, &Vec::from_iter(1..=node.max(3)));
+    }
+
+    fn start_among(&mut self, node: usize, peers: &[usize]) {
         let mut serve = command(PROGRAM);
         serve.arg("serve").arg(self.path(node)).args([&node.to_string(), &self.clients[node]]);
         if node > 3 {
             serve.arg("--join");
         }
-        serve.args((1..=node.max(3)).map(|peer| format!("{peer}={}", self.peers[peer])));
+        serve.args(peers.iter().map(|peer| format!("{peer}={}", self.peers[*peer])));
         let log = self.path(format!("{node}.log"));
         self.running.insert(node, Process::spawn_logging(&mut serve, &log));
+    }
+
+    fn lose_disk(&mut self, node: usize) {
+        self.kill(node);
+        fs::remove_dir_all(self.path(node)).expect("removed");
+    }
+
+    /// Checks that a node executes nothing for longer than an election takes.
+    #[track_caller]
+    fn expect_no_service(&self, node: usize) {
+        self.until(node, "status", |reply| reply.starts_with("ok"));
+        for _ in 0..40 {
+            let reply = send(&self.clients[node], "increment").expect("the node runs");
+            assert!(reply.starts_with("retry"), "node {node} has replied `{reply}`");
+            thread::sleep(Duration::from_millis(100));
+        }
     }
 
     fn kill(&mut self, node: usize) {
@@ -231,8 +255,7 @@ fn a_node_that_has_lost_its_disk_is_refused_and_replaced() {
     group.kill(3);
     let value = group.increment(1, 120);
     group.kill(1);
-    group.kill(2);
-    fs::remove_dir_all(group.path(2)).expect("removed");
+    group.lose_disk(2);
 
     // Together these two would be a majority that knows only the first five increments.
     group.start(3);
@@ -248,6 +271,77 @@ fn a_node_that_has_lost_its_disk_is_refused_and_replaced() {
     assert_eq!(group.get(4), value);
     group.kill(1);
     assert!(group.increment(4, 1) > value);
+}
+
+#[test]
+fn empty_founders_found_no_second_group() {
+    let mut group = Group::found();
+    group.increment(3, 5);
+    group.kill(3);
+    for node in [1, 2] {
+        group.lose_disk(node);
+    }
+    group.start(1);
+    group.start(2);
+    group.expect_no_service(1);
+    group.start(3);
+    group.expect_exit(1, "another data directory");
+    group.expect_exit(2, "another data directory");
+}
+
+#[test]
+fn the_only_founder_founds_no_second_group_even_after_a_restart() {
+    let mut group = Group::new();
+    group.start_among(1, &[1]);
+    group.increment(1, 5);
+    group.start_among(4, &[1, 4]);
+    group.change(1, &format!("add 4={}", group.peers[4]), "members 1, 4");
+    group.get(4);
+    group.lose_disk(1);
+    group.start_among(1, &[1]);
+    group.expect_exit(1, "another data directory");
+    group.kill(4);
+    group.start_among(1, &[1]);
+    group.expect_no_service(1);
+}
+
+#[test]
+fn a_refused_twin_never_takes_the_place_of_its_original() {
+    let mut group = Group::found();
+    group.kill(3);
+    let mut copy = Group::new();
+    copy.peers[..3].clone_from_slice(&group.peers[..3]);
+    run_to_end(command("cp").arg("-r").arg(group.path(3)).arg(copy.path(3))).succeeded();
+    group.start(3);
+    let value = group.increment(3, 5);
+    copy.start(3);
+    copy.expect_exit(3, "copy");
+    assert_eq!(group.get(3), value);
+
+    group.kill(3);
+    copy.peers[3].clone_from(&group.peers[3]);
+    copy.start(3);
+    copy.expect_exit(3, "outdated copy");
+    group.start(3);
+    assert_eq!(group.get(3), value);
+}
+
+#[test]
+fn each_forwarded_command_gets_its_response_and_one_snapshot_remains() {
+    let group = Group::found();
+    let replies: BTreeSet<String> = thread::scope(|scope| {
+        let increment = |_| group.until(2, "increment", |reply| !reply.starts_with("retry"));
+        let clients = [(); 8].map(|()| scope.spawn(move || Vec::from_iter((0..10).map(increment))));
+        clients.into_iter().flat_map(|client| client.join().expect("no failure")).collect()
+    });
+    assert_eq!(replies, (1..=80).map(|value| format!("ok {value}")).collect());
+
+    group.increment(1, 250);
+    let snapshots = || {
+        let files = fs::read_dir(group.path(1)).expect("a directory").flatten();
+        files.filter(|file| file.path().extension().is_some_and(|ending| ending == "snap")).count()
+    };
+    assert!(poll(|| (snapshots() == 1).then_some(())).is_some(), "{} snapshots", snapshots());
 }
 
 #[test]
@@ -267,6 +361,8 @@ fn a_damaged_snapshot_is_replaced_from_the_leader() {
     }
     group.start(3);
     assert_eq!(group.get(3), value);
+    let mut files = fs::read_dir(group.path(3)).expect("a directory").flatten();
+    assert!(files.any(|file| file.file_name().to_string_lossy().ends_with(".snap.damaged")));
 }
 
 #[test]

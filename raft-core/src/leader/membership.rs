@@ -321,7 +321,7 @@ impl Leader {
     pub(super) fn continue_change(&mut self, node: &mut Node) {
         self.untrack_removed(node);
         // Every step changes the state or the disk of a member, so most commits need none.
-        let knows_disks = node.config.incarnation.is_some() || !node.identified.is_empty();
+        let knows_disks = node.incarnation.is_some() || !node.identified.is_empty();
         let is_final = |it: &Member| {
             it.state == MemberState::VOTER && (it.incarnation.is_some() || !knows_disks)
         };

@@ -41,7 +41,7 @@ impl Node {
 
     /// Returns a configuration with the disks that members have identified since the last change.
     pub(crate) fn with_new_disks(&self) -> Option<Membership> {
-        let own = self.config.incarnation.map(|own| (self.id(), own));
+        let own = self.incarnation.map(|own| (self.id(), own));
         let known = self.identified.iter().map(|(&id, &incarnation)| (id, incarnation)).chain(own);
         let lacks_disk = |id| self.membership.member(id).is_some_and(|it| it.incarnation.is_none());
         let unrecorded = known.filter(|&(id, _)| lacks_disk(id));

@@ -1,4 +1,4 @@
-//! The first election of a group that counts recorded disks, which *founds* (bootstraps) it.
+//! The first election of a group, which *founds* (bootstraps) it.
 //!
 //! A node with an empty log cannot tell a new group from the loss of its disk. So:
 //!

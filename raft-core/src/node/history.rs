@@ -41,8 +41,20 @@ impl Node {
         let (index, newest) = self.configurations.newest();
         if !Arc::ptr_eq(&self.membership, newest) {
             self.membership = Arc::clone(newest);
+            self.is_commit_reported = false;
             let membership = Arc::clone(newest);
             self.effects.push(Effect::MembershipChanged { index, membership });
+        }
+    }
+
+    /// Reports the configuration in force if it is committed, unless this node has not joined yet.
+    #[cold]
+    pub(super) fn report_committed_membership(&mut self) {
+        let (index, membership) = self.configurations.newest();
+        if index <= self.commit && membership.voters().len() > 0 {
+            self.is_commit_reported = true;
+            let membership = Arc::clone(membership);
+            self.effects.push(Effect::MembershipCommitted { index, membership });
         }
     }
 

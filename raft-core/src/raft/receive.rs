@@ -16,7 +16,7 @@ use crate::straw_poll::{self, StrawPoll};
 use crate::vote::Verdict;
 use crate::{
     Contradiction, Envelope, Instant, LogPosition, Message, NodeId, PollPurpose, Refusal, Requests,
-    Round, Snapshot, Term,
+    Round, Snapshot, Stop, Term,
 };
 
 /// The maximum number of terms that a node can have missed. Each term is an election. At a hundred
@@ -84,7 +84,7 @@ impl Raft {
             self.enter_term(term);
         }
         if let Some(entry) = self.node.contradicted_by(snapshot.last) {
-            return self.stop_on_contradiction(Contradiction { leader: from, entry });
+            return self.stop(Stop::Contradiction(Contradiction { leader: from, entry }));
         }
         if let Some((role, node)) = self.as_follower_of(from) {
             role.on_snapshot(node, from, snapshot);
@@ -181,7 +181,7 @@ impl Raft {
                     return;
                 }
                 if let Some(entry) = follower::contradicted_by(&self.node, &append) {
-                    return self.stop_on_contradiction(Contradiction { leader: from, entry });
+                    return self.stop(Stop::Contradiction(Contradiction { leader: from, entry }));
                 }
                 if let Some((role, node)) = self.as_follower_of(from) {
                     role.on_append(node, from, append);

@@ -38,9 +38,10 @@ use alloc::vec::Vec;
 
 use super::{Raft, Role};
 use crate::knowledge::Leadership;
+use crate::node::Node;
 use crate::{
-    Contradiction, Effect, Index, Instant, Knowledge, LogPosition, Membership, NodeId, PeerReport,
-    RoleKind, Term,
+    Contradiction, Effect, Index, Instant, LogPosition, Membership, NodeId, PeerReport, RoleKind,
+    Stop, Term,
 };
 
 /// The reports that a restored node has collected.
@@ -84,62 +85,49 @@ impl ReportCollector {
     }
 }
 
-/// Protection against a disk that was rolled back. `kontiki-driver` calls these methods.
-impl Raft {
-    /// Passes the knowledge that the node stored before its restart. Call it right after
-    /// [`restore`](Self::restore).
-    #[must_use]
-    pub fn with_knowledge(self, knowledge: Knowledge) -> Self {
-        let mut raft = self.with_knowledge_on_host(knowledge);
-        // Without a host, the only voter of a group has no one to wait for.
-        if raft.node.report_collector.take_if(|collector| collector.witnesses.is_none()).is_some() {
-            raft.node.is_knowledge_new = true;
+/// The start of a node.
+impl Node {
+    /// Resumes the repair and the wait for reports that the stored knowledge names.
+    pub(super) fn recall_knowledge(&mut self) {
+        if let Some(target) = self.knowledge.repair_target {
+            self.require_repair(target.last);
         }
-        raft
-    }
-
-    /// Works like [`with_knowledge`](Self::with_knowledge), but a sole voter whose disk was restored
-    /// waits for [`name_witnesses`](Self::name_witnesses).
-    #[must_use]
-    pub fn with_knowledge_on_host(mut self, knowledge: Knowledge) -> Self {
-        let node = &mut self.node;
-        if let Some(target) = knowledge.repair_target {
-            node.require_repair(target.last);
+        self.is_knowledge_new = self.lease_promises.exceeds(self.knowledge.lease_promise_ms);
+        if !self.knowledge.is_restored {
+            return;
         }
-        node.lease_promises.restore(knowledge.lease_promise_ms);
-        node.failed = knowledge.contradiction.is_some();
-        node.report_collector = knowledge.is_restored.then(|| {
-            let reported = BTreeSet::from([node.id()]);
-            let membership = Arc::clone(&node.membership);
-            let (last, witnesses) = (node.log.last(), Some(Vec::new()));
-            let mut collector = Box::new(ReportCollector {
-                restored: reported.clone(),
-                reported,
-                last,
-                membership,
-                witnesses,
-                refuses_loss: false,
-            });
-            if collector.is_complete(node.id()) {
-                collector.witnesses = None; // This node is the only voter.
-            }
-            collector
+        let reported = BTreeSet::from([self.id()]);
+        let mut collector = Box::new(ReportCollector {
+            restored: reported.clone(),
+            reported,
+            last: self.log.last(),
+            membership: Arc::clone(&self.membership),
+            witnesses: Some(Vec::new()),
+            refuses_loss: false,
         });
-        node.is_knowledge_new = false;
-        *node.knowledge = knowledge;
-        self
+        if collector.is_complete(self.id()) {
+            collector.witnesses = None; // This node is the only voter.
+        }
+        self.report_collector = Some(collector);
     }
 
-    /// Makes a node with a restored disk wait for [`accept_loss`](Self::accept_loss) if it turns
-    /// out to be the only voter.
-    #[must_use]
-    pub fn refusing_loss(mut self) -> Self {
-        if let Some(collector) = &mut self.node.report_collector {
+    /// Ends the wait of a restored sole voter. Without a host, it has no one to wait for.
+    pub(super) fn resume_if_alone(&mut self) {
+        if self.report_collector.take_if(|collector| collector.witnesses.is_none()).is_some() {
+            self.is_knowledge_new = true;
+        }
+    }
+
+    /// Makes a restored node wait for [`Raft::accept_loss`] if it turns out to be the only voter.
+    pub(super) fn refuse_loss(&mut self) {
+        if let Some(collector) = &mut self.report_collector {
             collector.refuses_loss = true;
         }
-        self
     }
+}
 
+/// Protection against a disk that was rolled back. `kontiki-driver` calls these methods.
+impl Raft {
     /// Lets a restored node resume as the only voter, without the entries that its copy lacks.
     pub fn accept_loss(&mut self, now: Instant, effects: &mut Vec<Effect>) {
         self.step(now, effects, |raft| {
@@ -170,27 +158,17 @@ impl Raft {
         });
     }
 
-    /// Returns the knowledge if it has changed since the last call. Store it after all writes that
-    /// were requested so far, and before a later write is reported as durable.
-    pub fn take_knowledge(&mut self) -> Option<Knowledge> {
-        let node = &mut self.node;
-        node.update_stored_promise();
-        core::mem::take(&mut node.is_knowledge_new).then(|| Knowledge {
-            is_restored: node.report_collector.is_some(),
-            repair_target: node.repair_target,
-            ..Knowledge::clone(&node.knowledge)
-        })
-    }
-
     /// Returns this node's report. Send it to every other member until the member has answered:
     /// after a start, after the loss of a leader, before a campaign, and on becoming leader.
-    pub fn report(&mut self) -> PeerReport {
+    pub fn report(&mut self, now: Instant, effects: &mut Vec<Effect>) -> PeerReport {
         let leads = self.role() == RoleKind::Leader;
-        let node = &mut self.node;
         if leads {
-            let own = Leadership { term: node.term, session: node.session.0 };
-            node.is_knowledge_new |= node.knowledge.add_leaderships(&[own]);
+            self.step(now, effects, |Self { node, .. }| {
+                let own = Leadership { term: node.term, session: node.session.0 };
+                node.is_knowledge_new |= node.knowledge.add_leaderships(&[own]);
+            });
         }
+        let node = &self.node;
         // A follower may still lose the entries that are not durable. A leader may count a lost
         // acknowledgement for them.
         let end = if leads { node.log.last_index() } else { node.log.durable() };
@@ -258,12 +236,6 @@ impl Raft {
                 && collector.has_restored_majority()
         })
     }
-
-    /// Returns the reason if this node has stopped taking part because its history contradicts a
-    /// leader's.
-    pub fn contradiction(&self) -> Option<Contradiction> {
-        self.node.knowledge.contradiction
-    }
 }
 
 impl Raft {
@@ -276,7 +248,7 @@ impl Raft {
             // Only a leader's report stops this node. Any other sender stops by itself, once it
             // hears from a leader.
             if report.leads {
-                self.stop_on_contradiction(Contradiction { leader: report.from, entry });
+                self.stop(Stop::Contradiction(Contradiction { leader: report.from, entry }));
             }
             return false;
         }
@@ -350,14 +322,5 @@ impl Raft {
             // elects no one.
             self.node.vote.get_or_insert(self.node.config.id);
         }
-    }
-
-    /// Applies rule 4.
-    #[cold]
-    pub(super) fn stop_on_contradiction(&mut self, contradiction: Contradiction) {
-        self.become_follower(None);
-        self.node.on_storage_failed();
-        self.node.knowledge.contradiction = Some(contradiction);
-        self.node.is_knowledge_new = true;
     }
 }

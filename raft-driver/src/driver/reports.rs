@@ -9,9 +9,7 @@ use std::collections::BTreeSet;
 use std::mem;
 use std::time::Duration;
 
-use kontiki_core::{
-    Effect, Event, Index, Instant, Knowledge, NodeId, PeerReport, Raft, RoleChange, RoleKind,
-};
+use kontiki_core::{Effect, Event, Index, Instant, NodeId, PeerReport, Raft, RoleChange, RoleKind};
 
 use super::{Driver, Work};
 
@@ -75,7 +73,7 @@ impl Exchanges {
 impl<W> Driver<W> {
     /// Lets the node exchange reports with its peers. It retries a request after `interval`, and
     /// writes a commit index after at most twice that time. After each call of the driver, use
-    /// [`take_questions`](Self::take_questions) and [`take_knowledge`](Self::take_knowledge).
+    /// [`take_questions`](Self::take_questions).
     #[must_use]
     pub fn with_reports(mut self, interval: Duration) -> Self {
         self.exchanges = Some(Exchanges {
@@ -97,19 +95,17 @@ impl<W> Driver<W> {
         self.exchanges.as_mut()?.requests.take()
     }
 
-    /// Returns the knowledge if it must be stored: after all writes that were returned so far, and
-    /// before a later write is reported as durable.
-    pub fn take_knowledge(&mut self) -> Option<Knowledge> {
-        self.raft.take_knowledge()
-    }
-
     /// Handles the report in a peer's request, and returns the reply.
     pub fn answer(&mut self, now: Instant, report: &PeerReport, work: &mut Work<W>) -> PeerReport {
         self.change_core(now, work, |raft, effects| {
             raft.handle_question(now, report, effects);
         });
         self.follow_up(now, work);
-        self.raft.report()
+        self.report(now, work)
+    }
+
+    fn report(&mut self, now: Instant, work: &mut Work<W>) -> PeerReport {
+        self.change_core(now, work, |raft, effects| raft.report(now, effects))
     }
 
     /// Handles the reply to [`Questions`] of this driver.
@@ -146,14 +142,14 @@ impl<W> Driver<W> {
     }
 
     /// Calls the core without an event. An observer sees a timer in its place.
-    pub(super) fn change_core(
+    pub(super) fn change_core<T>(
         &mut self,
         now: Instant,
         work: &mut Work<W>,
-        call: impl FnOnce(&mut Raft, &mut Vec<Effect>),
-    ) {
+        call: impl FnOnce(&mut Raft, &mut Vec<Effect>) -> T,
+    ) -> T {
         self.observed.on_event(now, &self.raft, &Event::Timer);
-        self.run_core(now, work, call);
+        self.run_core(now, work, call)
     }
 
     /// Begins a round where a report can decide something: before this node votes or campaigns, and
@@ -188,19 +184,26 @@ impl<W> Driver<W> {
         }
     }
 
+    /// Returns the peers that must be asked now, and the number of the round.
+    fn take_due_round(&mut self, now: Instant) -> Option<(Vec<NodeId>, u64)> {
+        let exchanges = self.exchanges.as_mut()?;
+        exchanges.ask_at.filter(|at| *at <= now)?;
+        exchanges.began_at.get_or_insert(now);
+        let to: BTreeSet<_> = exchanges.peers_to_ask(&self.raft).collect();
+        let continues = !to.is_empty() || self.raft.awaited_voters().is_some();
+        exchanges.ask_at = continues.then_some(now + exchanges.interval);
+        (!to.is_empty()).then(|| (to.into_iter().collect(), exchanges.round))
+    }
+
     /// Asks the peers and writes the commit index, if that is due.
     pub(super) fn exchange(&mut self, now: Instant, work: &mut Work<W>) {
-        let (Some(exchanges), raft) = (&mut self.exchanges, &mut self.raft) else { return };
-        if exchanges.ask_at.is_some_and(|at| at <= now) {
-            exchanges.began_at.get_or_insert(now);
-            let to: BTreeSet<_> = exchanges.peers_to_ask(raft).collect();
-            let continues = !to.is_empty() || raft.awaited_voters().is_some();
-            exchanges.ask_at = continues.then_some(now + exchanges.interval);
-            if !to.is_empty() {
-                let (to, round) = (to.into_iter().collect(), exchanges.round);
-                exchanges.requests = Some(Questions { to, report: raft.report(), round });
+        if let Some((to, round)) = self.take_due_round(now) {
+            let requests = Questions { to, report: self.report(now, work), round };
+            if let Some(exchanges) = &mut self.exchanges {
+                exchanges.requests = Some(requests);
             }
         }
+        let (Some(exchanges), raft) = (&mut self.exchanges, &self.raft) else { return };
         // Under load, the next entries carry the commit index to the disk, so no write is added.
         let written = raft.written_commit();
         let overdue = exchanges.unwritten.take_if(|(_, at)| *at <= now);

@@ -28,7 +28,8 @@ impl Scene {
     fn new() -> Self {
         let membership = Membership::new((1..=3).map(id)).expect("not empty");
         let saved = Saved::first_start(membership);
-        let raft = Raft::restore(Config::new(id(1)), saved, 7, Instant(0)).expect("sound");
+        let raft = kontiki_core::internal::restore_hosted(Config::new(id(1)), saved, 7, Instant(0))
+            .expect("sound");
         let settings = Settings {
             election_timeout: Duration::from_secs(1),
             policy: SnapshotPolicy { entries: 1000, bytes: 1 << 20 },
@@ -479,9 +480,10 @@ fn leader_with_an_empty_learner() -> Scene {
     let (snapshot, applied) = (position(5), Index(5));
     let memberships = vec![(Index(2), Arc::new(members))];
     let hard_state = HardState { term: Term(1), vote: None, commit: applied };
-    let saved = Saved { hard_state, log, memberships, snapshot, applied, repair_target: None };
+    let empty = Saved::first_start(Membership::unknown());
+    let saved = Saved { hard_state, log, memberships, snapshot, applied, ..empty };
     let config = Config { log_retention_bytes: 0, ..Config::new(id(1)) };
-    let raft = Raft::restore(config, saved, 7, Instant(0)).expect("sound");
+    let raft = kontiki_core::internal::restore_hosted(config, saved, 7, Instant(0)).expect("sound");
     let settings = Settings {
         election_timeout: Duration::from_secs(1),
         policy: SnapshotPolicy { entries: 2, bytes: 1 << 20 },

@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use kontiki_core::{
     Entries, Envelope, Incarnation, Index, LogPosition, Membership, NodeId, RoleChange, Snapshot,
-    Term, Ticket, Write,
+    Stop, Term, Ticket, Write,
 };
 
 use crate::outcome::RequestResult;
@@ -66,6 +66,8 @@ pub enum Input {
     },
     /// The process of this peer has ended, as far as the transport can tell.
     PeerGone(NodeId),
+    /// The transport has learned that this node must stop for good.
+    Stop(Stop),
 }
 
 /// The progress of the state machine after a batch.
@@ -108,6 +110,8 @@ pub struct Work<W> {
     pub role_changes: Vec<RoleChange>,
     /// Peers that have lost acknowledged entries, for the log.
     pub regressions: Vec<Regression>,
+    /// The reason to stop for good, once the core has stored it.
+    pub stop: Option<Stop>,
 }
 
 impl<W> Default for Work<W> {
@@ -122,6 +126,7 @@ impl<W> Default for Work<W> {
             members: Vec::new(),
             role_changes: Vec::new(),
             regressions: Vec::new(),
+            stop: None,
         }
     }
 }

@@ -160,6 +160,7 @@ impl Host {
             entries: Entries::default(),
             hard_state: Some(hard_state),
             snapshot: Some(Box::new(SnapshotMark { snapshot, base: last })),
+            knowledge: None,
         };
         self.writes.push(GroupWrite { replica, change: GroupChange::Write(write) });
         self.add(restored, self.lacks_groups);
@@ -349,8 +350,8 @@ impl Host {
 
     fn add(&mut self, mut saved: SavedReplica, is_restored: bool) {
         let replica = saved.id;
-        if is_restored && !mem::replace(&mut saved.knowledge.is_restored, true) {
-            let change = GroupChange::Remember(Box::new(saved.knowledge.clone()));
+        if is_restored && !mem::replace(&mut saved.saved.knowledge.is_restored, true) {
+            let change = GroupChange::Remember(Box::new(saved.saved.knowledge.clone()));
             self.writes.push(GroupWrite { replica, change });
         }
         // The first configuration is the snapshot's or the founders', so it is committed.

@@ -34,7 +34,7 @@ impl Slack {
 
 #[cfg(test)]
 mod tests {
-    use kontiki_core::{GroupId, Instant, Membership, NodeId, Raft, ReplicaId, Saved};
+    use kontiki_core::{GroupId, Instant, Membership, NodeId, ReplicaId, Saved};
 
     use super::*;
     use crate::driver::{Driver, DurableState, Settings, SnapshotPolicy, Work};
@@ -45,7 +45,8 @@ mod tests {
         let ids = [1, 2].map(|id| NodeId::new(id).expect("not zero"));
         let (config, now) = (Config::new(ids[0]), Instant(0));
         let saved = Saved::first_start(Membership::new(ids).expect("not empty"));
-        let raft = Raft::restore(config.clone(), saved, 7, now).expect("sound");
+        let raft =
+            kontiki_core::internal::restore_hosted(config.clone(), saved, 7, now).expect("sound");
         let settings = Settings {
             election_timeout: config.election_timeout,
             policy: SnapshotPolicy { entries: 1000, bytes: 1 << 20 },

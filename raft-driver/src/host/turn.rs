@@ -115,7 +115,7 @@ impl Host {
         }
     }
 
-    /// Takes the writes, messages, report requests and knowledge of a replica. Then it falls
+    /// Takes the writes, messages and report requests of a replica. Then it falls
     /// asleep, or gets a timer. If its group has removed it, the host removes it too.
     pub fn end_turn<W>(
         &mut self,
@@ -164,14 +164,16 @@ impl Host {
 
     fn collect<W>(&mut self, replica: ReplicaId, driver: &mut Driver<W>, work: &mut Work<W>) {
         let (writes, sends) = (work.writes.drain(..), work.sends.drain(..));
-        let (knowledge, requests) = (driver.take_knowledge(), driver.take_questions());
+        let requests = driver.take_questions();
         // The work of a removed replica is dropped: its tombstone is in the log already.
         let Some(slot) = self.slot(replica) else { return };
         let (group, fingerprint) = (replica.group, slot.fingerprint);
-        let knowledge = knowledge.map(|it| GroupChange::Remember(Box::new(it)));
-        let writes = writes.inspect(|write| self.unsynced_bytes += write.entries.size_bytes());
-        let changes = writes.map(GroupChange::Write).chain(knowledge);
-        self.writes.extend(changes.map(|change| GroupWrite { replica, change }));
+        for mut write in writes {
+            self.unsynced_bytes += write.entries.size_bytes();
+            let knowledge = write.knowledge.take().map(GroupChange::Remember);
+            let changes = [GroupChange::Write(write)].into_iter().chain(knowledge);
+            self.writes.extend(changes.map(|change| GroupWrite { replica, change }));
+        }
         self.sends.extend(sends.map(|envelope| HostMessage::Raft { group, fingerprint, envelope }));
         let Some(Questions { to, report, round }) = requests else { return };
         let (from, request_id) = (replica.member, (self.pulses.run, round));

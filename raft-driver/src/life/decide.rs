@@ -2,7 +2,7 @@
 //!
 //! Invariants:
 //! - An empty disk takes only an id for which the reply names no disk. The reply may be stale, so
-//!   the disk counts only once it is [recorded](kontiki_core::Raft::counting_recorded_disks) in the
+//!   the disk counts only once it is [recorded](kontiki_core::Raft::restore) in the
 //!   membership.
 //! - A node founds a group without evidence only if no group that has had a leader replies to its
 //!   first RPC, because one node has to be the first. A group that its settings give up does not

@@ -106,15 +106,15 @@ impl Observer for Recorder {
             self.put(now, id, RecordKind::Timer);
         }
         let all = |rank: Rank| effects.iter().filter(move |effect| rank_of(effect) == rank);
-        for effect in all(Rank::MemberState).chain(all(Rank::Write)) {
-            self.put(now, id, of_effect(effect));
+        for record in all(Rank::MemberState).chain(all(Rank::Write)).filter_map(of_effect) {
+            self.put(now, id, record);
         }
         if has_committed {
             self.commit = commit;
             self.put(now, id, RecordKind::Commit { index: commit });
         }
-        for effect in all(Rank::Other) {
-            self.put(now, id, of_effect(effect));
+        for record in all(Rank::Other).filter_map(of_effect) {
+            self.put(now, id, record);
         }
     }
 }
@@ -158,7 +158,8 @@ fn of_event(event: &Event) -> RecordKind {
         }
         Event::PeerGone(peer) => RecordKind::PeerGone { peer: peer.get() },
         Event::Persisted(ticket) => RecordKind::Persisted { ticket: ticket.0 },
-        Event::StorageFailed => RecordKind::StorageFailed,
+        // In both cases, the node takes no further part.
+        Event::StorageFailed | Event::Stop(_) => RecordKind::StorageFailed,
         Event::Loaded { peer, entries } => {
             RecordKind::Loaded { peer: peer.get(), count: entries.len() as u64 }
         }
@@ -175,8 +176,10 @@ fn of_event(event: &Event) -> RecordKind {
     }
 }
 
-fn of_effect(effect: &Effect) -> RecordKind {
-    match effect {
+fn of_effect(effect: &Effect) -> Option<RecordKind> {
+    Some(match effect {
+        // The trace has the commit index, and the end of the run.
+        Effect::MembershipCommitted { .. } | Effect::Stop(_) => return None,
         Effect::Persist(write) => RecordKind::Persist(of_write(write)),
         Effect::Send(envelope) => RecordKind::Send {
             to: envelope.to.get(),
@@ -226,7 +229,7 @@ fn of_effect(effect: &Effect) -> RecordKind {
             leader: change.leader.map(NodeId::get),
             last: change.last.into(),
         },
-    }
+    })
 }
 
 fn start(raft: &Raft, disk: Option<u64>) -> Start {

@@ -5,7 +5,7 @@
 //! `report` never blocks. If the engine's channel is full, it returns false, and its caller reports
 //! the event again later. Most events are reported once, until their condition changes.
 
-use kontiki_core::{Incarnation, NodeId, Snapshot, Term};
+use kontiki_core::{Event, Incarnation, NodeId, Snapshot, Stop, Term};
 use tokio::sync::mpsc;
 
 use crate::config::ClusterId;
@@ -74,6 +74,43 @@ pub enum PeerEvent {
         /// True if the caller is connected to a majority of its group.
         has_majority: bool,
     },
+}
+
+impl PeerEvent {
+    /// Returns the event for the core. Logs an event that does not concern the core.
+    pub fn into_core_event(self) -> Option<Event> {
+        match self {
+            Self::Identified { peer, incarnation } => {
+                return Some(Event::Identified { peer, incarnation });
+            }
+            Self::Gone { peer } => return Some(Event::PeerGone(peer)),
+            Self::SnapshotReceived { from, term, snapshot } => {
+                return Some(Event::SnapshotReceived { from, term, snapshot });
+            }
+            Self::RefusedUs { reason: Refused::Removed, message, .. } => {
+                return Some(Event::Stop(Stop::Removed(message)));
+            }
+            Self::RefusedUs {
+                reason: Refused::Incarnation { .. } | Refused::NotMember,
+                message,
+                ..
+            } => return Some(Event::Stop(Stop::WrongDisk(message))),
+            Self::RefusedUs { reason: Refused::Twin, message, .. } => {
+                return Some(Event::Stop(Stop::RunsTwice(message)));
+            }
+            Self::RefusedUs { peer, message, .. } => {
+                tracing::warn!(peer = %peer.display(), message, "a peer refused this node");
+            }
+            Self::Unknown { node, address } => {
+                tracing::info!(node = %node.display(), address, "admitted a member that this node does not know yet");
+            }
+            Self::Twins { peer } => {
+                tracing::error!(peer = %peer.display(), "two processes run as this member; the second one is refused");
+            }
+            Self::FoundedBefore { .. } => tracing::debug!(event = ?self, "ignored a peer event"),
+        }
+        None
+    }
 }
 
 /// Sends an event to the engine. Returns false if the channel is full or closed; the caller then

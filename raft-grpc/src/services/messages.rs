@@ -49,6 +49,29 @@ pub struct Inbound {
     pub snapshots: Option<Arc<dyn SnapshotStore>>,
 }
 
+/// The other ends of the channels of an [`Inbound`].
+#[derive(Debug)]
+pub struct Receivers {
+    /// See [`Inbound::control`].
+    pub control: mpsc::Receiver<Vec<Envelope>>,
+    /// See [`Inbound::bulk`].
+    pub bulk: mpsc::Receiver<Vec<Envelope>>,
+    /// See [`Inbound::events`].
+    pub events: mpsc::Receiver<PeerEvent>,
+}
+
+impl Inbound {
+    /// Creates channels for 256 batches of votes and heartbeats, 64 batches of entries, and 256 events.
+    pub fn channels(snapshots: Arc<dyn SnapshotStore>) -> (Self, Receivers) {
+        let (control, received_control) = mpsc::channel(256);
+        let (bulk, received_bulk) = mpsc::channel(64);
+        let (events, received_events) = mpsc::channel(256);
+        let receivers =
+            Receivers { control: received_control, bulk: received_bulk, events: received_events };
+        (Self { control, bulk, events, snapshots: Some(snapshots) }, receivers)
+    }
+}
+
 impl fmt::Debug for Inbound {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Inbound").finish_non_exhaustive()

@@ -158,6 +158,7 @@ impl Survivor {
             entries: Entries::from(Entry { index: membership.index, term, payload }),
             hard_state: Some(HardState { term, vote: Some(before.node_id), commit }),
             snapshot: None,
+            knowledge: None,
         }])?;
         Ok(Forced { before, identity: self.wal.identity(), dropped, commit, last, membership })
     }

@@ -106,7 +106,14 @@ pub fn copy_snapshot(
 }
 
 fn write_of(entries: Entries) -> Write {
-    Write { ticket: Ticket(0), truncate: None, entries, hard_state: None, snapshot: None }
+    Write {
+        ticket: Ticket(0),
+        truncate: None,
+        entries,
+        hard_state: None,
+        snapshot: None,
+        knowledge: None,
+    }
 }
 
 /// Returns the voters of a group in the new cluster, with their priorities, and adds them to the loads.

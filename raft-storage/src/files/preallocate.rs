@@ -159,6 +159,11 @@ impl Preallocator {
         self.discard([Unused::Snapshots(dir)]);
     }
 
+    /// Calls a function that removes files, in the same way.
+    pub(crate) fn remove_with(&self, remove: impl FnOnce() + Send + 'static) {
+        self.discard([Unused::Other(Box::new(remove))]);
+    }
+
     fn discard(&self, unused: impl IntoIterator<Item = Unused>) {
         self.worker.removals.unused().extend(unused);
         if self.thread.is_some() {

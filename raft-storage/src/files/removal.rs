@@ -1,4 +1,4 @@
-//! Deferred deletion: a queue of the segments and snapshot directories that a log no longer needs.
+//! Deferred deletion: a queue of the segments and snapshots that a log no longer needs.
 //! They are removed one at a time, oldest first, and the directory is synced after the last segment
 //! of a series.
 //!
@@ -6,20 +6,30 @@
 //! open of the log removes the files that are left.
 
 use std::collections::VecDeque;
-use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::{fmt, io};
 
 use parking_lot::{Mutex, MutexGuard};
 
 use crate::disk::Disk;
 
-/// A path to remove.
-#[derive(Debug)]
+/// Files to remove.
 pub(super) enum Unused {
     Segment(PathBuf),
     /// The directory with the snapshots of a removed replica.
     Snapshots(PathBuf),
+    /// The files that this function removes.
+    Other(Box<dyn FnOnce() + Send>),
+}
+
+impl fmt::Debug for Unused {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Segment(path) | Self::Snapshots(path) => path.fmt(f),
+            Self::Other(_) => f.write_str("other files"),
+        }
+    }
 }
 
 /// The paths to remove, oldest first.
@@ -41,6 +51,10 @@ impl RemovalQueue {
             Unused::Segment(path) => path,
             Unused::Snapshots(dir) => {
                 remove_snapshots(&*self.disk, &dir);
+                return true;
+            }
+            Unused::Other(remove) => {
+                remove();
                 return true;
             }
         };

@@ -68,11 +68,16 @@ pub(crate) fn open(
             content: FormerEntries::Single(meta.generation),
         };
         repairs.extend(repair::plan(&mut meta, *damaged, dir, options)?);
+        let needs_snapshot = former.needs_snapshot;
         if former.may_be_transient(disk) {
             UndoFile::write(disk, dir, meta.identity.incarnation, 0, &[former])?;
         }
         meta.generation += 1;
         meta.write(disk, dir)?;
+        if needs_snapshot {
+            Snapshots::new(Arc::clone(&options.disk), dir, meta.first_cluster_id)
+                .quarantine_unusable()?;
+        }
     };
     let Verified { found, tail, names } = found;
     let last = found.last().expect("replay fails for a log without segments");
@@ -132,8 +137,7 @@ struct Verified {
     names: Vec<String>,
 }
 
-/// Replays the whole log and verifies that its snapshot exists. Does not verify the snapshot's
-/// blocks.
+/// Replays the whole log and verifies its snapshot.
 #[expect(clippy::type_complexity, reason = "the inner error is repairable")]
 fn verify(
     meta: &Meta,

@@ -4,6 +4,7 @@
 //! aborts the earlier ones. A snapshot of another cluster is refused.
 
 use std::collections::BTreeSet;
+use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -51,9 +52,11 @@ impl Directory {
         for name in self.names()?.into_iter().filter(is_unused) {
             let path = self.dir.join(name.file());
             if !self.busy().contains(&path) {
-                self.disk
-                    .remove_slowly(&path)
-                    .map_err(|error| DiskError::new("remove", path, 0, error))?;
+                match self.disk.remove_slowly(&path) {
+                    // The log and its user may both remove a replaced snapshot.
+                    Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+                    removed => removed.map_err(|error| DiskError::new("remove", path, 0, error))?,
+                }
                 is_changed = true;
             }
         }

@@ -19,7 +19,8 @@ use crate::wal::recovered::Recovered;
 use crate::wal::{Wal, Writer};
 
 impl Wal {
-    /// Opens the log of `owner` and verifies every byte of it. The recovered state is durable.
+    /// Opens the log of `owner` and verifies every byte of it and of its snapshot. The recovered state is
+    /// durable.
     ///
     /// A damaged log is repaired if its last term and vote are known. The damaged part is renamed
     /// to `*.damaged`, and the log continues from the intact part. [`Recovered::repair_target`]

@@ -7,7 +7,10 @@
 
 use std::sync::Arc;
 
-use kontiki_core::{HardState, Index, LogPosition, Membership, RepairTarget, Saved, TermRuns};
+use kontiki_core::{
+    HardState, Incarnation, Index, Knowledge, LogPosition, LogStore, Membership, RepairTarget,
+    Saved, TermRuns,
+};
 
 use crate::format::state::State;
 use crate::options::Identity;
@@ -30,6 +33,8 @@ pub struct Recovered {
     pub snapshot: LogPosition,
     /// The end of the log before it was damaged, until the log reaches it again.
     pub repair_target: Option<RepairTarget>,
+    /// The knowledge that was last stored.
+    pub knowledge: Knowledge,
     /// A description of each repair, for operators.
     pub repairs: Vec<String>,
 }
@@ -45,6 +50,7 @@ impl Recovered {
             memberships,
             snapshot,
             repair_target: wal.store.meta.repair_target,
+            knowledge: wal.knowledge(),
             repairs,
         }
     }
@@ -52,7 +58,15 @@ impl Recovered {
     /// Returns the state to restore a Raft core from. `applied` is the last index that the state
     /// machine has applied.
     pub fn into_saved(self, applied: Index) -> Saved {
-        let Self { hard_state, log, memberships, snapshot, repair_target, .. } = self;
-        Saved { hard_state, log, memberships, snapshot, applied, repair_target }
+        Saved {
+            incarnation: Incarnation::new(self.identity.incarnation),
+            knowledge: self.knowledge,
+            hard_state: self.hard_state,
+            log: self.log,
+            memberships: self.memberships,
+            snapshot: self.snapshot,
+            applied,
+            repair_target: self.repair_target,
+        }
     }
 }

@@ -37,6 +37,7 @@ const NO_CHANGE: Write = Write {
     entries: Entries::EMPTY,
     hard_state: None,
     snapshot: None,
+    knowledge: None,
 };
 
 /// Tells whether the state up to this snapshot of a former log exists outside of snapshot files.

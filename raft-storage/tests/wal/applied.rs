@@ -8,7 +8,8 @@ use kontiki_core::{
     SnapshotMark, SnapshotStore, Term, Ticket, Write,
 };
 use kontiki_storage::{
-    AppliedState, ApplyError, Identity, MemoryState, Options, SnapshotError, Wal, WalError,
+    AppliedState, ApplyError, Identity, MemoryState, Options, Preparation, SnapshotError, Wal,
+    WalError,
 };
 use tempfile::TempDir;
 
@@ -46,8 +47,9 @@ impl Node {
         let node_id = NodeId::new(1).expect("not zero");
         let identity = Identity { cluster_id: 7, node_id, incarnation: 1 };
         let members = Membership::new([node_id]).expect("a voter");
+        let options = Options { preparation: Preparation::Inline, ..Options::default() };
         let (wal, recovered) =
-            Wal::create(dir.path(), identity, &members, &Options::default()).expect("created");
+            Wal::create(dir.path(), identity, &members, &options).expect("created");
         let (applied, saved) = AppliedState::start(&wal, recovered);
         assert_eq!(saved.applied, applied.index());
         let mut node = Self { wal, applied, _dir: dir };
@@ -61,8 +63,14 @@ impl Node {
             Entry { index: Index(index.into()), term: Term(1), payload }
         };
         let entries = indexes.map(entry).collect();
-        let write =
-            Write { ticket: Ticket(1), truncate: None, entries, hard_state: None, snapshot };
+        let write = Write {
+            ticket: Ticket(1),
+            truncate: None,
+            entries,
+            hard_state: None,
+            snapshot,
+            knowledge: None,
+        };
         self.wal.persist(&[write]).expect("written");
     }
 
@@ -82,7 +90,6 @@ impl Node {
         let snapshot = self.publish(state);
         let base = snapshot.last;
         self.persist(0..0, Some(Box::new(SnapshotMark { snapshot, base })));
-        self.wal.snapshots().retain(base).expect("removed");
     }
 
     fn apply(&mut self, first: u64, last: u64) -> Result<Event, ApplyError> {
@@ -165,4 +172,53 @@ fn a_snapshot_that_is_missing_damaged_or_undecodable_is_an_error() {
     std::fs::remove_file(path).expect("removed");
     assert!(matches!(cause(node.applied.install(at(8))), SnapshotError::Missing { .. }));
     assert_eq!(node.state(), ("", 0));
+}
+
+#[test]
+fn a_durable_mark_removes_only_the_snapshots_that_it_replaces() {
+    let mut node = Node::new();
+    let snapshots = node.wal.snapshots();
+    let present = || [1, 2, 4].map(|last| snapshots.at(at(last)).is_ok());
+    let [_, second, fourth] = [&b"a"[..], b"ab", b"abcd"].map(|state| node.publish(state));
+    // A durable state marks an index without a file, and peers still need the one before it.
+    let without_file = Snapshot { last: at(3), ..second };
+    node.persist(0..0, Some(Box::new(SnapshotMark { snapshot: without_file, base: at(2) })));
+    assert_eq!(present(), [false, true, true]);
+    node.persist(0..0, Some(Box::new(SnapshotMark { snapshot: fourth, base: at(2) })));
+    assert_eq!(present(), [false, false, true]);
+}
+
+#[test]
+fn a_snapshot_is_saved_only_at_the_index_of_the_state() {
+    let mut node = Node::new();
+    let second = node.publish(b"ab");
+    let third = Snapshot { last: at(3), ..second.clone() };
+    node.apply(1, 3).expect("applied");
+    assert!(matches!(node.applied.save(second, b"abc"), Err(ApplyError::OutOfOrder { .. })));
+    let saved = node.applied.save(third.clone(), b"abc").expect("saved");
+    assert_eq!(saved, Some(Event::SnapshotTaken(third.clone())));
+
+    node.receive(b"abcdefgh");
+    node.apply(4, 5).expect("skipped");
+    assert_eq!(
+        node.applied.save(Snapshot { last: at(5), ..third }, b"abc").expect("skipped"),
+        None
+    );
+}
+
+#[test]
+fn the_next_start_gets_the_incarnation_and_the_written_knowledge() {
+    let Node { mut wal, _dir: dir, .. } = Node::new();
+    let mut knowledge = wal.knowledge();
+    knowledge.lease_promise_ms = 700;
+    let empty = kontiki_testkit::conformance::writes::entries([]);
+    wal.persist(&[Write { knowledge: Some(Box::new(knowledge.clone())), ..empty }])
+        .expect("written");
+    let identity = wal.identity();
+    drop(wal);
+    let (_, recovered) =
+        Wal::open(dir.path(), identity.owner(), &Options::default()).expect("opened");
+    let saved = recovered.into_saved(Index::ZERO);
+    assert_eq!(saved.incarnation.map(|disk| disk.get()), Some(identity.incarnation));
+    assert_eq!(saved.knowledge, knowledge);
 }

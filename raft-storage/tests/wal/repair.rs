@@ -10,8 +10,8 @@ use kontiki_testkit::disk::{Image, SimDisk};
 use rand::RngExt;
 
 use crate::model::{
-    Model, at, command, create, dir, entries, hard, mark, model_of, open, persist, random,
-    try_open, voters,
+    Model, at, command, create, dir, entries, hard, mark, model_of, open, open_strictly, persist,
+    random, try_open, voters,
 };
 
 /// A log as Raft writes it: truncated entries are replaced only by entries of a later term.
@@ -317,17 +317,13 @@ fn keeps_entries_between_the_snapshot_and_the_damage() {
     complete(wal, &disk, &recovered, &model, "after the snapshot");
 }
 
-// The engine has found a damaged block while restoring the state machine, and opens the log again.
 #[test]
-fn a_quarantined_snapshot_counts_as_missing() {
+fn opening_sets_a_snapshot_with_a_damaged_block_aside() {
     let (disk, _) = log_after_a_snapshot();
     let (path, bytes) = files(&disk.image(), ".snap").remove(0);
     disk.corrupt(&path, bytes.len() as u64 - 100, |byte| byte ^ 1);
-    let (wal, recovered) = try_open(&disk).expect("the header is valid");
-    assert_eq!(recovered.repair_target, None);
-    wal.snapshots().verify(at(18, 1)).expect_err("a block is damaged");
-    wal.snapshots().set_aside(at(18, 1)).expect("a healthy disk");
-    drop(wal);
+    assert!(matches!(open_strictly(&disk), Err(OpenError::Corrupt(_))));
+    assert_eq!(files(&disk.image(), ".snap").len(), 1, "a refusal changes nothing");
     assert_eq!(
         try_open(&disk).expect("repaired").1.repair_target,
         Some(RepairTarget { last: at(21, 2) })

@@ -5,7 +5,7 @@
 //! nothing further. A failed snapshot is only reported. Damage that is found in the background
 //! begins an orderly shutdown, in which a leader first transfers its leadership.
 
-use kontiki_core::{Index, Instant, PeerReport};
+use kontiki_core::{Index, Instant, PeerReport, Stop};
 use kontiki_driver::protocol::REPLY_TIME;
 use kontiki_driver::sessions::stopwatch::Laps;
 use kontiki_driver::{BuildFailed, Input, TaskError, TaskOutput};
@@ -177,7 +177,15 @@ impl<R: Send + 'static> Replica<R> {
             }
             Notice::Removed => return Some(StopReason::Removed),
             Notice::WrongDisk(reason) => return Some(StopReason::WrongDisk(reason)),
-            Notice::RunsTwice(reason) => return Some(StopReason::RunsTwice(reason)),
+            Notice::RunsTwice(reason) => {
+                // The engine completes all writes before it counts as stopped.
+                self.driver.handle(
+                    now,
+                    Input::Stop(Stop::RunsTwice(reason.clone())),
+                    &mut self.work,
+                );
+                return Some(StopReason::RunsTwice(reason));
+            }
             Notice::SnapshotDamaged => Input::SnapshotDamaged,
             Notice::Damaged(reason) => {
                 self.begin_shutdown(now, StopReason::Damaged(reason));

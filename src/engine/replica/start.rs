@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
-use kontiki_core::{Knowledge, ReplicaId, Saved, SnapshotStore};
+use kontiki_core::{ReplicaId, Saved, SnapshotStore};
 use kontiki_driver::clock::ReplicatedClock;
 use kontiki_driver::start::{ReplicaKind, Start, StartFailed};
 use kontiki_driver::threshold::Threshold;
@@ -87,7 +87,6 @@ pub(crate) struct Facilities {
 pub(crate) struct ReplicaParts<R> {
     pub(crate) raft: kontiki_core::Config,
     pub(crate) saved: Saved,
-    pub(crate) knowledge: Knowledge,
     pub(crate) reader: AnyReader,
     pub(crate) snapshots: Arc<dyn SnapshotStore>,
     pub(crate) transport: Arc<dyn Peers>,
@@ -154,22 +153,12 @@ impl<R: Send + 'static> Replica<R> {
         facilities: &Arc<Facilities>,
         parts: ReplicaParts<R>,
     ) -> Result<Created<R>, StartError> {
-        let ReplicaParts {
-            raft,
-            saved,
-            knowledge,
-            reader,
-            snapshots,
-            transport,
-            mut machine,
-            hosted,
-        } = parts;
+        let ReplicaParts { raft, saved, reader, snapshots, transport, mut machine, hosted } = parts;
         let Facilities { config, clock, wakeup, .. } = &**facilities;
         let start = Start {
             kind: if hosted.is_some() { ReplicaKind::Hosted } else { ReplicaKind::Root },
             config: raft,
             saved,
-            knowledge,
             policy: SnapshotPolicy {
                 entries: config.snapshot_entries,
                 bytes: config.snapshot_bytes,
@@ -181,8 +170,6 @@ impl<R: Send + 'static> Replica<R> {
             start.restore(clock.now(), &mut machine, &reader, &*snapshots).map_err(start_error)?;
         let time = ReplicatedClock::new(config.raft.election_timeout);
         let driver = driver.with_streams().with_clock(time.clone());
-        // The other groups of a host start only after the root has recorded the disk.
-        let driver = if hosted.is_none() { driver.counting_recorded_disks() } else { driver };
         let raft = driver.raft();
         transport.on_membership_changed(raft.membership());
 
@@ -293,6 +280,5 @@ fn start_error(failure: StartFailed) -> StartError {
             StartError::snapshot(applied, base, &reason)
         }
         StartFailed::Restore(error) => error.into(),
-        StartFailed::Contradiction(contradiction) => contradiction.into(),
     }
 }

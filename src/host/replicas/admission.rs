@@ -5,10 +5,10 @@
 //! with this disk. Before that, the host may have restored a backup for the second time, and its
 //! replicas would form majorities with those of other such hosts.
 
-use kontiki_core::{Incarnation, Raft};
+use kontiki_core::Raft;
 
-/// Returns whether the root has committed `disk` as the disk of this member.
-pub(super) fn is_admitted(root: &Raft, disk: Option<Incarnation>) -> bool {
+/// Returns whether the root has committed the disk of this member.
+pub(super) fn is_admitted(root: &Raft) -> bool {
     let own = root.committed_membership().and_then(|hosts| hosts.member(root.id()));
-    own.is_some_and(|own| own.incarnation == disk)
+    own.is_some_and(|own| own.incarnation == root.incarnation())
 }

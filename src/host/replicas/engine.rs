@@ -235,7 +235,7 @@ impl HostGroups {
 
     /// Updates the list of hosts from the root's membership.
     fn follow(&mut self, now: Instant, root: &Raft) {
-        if !self.is_open && admission::is_admitted(root, self.facilities.config.raft.incarnation) {
+        if !self.is_open && admission::is_admitted(root) {
             self.is_open = true;
             self.awaiting_admission.clear();
         }
@@ -292,7 +292,7 @@ impl HostGroups {
     fn start_replica(&mut self, saved: SavedReplica) {
         let id = saved.id;
         self.starts += 1;
-        self.contradicted.extend(saved.knowledge.contradiction.map(|_| id.group));
+        self.contradicted.extend(saved.saved.knowledge.contradiction.map(|_| id.group));
         let launch = Launch {
             saved,
             config: self.host.config_of(id),
@@ -390,7 +390,9 @@ impl HostGroups {
             return;
         };
         let Some(reason) = running.hosted.turn(now, id, &mut self.host) else { return };
-        self.contradicted.extend(running.hosted.driver.raft().contradiction().map(|_| id.group));
+        if let Some(kontiki_core::Stop::Contradiction(_)) = running.hosted.work.stop {
+            self.contradicted.insert(id.group);
+        }
         if !matches!(reason, StopReason::Shutdown | StopReason::Removed) {
             tracing::error!(group = %id.group, %reason, "a replica has stopped");
         }

@@ -219,8 +219,8 @@ impl Launch {
         view.load(&states.database, id, Use::Replica).map_err(|error| Kind::State.error(error))?;
         states.aborts.watch(id, &view);
         if self.has_lost_state(machine.applied()) {
-            let SavedReplica { saved, knowledge, .. } = &self.saved;
-            let is_current = saved.repair_target.is_none() && !knowledge.is_restored;
+            let saved = &self.saved.saved;
+            let is_current = saved.repair_target.is_none() && !saved.knowledge.is_restored;
             let members = saved.memberships.last().filter(|_| is_current).map(|(_, it)| &**it);
             let index = saved.snapshot.index;
             Loss { data_dir: &states.data_dir, member: id.member, members, index }
@@ -272,12 +272,11 @@ impl Launch {
         options: Options,
     ) -> Result<(Handle<Answer>, Complete), StartError> {
         let Self { saved, config, facilities, cluster, table, files } = self;
-        let SavedReplica { id, founding, mut saved, knowledge, .. } = saved;
+        let SavedReplica { id, founding, mut saved, .. } = saved;
         saved.applied = machine.applied();
         let seed = ReplicaParts {
             raft: config,
             saved,
-            knowledge,
             reader: AnyReader::new(files.log.reader(id)),
             snapshots,
             transport: Arc::new(GroupPeers::new(Arc::clone(&cluster), id, &founding)),

@@ -13,7 +13,9 @@ use kontiki_core::{LogStore, NodeId, SnapshotStore};
 use kontiki_driver::life::{Intent, Policy, Standing};
 use kontiki_grpc::internal::Standing as Claim;
 use kontiki_grpc::internal::operator::Access;
-use kontiki_grpc::{ClusterId, GrpcTransport, HostInbound, Identity, Inbound, PeerEvent};
+use kontiki_grpc::{
+    ClusterId, GrpcTransport, HostInbound, Identity, Inbound, PeerEvent, Receivers,
+};
 use kontiki_platform::Boxed;
 use kontiki_storage::{Recovered, SavedGroups, Wal};
 use tokio::sync::mpsc;
@@ -43,11 +45,8 @@ use crate::start::plan::Plan;
 use crate::start::provisional::ProvisionalNode;
 use crate::start::servers::{PeerListener, Servers};
 
-/// The maximum numbers of received messages that wait for the driver, on each lane.
-const CONTROL_MESSAGES_MAX: usize = 256;
-const BULK_MESSAGES_MAX: usize = 64;
-/// The maximum number of waiting notices. The transport repeats notices that do not fit.
-const EVENTS_MAX: usize = 256;
+/// The maximum number of waiting notices.
+const NOTICES_MAX: usize = 256;
 /// The capacity of the channels for groups other than the root. The heartbeats between hosts
 /// (pulses) queue behind these batches.
 const GROUP_BATCHES_MAX: usize = 16;
@@ -182,14 +181,11 @@ impl Opened {
         let cluster = ClusterId(self.cluster_id());
         let identity =
             Identity { cluster, node: self.config.raft.id, incarnation: self.incarnation };
-        let (control, urgent) = mpsc::channel(CONTROL_MESSAGES_MAX);
-        let (bulk, bulky) = mpsc::channel(BULK_MESSAGES_MAX);
-        let (events, happened) = mpsc::channel(EVENTS_MAX);
-        let (notices, told) = mpsc::channel(EVENTS_MAX);
-        let inbound = Inbound { control, bulk, events, snapshots: Some(snapshots) };
+        let (inbound, Receivers { control, bulk, events }) = Inbound::channels(snapshots);
+        let (notices, told) = mpsc::channel(NOTICES_MAX);
         let transport =
             Arc::new(self.grpc.network.connect(identity, &self.recovered, inbound, groups)?);
-        let inbox = Inbox { control: urgent, bulk: bulky, notices: told };
+        let inbox = Inbox { control, bulk, notices: told };
         let meters = Meters {
             log: self.log.built_in().map(Wal::meter),
             transport: Arc::downgrade(&transport),
@@ -214,7 +210,7 @@ impl Opened {
         let weak_notices = notices.downgrade();
         let (close, attach) = self.serve(
             Arc::clone(&transport),
-            happened,
+            events,
             notices,
             operators,
             host.as_ref().map(Arc::downgrade),

@@ -161,9 +161,6 @@ impl Opened {
             return Err(StartError::snapshot(applied, base, &reason));
         };
         tracing::error!(%error, %applied, %base, "cannot use the snapshot for the state machine");
-        if let SnapshotError::Damaged(_) = error {
-            snapshots.set_aside(last).map_err(storage_error)?;
-        }
         log.close().map_err(storage_error)?;
         options.state_kept = StateKept::InSnapshot;
         let opened =

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use kontiki_core::{
-    Entry, HardState, Index, LogPosition, LogReader, Membership, Payload, Saved, SnapshotMark,
-    Term, TermRuns, Write,
+    Entry, HardState, Index, Knowledge, LogPosition, LogReader, Membership, Payload, Saved,
+    SnapshotMark, Term, TermRuns, Write,
 };
 use rand::{Rng, RngExt};
 
@@ -90,6 +90,8 @@ impl Model {
             log.push(entry.index, entry.index, entry.term);
         }
         Saved {
+            incarnation: None,
+            knowledge: Knowledge::default(),
             hard_state: self.hard_state,
             log,
             memberships: self.memberships.clone(),

@@ -40,6 +40,7 @@ pub fn entries(entries: impl IntoIterator<Item = Entry>) -> Write {
         entries: entries.into_iter().collect(),
         hard_state: None,
         snapshot: None,
+        knowledge: None,
     }
 }
 

@@ -39,8 +39,8 @@ use core::time::Duration;
 use std::collections::{BTreeMap, VecDeque};
 
 use kontiki_core::{
-    Config, Effect, Envelope, Event, HardState, Incarnation, Index, Instant, Membership, NodeId,
-    Raft, RoleKind, Term, Ticket,
+    Change, Config, Effect, Envelope, Event, HardState, Incarnation, Index, Instant, Membership,
+    NodeId, Raft, RestoreError, RoleKind, Term, Ticket,
 };
 use kontiki_driver::trace::{RecordKind, Sink};
 
@@ -56,6 +56,11 @@ use snapshots::Transfer;
 
 use crate::oracles::NodeView as _;
 use crate::trace::recording::Recording;
+
+/// Returns the identity of a node's disk.
+pub(crate) fn disk_of(id: NodeId) -> Incarnation {
+    Incarnation::new(id.get()).expect("an id is not zero")
+}
 
 /// The shortest and the longest duration of an operation.
 pub type Span = (Duration, Duration);
@@ -198,13 +203,16 @@ pub struct CoreCluster {
 
 /// Construction and inspection.
 impl CoreCluster {
-    /// Creates a cluster and starts all its nodes.
+    /// Creates a cluster and starts all its nodes. The first configuration names their disks, so the
+    /// first election needs only a majority.
     ///
     /// # Panics
     /// Panics if the configuration is invalid or there are no nodes.
     pub fn new(options: Options) -> Self {
         let ids = || (1..=options.nodes).map(node);
         let founders = Membership::new(ids()).expect("a cluster has nodes");
+        let disks: Vec<_> = ids().map(|id| Change::SetIncarnation(id, disk_of(id))).collect();
+        let founders = founders.changed(&disks, |_| false).expect("all nodes are founders");
         let mut cluster = Self {
             clock: Instant(0),
             dice: Dice::new(options.seed),
@@ -334,7 +342,6 @@ impl CoreCluster {
         let member = self.member_mut(id);
         if member.raft.take().is_some() {
             member.store.crash(kept);
-            member.unsynced_promise_ms = None;
             member.backlog.clear();
             (member.paused, member.is_building) = (false, false);
             self.cancel_snapshots(id);
@@ -344,10 +351,11 @@ impl CoreCluster {
         }
     }
 
-    /// Starts a node from its durable image. Its state machine keeps the applied entries.
+    /// Starts a node from its durable image. Its state machine keeps the applied entries. A node that has
+    /// stopped on a contradiction stays down.
     ///
     /// # Panics
-    /// Panics if the core rejects the image.
+    /// Panics if the core rejects the image for another reason.
     pub fn restart(&mut self, id: NodeId) {
         let (seed, clock) = (self.dice.any(), self.clock);
         let member = self.member_mut(id);
@@ -356,11 +364,11 @@ impl CoreCluster {
         }
         member.run += 1;
         member.next_request = 1; // Request IDs restart with each run.
-        let saved = member.store.durable().saved(member.applied());
         let now = member.local(clock);
-        let raft =
-            Raft::restore(member.config.clone(), saved, seed, now).expect("the image is valid");
-        member.raft = Some(raft.with_knowledge(member.knowledge.clone()));
+        member.raft = match Raft::restore(member.config.clone(), member.saved(), seed, now) {
+            Err(RestoreError::Contradiction(_)) => return,
+            restored => Some(restored.expect("the image is valid")),
+        };
         let member = &self.members[&id];
         let raft = member.raft().expect("the node runs");
         if !self.has_restored_disks {

@@ -158,7 +158,7 @@ impl Simulator {
     }
 
     pub(super) fn start_hosted(&mut self, process: &mut Process, saved: SavedReplica) {
-        let SavedReplica { id, founding, saved, knowledge, .. } = saved;
+        let SavedReplica { id, founding, saved, .. } = saved;
         if process.host().replica(id.group).is_none_or(|(current, _)| current != id) {
             return; // It was removed meanwhile.
         }
@@ -174,8 +174,8 @@ impl Simulator {
             Shadow::new(Image::found(&first, Vec::new()), node.clock, None)
         });
         let machine = self.make_machine(key, process.id);
-        let started = machine
-            .and_then(|machine| self.start_replica(process, key, id, saved, knowledge, machine));
+        let started =
+            machine.and_then(|machine| self.start_replica(process, key, id, saved, machine));
         match started {
             Ok(()) => {
                 let hosting = process.hosting.as_mut().expect("the process is a host");

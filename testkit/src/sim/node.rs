@@ -114,15 +114,14 @@ impl Node {
         options.preparation = Preparation::Inline;
         options.state_kept = state_kept;
         let identity = Identity { cluster_id: CLUSTER_ID, node_id: self.id, incarnation: fresh };
-        let (mut wal, recovered) = if Wal::exists(&dir(), &options).map_err(disk_failed)? {
+        let (mut wal, mut recovered) = if Wal::exists(&dir(), &options).map_err(disk_failed)? {
             Wal::open(&dir(), identity.owner(), &options).map_err(open_failure)?
         } else {
             Wal::create(&dir(), identity, &self.founders, &options).map_err(disk_failed)?
         };
         if self.is_restored {
-            let mut knowledge = wal.knowledge();
-            knowledge.is_restored = true;
-            wal.remember(&knowledge).map_err(disk_failed)?;
+            recovered.knowledge.is_restored = true;
+            wal.remember(&recovered.knowledge).map_err(disk_failed)?;
             self.is_restored = false;
         }
         self.incarnation = recovered.identity.incarnation;
@@ -130,8 +129,7 @@ impl Node {
     }
 }
 
-/// Returns whether the root's state machine needs a snapshot that is lost, and sets a damaged one
-/// aside. This mirrors `Opened` in the crate `kontiki`.
+/// Returns whether the root's state machine needs a snapshot that is lost. This mirrors `Opened` in the crate `kontiki`.
 pub(super) fn has_lost_snapshot(
     wal: &Wal,
     recovered: &Recovered,
@@ -148,10 +146,6 @@ pub(super) fn has_lost_snapshot(
                 "the state machine has applied entries up to {applied}, but the log starts after \
                  {base}"
             )))
-        }
-        Err(SnapshotError::Damaged(_)) => {
-            wal.snapshots().set_aside(recovered.snapshot).map_err(disk_failed)?;
-            Ok(true)
         }
         Err(_) => Ok(true),
     }

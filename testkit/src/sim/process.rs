@@ -5,8 +5,7 @@ use std::collections::BTreeMap;
 use std::mem;
 
 use kontiki_core::{
-    GroupChange, GroupId, GroupWrite, Instant, Knowledge, LogStore as _, NodeId, ReplicaId,
-    SavedReplica, Write,
+    GroupChange, GroupId, GroupWrite, Instant, NodeId, ReplicaId, SavedReplica, Write,
 };
 use kontiki_driver::Input;
 use kontiki_storage::{Wal, WalError};
@@ -58,8 +57,6 @@ pub(super) enum Exit {
 #[derive(Default)]
 pub(super) struct Batch {
     pub(super) root: Vec<Write>,
-    /// The knowledge of the root, which is stored after the writes.
-    pub(super) knowledge: Option<Knowledge>,
     pub(super) groups: Vec<GroupWrite>,
     /// The host's number for the last of `groups`.
     pub(super) number: u64,
@@ -262,11 +259,10 @@ impl Process {
 
 impl Batch {
     pub(super) fn write_to(&self, wal: &mut Wal) -> Result<(), WalError> {
-        wal.persist_groups(&self.root, &self.groups)?;
-        self.knowledge.as_ref().map_or(Ok(()), |knowledge| wal.remember(knowledge))
+        wal.persist_groups(&self.root, &self.groups)
     }
 
     fn is_empty(&self) -> bool {
-        self.root.is_empty() && self.knowledge.is_none() && self.groups.is_empty()
+        self.root.is_empty() && self.groups.is_empty()
     }
 }

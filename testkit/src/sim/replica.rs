@@ -225,8 +225,8 @@ impl Turn<'_> {
         for (waiter, result) in mem::take(&mut self.work.ended) {
             self.simulator.end_call(self.replica, waiter, Err(result));
         }
-        if let Some(contradiction) = self.replica.driver.raft().contradiction() {
-            self.report_violation(format!("{:?} stops: {contradiction}", self.member()));
+        if let Some(reason) = self.work.stop.take() {
+            self.report_violation(format!("{:?} stops: {reason}", self.member()));
         }
     }
 

@@ -109,7 +109,8 @@ impl Simulator {
 
     /// Lets `id` receive the report of `witness`, and store it, before anything else happens.
     fn meet(&mut self, id: NodeId, witness: NodeId) {
-        let Some(question) = self.drive_root(id, |driver, _, _| driver.raft().clone().report())
+        let Some(question) = self
+            .drive_root(id, |driver, now, _| driver.raft().clone().report(now, &mut Vec::new()))
         else {
             // The node cannot start now, so tell it when it can.
             self.node_mut(id).is_restored = true;

@@ -49,9 +49,6 @@ impl Turn<'_> {
             }
         }
         self.process.waiting.root.append(&mut self.work.writes);
-        if let Some(knowledge) = self.replica.driver.take_knowledge() {
-            self.process.waiting.knowledge = Some(knowledge);
-        }
         self.simulator.write_next(self.process, self.simulator.now);
         self.mark_removals();
         let raft = self.replica.driver.raft();

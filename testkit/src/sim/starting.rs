@@ -6,8 +6,8 @@ use std::mem;
 use std::sync::Arc;
 
 use kontiki_core::{
-    Config, Entry, Incarnation, Index, Knowledge, LogReader as _, LogStore as _, Membership,
-    NodeId, ReplicaId, RoleKind, Saved, SnapshotStore,
+    Entry, Index, LogReader as _, LogStore as _, Membership, NodeId, ReplicaId, RoleKind, Saved,
+    SnapshotStore,
 };
 use kontiki_driver::start::{ReplicaKind, Start, StartFailed};
 use kontiki_driver::trace::RecordKind;
@@ -91,9 +91,9 @@ impl Simulator {
         for repair in &recovered.repairs {
             self.log_event(|| format!("{id:?} repairs its log: {repair}"));
         }
-        let (saved, knowledge) = (recovered.into_saved(machine.applied()), wal.knowledge());
+        let saved = recovered.into_saved(machine.applied());
         let mut process = Process::new(id, run, wal);
-        self.start_replica(&mut process, ROOT, root_on(id), saved, knowledge, machine)?;
+        self.start_replica(&mut process, ROOT, root_on(id), saved, machine)?;
         Ok(process)
     }
 
@@ -141,15 +141,12 @@ impl Simulator {
         key: GroupKey,
         id: ReplicaId,
         saved: Saved,
-        knowledge: Knowledge,
         mut machine: CheckedMachine,
     ) -> Result<(), StartFailure> {
         let (reader, snapshots) = files_of(process, key, id);
         self.check_durability(key, id.member, &saved, entries(&reader, &saved)?);
         let (kind, config, run) = if key == ROOT {
-            let incarnation = Incarnation::new(self.nodes[&process.id].incarnation);
-            let config = Config { incarnation, ..self.setup.config_of(process.id) };
-            (ReplicaKind::Root, config, process.run)
+            (ReplicaKind::Root, self.setup.config_of(process.id), process.run)
         } else {
             (ReplicaKind::Hosted, process.host().config_of(id), self.next_number())
         };
@@ -158,7 +155,6 @@ impl Simulator {
             kind,
             config,
             saved,
-            knowledge,
             policy: SnapshotPolicy { entries, bytes: 1 << 30 },
             call_timeout: self.setup.call_timeout,
             seed: self.dice.nodes.any(),
@@ -168,9 +164,6 @@ impl Simulator {
             StartFailed::Snapshot { reason, .. } => StartFailure::Unreadable(reason),
             other => StartFailure::Invalid(other.to_string()),
         })?;
-        if key == ROOT {
-            driver = driver.counting_recorded_disks();
-        }
         // A trace must not hold a restored disk to the promises of the one that it replaced.
         let node = &self.nodes[&process.id];
         let disk = node.incarnation.wrapping_add(node.restores);

@@ -386,15 +386,18 @@ story! { the_leader_records_each_incarnation_once, r#"
     nodes 3
     elect N1
     run 200ms
-    identify N2 N1=9
-    identify N1 N2=7
+    change N1 c +N4-learner
     run 200ms
-    log N1
-    > N1 t1 t1:N1+N2+N3
-    identify N1 N2=8
+    > N1: c committed at 2
+    identify N2 N4=9
+    identify N1 N4=7
     run 200ms
-    log N1
-    > N1 t1 t1:N1+N2+N3
+    members N1
+    > N1 at 3: N1+N2+N3+N4-learner
+    identify N1 N4=8
+    run 200ms
+    members N1
+    > N1 at 3: N1+N2+N3+N4-learner
 "# }
 
 // Recording an incarnation does not change the voters, so a pending demotion still waits.
@@ -402,15 +405,14 @@ story! { a_pending_demotion_waits_when_an_incarnation_is_recorded, r#"
     nodes 3
     elect N1
     run 200ms
-    start N4
-    partition N4
     change N1 c +N4 -N2
     run 200ms
     > N1: c committed at 2
+    start N4
+    partition N4
     members N1
     > N1 at 2: N1+N2-retiring+N3+N4-promoting
-    identify N1 N4=7
-    identify N1 N3=8
+    identify N1 N4=4
     run 200ms
     members N1
     > N1 at 3: N1+N2-retiring+N3+N4-promoting

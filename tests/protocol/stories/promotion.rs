@@ -15,18 +15,18 @@ story! { a_learner_is_promoted_once_it_is_active_and_has_caught_up, r#"
     run 500ms
     change N1 e N4=voter
     run 100ms
-    > N1: e committed at 5
+    > N1: e committed at 6
     members N1 N4
-    > N1 at 5: N1+N2+N3+N4
-    > N4 at 5: N1+N2+N3+N4
+    > N1 at 6: N1+N2+N3+N4
+    > N4 at 6: N1+N2+N3+N4
     change N1 f N4=voter
     > N1: f refused: member 4 is not a learner, so it cannot be promoted
     # A voter can be demoted to a learner.
     change N1 g N4=learner
     run 100ms
-    > N1: g committed at 8
+    > N1: g committed at 9
     members N1
-    > N1 at 8: N1+N2+N3+N4-learner
+    > N1 at 9: N1+N2+N3+N4-learner
     change N1 h N4=learner
     > N1: h refused: member 4 is not a voter
     change N1 i N7=learner

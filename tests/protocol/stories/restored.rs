@@ -1,6 +1,9 @@
 //! Disks that go back in time: the rules of `raft-core/src/raft/reports.rs`.
 
-use kontiki_core::{Envelope, Index, Instant, LogPosition, Message, NodeId, Raft, Round, Term};
+use kontiki_core::{
+    Config, Effect, Envelope, Index, Instant, LogPosition, Message, NodeId, Raft, RestoreError,
+    Round, Stop, Term,
+};
 use kontiki_testkit::cores::Cores;
 use kontiki_testkit::internal::cluster::{Member, node as id};
 
@@ -71,10 +74,10 @@ impl Group {
     /// Lets `node` ask `peer` for its report.
     fn ask(&mut self, node: u64, peer: u64) {
         let cluster = self.0.cluster();
-        let question = cluster.call(id(node), |raft, _, _| raft.report());
+        let question = cluster.call(id(node), Raft::report);
         cluster.call(id(peer), |raft, now, effects| raft.handle_question(now, &question, effects));
         cluster.settle();
-        let answer = cluster.call(id(peer), |raft, _, _| raft.report());
+        let answer = cluster.call(id(peer), Raft::report);
         cluster.call(id(node), |raft, now, effects| raft.handle_answer(now, &answer, effects));
         cluster.settle();
     }
@@ -88,7 +91,7 @@ impl Group {
     }
 
     fn contradiction(&self, node: u64) -> Option<(u64, LogPosition)> {
-        self.raft(node).contradiction().map(|it| (it.leader.get(), it.entry))
+        self.0.durable(node).knowledge.contradiction.map(|found| (found.leader.get(), found.entry))
     }
 }
 
@@ -252,7 +255,7 @@ fn the_only_voter_has_no_one_to_wait_for() {
     let copy = group.copy(A);
     group.restore(A, &copy, true);
     assert!(group.campaign(A));
-    assert!(!group.copy(A).knowledge().is_restored);
+    assert!(!group.0.durable(A).knowledge.is_restored);
 }
 
 #[test]
@@ -267,9 +270,13 @@ fn a_node_stops_for_good_if_the_leader_lacks_its_committed_entry() {
     group.heartbeat(C);
     assert_eq!(group.contradiction(A), Some((C, at(2, 1))));
     assert_eq!(group.0.durable(A).log.last(), at(2, 1), "the evidence stays");
-    group.start(A);
-    assert_eq!(group.contradiction(A), Some((C, at(2, 1))));
-    assert!(!group.campaign(A));
+    let effects = group.0.take_effects();
+    assert!(
+        matches!(effects.last(), Some((A, Effect::Stop(Stop::Contradiction(_))))),
+        "{effects:?}"
+    );
+    let restart = Raft::restore(Config::new(id(A)), group.0.durable(A), 1, Instant(0));
+    assert!(matches!(restart, Err(RestoreError::Contradiction(_))));
     assert_eq!((group.contradiction(B), group.contradiction(C)), (None, None));
 }
 

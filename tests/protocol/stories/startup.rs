@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use kontiki_core::{
-    Config, Effect, Event, Index, Instant, LogPosition, Membership, Raft, RestoreError, Saved,
-    Snapshot, Term, TermRuns,
+    Config, Effect, Event, Incarnation, Index, Instant, LogPosition, Membership, Raft,
+    RestoreError, Saved, Snapshot, Term, TermRuns,
 };
 use kontiki_testkit::internal::cluster::node;
 
@@ -20,7 +20,12 @@ fn at(index: u64) -> LogPosition {
 fn saved(base: u64, last: u64, snapshot: u64) -> Saved {
     let mut log = TermRuns::starting_after(at(base));
     log.push(Index(base + 1), Index(last), Term(1));
-    Saved { log, snapshot: at(snapshot), ..Saved::first_start(founders()) }
+    Saved {
+        incarnation: Incarnation::new(1),
+        log,
+        snapshot: at(snapshot),
+        ..Saved::first_start(founders())
+    }
 }
 
 fn start(saved: Saved) -> Result<Raft, RestoreError> {
@@ -45,7 +50,7 @@ fn an_older_snapshot_is_ignored() {
         let snapshot = Snapshot { last: at(index), membership, membership_index: Index::ZERO };
         let mut effects = Vec::new();
         raft.handle(Instant(0), Event::SnapshotTaken(snapshot), &mut effects);
-        effects.len()
+        effects.iter().filter(|effect| matches!(effect, Effect::Persist(_))).count()
     };
     assert_eq!(taken(5, &mut raft), 0, "an older snapshot");
     assert_eq!(taken(8, &mut raft), 0, "the same snapshot");
@@ -63,4 +68,10 @@ fn invalid_state_is_rejected() {
     let repeated = vec![(Index(4), Arc::new(founders())), (Index(4), Arc::new(founders()))];
     let repeated = Saved { memberships: repeated, ..saved(3, 10, 8) };
     assert_eq!(start(repeated).expect_err("out of order"), RestoreError::NoMembership);
+}
+
+#[test]
+fn a_disk_without_an_identity_is_refused() {
+    let saved = Saved::first_start(founders());
+    assert_eq!(start(saved).err(), Some(RestoreError::NoIncarnation));
 }

@@ -35,6 +35,7 @@ fn mark(ticket: u64, base: u64, last: u64) -> Write {
         entries: Entries::EMPTY,
         hard_state: None,
         snapshot: Some(Box::new(SnapshotMark { snapshot: snapshot(last), base: at(base) })),
+        knowledge: None,
     }
 }
 

@@ -138,7 +138,7 @@ impl Replica {
         replica.saved.memberships = state.memberships;
         replica.saved.snapshot = state.snapshot;
         replica.saved.repair_target = knowledge.repair_target;
-        replica.knowledge = knowledge;
+        replica.saved.knowledge = knowledge;
         Some(replica)
     }
 

@@ -203,6 +203,7 @@ mod tests {
             entries: entries.collect::<Vec<_>>().into(),
             hard_state: None,
             snapshot: None,
+            knowledge: None,
         }
     }
 

@@ -350,6 +350,7 @@ impl SingleLog {
                 entries: Entries::EMPTY,
                 hard_state: (hard_state != old).then_some(hard_state),
                 snapshot: mark.map(Box::new),
+                knowledge: None,
             }],
         )
     }

@@ -128,10 +128,17 @@ fn a_newer_snapshot_replaces_a_damaged_one() {
 }
 
 #[test]
-fn a_damaged_block_is_found_by_the_scrubber_and_repaired_on_request() {
+fn opening_finds_a_damaged_block() {
     let (disk, _, _) = log();
     disk.corrupt(&file(1), 600, |byte| byte ^ 1);
-    let (mut wal, _) = open_strictly(&disk).expect("opening reads no blocks");
+    assert_restarted(&World::open(&disk).1, replica(1, 0));
+}
+
+#[test]
+fn a_damaged_block_is_found_by_the_scrubber_and_repaired_on_request() {
+    let (disk, _, _) = log();
+    let (mut wal, _) = open_strictly(&disk).expect("an intact log");
+    disk.corrupt(&file(1), 600, |byte| byte ^ 1);
     let mut scrubber = wal.scrubber();
     for _ in 0..2 {
         assert_eq!(scrubber.step(u64::MAX).expect("the root is intact"), Scrubbed::All);

@@ -102,12 +102,12 @@ impl World {
         world.tombstones = saved.tombstones.iter().map(|id| (id.group, id.member)).collect();
         for replica in saved.replicas {
             assert_eq!(replica.founding, founding());
-            assert_eq!(replica.saved.repair_target, replica.knowledge.repair_target);
+            assert_eq!(replica.saved.repair_target, replica.saved.knowledge.repair_target);
             let model = Model::read(&replica.saved, &wal.groups().reader(replica.id));
             let model = model.expect("all recovered entries are readable");
             let newest = wal.groups().snapshots(replica.id).newest().expect("a healthy disk");
             assert_eq!(newest.map_or(LogPosition::ZERO, |it| it.snapshot().last), model.snapshot);
-            world.replicas.insert(replica.id, (model, replica.knowledge));
+            world.replicas.insert(replica.id, (model, replica.saved.knowledge));
         }
         world
     }

@@ -216,6 +216,7 @@ fn create_log(
         entries: Entries::default(),
         hard_state: Some(HardState { term: BASE.term, vote: None, commit: BASE.index }),
         snapshot: Some(Box::new(SnapshotMark { snapshot, base: BASE })),
+        knowledge: None,
     }])?;
     log.close()?;
     Ok(())

@@ -3,8 +3,9 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use kontiki_core::{Config, Entry, Event, Index, Instant, Knowledge, Raft, RequestId, Ticket};
+use kontiki_core::{Config, Entry, Event, Index, Instant, Raft, RequestId, Saved, Ticket};
 
+use super::disk_of;
 use super::store::Store;
 use crate::clock::Clock;
 use crate::oracles::NodeView;
@@ -26,10 +27,6 @@ pub struct Member {
     pub(super) run: u64,
     pub(super) raft: Option<Raft>,
     pub(super) store: Store,
-    /// The stored knowledge. It has only the promise for leases, unless disks may go back in time.
-    pub(super) knowledge: Knowledge,
-    /// A promise for leases that the next sync stores.
-    pub(super) unsynced_promise_ms: Option<u32>,
     pub(super) disk: DiskMode,
     /// The number of replaced disks.
     pub(super) disks: u64,
@@ -54,8 +51,6 @@ impl Member {
             run: 0,
             raft: None,
             store,
-            knowledge: Knowledge::default(),
-            unsynced_promise_ms: None,
             disk: DiskMode::Working,
             disks: 0,
             clock: Clock::default(),
@@ -79,9 +74,9 @@ impl Member {
         &self.store
     }
 
-    /// Returns the stored knowledge.
-    pub fn knowledge(&self) -> &Knowledge {
-        &self.knowledge
+    /// Returns the state from which the node would restart.
+    pub fn saved(&self) -> Saved {
+        self.store.saved(disk_of(self.config.id), self.applied())
     }
 
     /// Returns the configuration used at the next start.

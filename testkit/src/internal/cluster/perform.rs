@@ -3,7 +3,7 @@
 use kontiki_core::{Effect, Event, NodeId, Ticket};
 
 use super::ballots::Request;
-use super::{CoreCluster, DiskMode, Load, Member, Task};
+use super::{CoreCluster, DiskMode, Load, Member, Task, disk_of};
 use crate::oracles::{CoreTurn, NodeView};
 
 impl CoreCluster {
@@ -19,6 +19,9 @@ impl CoreCluster {
 
     /// Passes an event to a node. A stopped node misses it, and a paused node handles it later.
     pub(super) fn handle_event(&mut self, id: NodeId, event: Event) {
+        if let Event::Receive(envelope) = &event {
+            self.shake_hands(id, envelope.from);
+        }
         let Some(member) = self.members.get_mut(&id) else { return };
         if member.paused {
             member.backlog.push_back(event);
@@ -44,6 +47,15 @@ impl CoreCluster {
         }
     }
 
+    /// Tells a node the disk of a member whose disk is not recorded, as a transport would.
+    fn shake_hands(&mut self, id: NodeId, peer: NodeId) {
+        let raft = self.members.get(&id).and_then(Member::raft);
+        let member = raft.and_then(|raft| raft.membership().member(peer));
+        if member.is_some_and(|member| member.incarnation.is_none()) {
+            self.identify(id, peer, disk_of(peer));
+        }
+    }
+
     /// Checks the effects that a core has returned, and performs them.
     pub(super) fn end_step(&mut self, id: NodeId, effects: Vec<Effect>) {
         let members = &self.members;
@@ -62,7 +74,6 @@ impl CoreCluster {
             self.log(id, || format!("   -> {effect:?}"));
             self.perform(id, effect);
         }
-        self.store_knowledge(id);
         let member = &self.members[&id];
         if let Some(raft) = member.raft().filter(|_| !self.has_restored_disks) {
             self.oracles.after(raft, member);
@@ -130,7 +141,9 @@ impl CoreCluster {
             | Effect::Resolve { .. }
             | Effect::Refuse { .. }
             | Effect::PeerRegressed { .. }
-            | Effect::RoleChanged(_) => self.news.push((id, effect)),
+            | Effect::RoleChanged(_)
+            | Effect::Stop(_) => self.news.push((id, effect)),
+            Effect::MembershipCommitted { .. } => {} // This network refuses no node.
         }
     }
 
@@ -180,9 +193,6 @@ impl CoreCluster {
         let member = self.member_mut(id);
         if member.raft.is_some() {
             member.store.sync(ticket);
-            if let Some(promise_ms) = member.unsynced_promise_ms.take() {
-                member.knowledge.lease_promise_ms = promise_ms;
-            }
             self.handle_event(id, Event::Persisted(ticket));
         }
     }

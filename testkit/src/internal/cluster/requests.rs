@@ -1,9 +1,9 @@
 //! Requests that callers send to nodes.
 
 use bytes::Bytes;
-use kontiki_core::{AdminRequest, ChangeSet, Entries, Event, NodeId, RequestId, Requests};
+use kontiki_core::{AdminRequest, Change, ChangeSet, Entries, Event, NodeId, RequestId, Requests};
 
-use super::CoreCluster;
+use super::{CoreCluster, disk_of};
 
 /// Requests.
 impl CoreCluster {
@@ -28,7 +28,17 @@ impl CoreCluster {
     }
 
     /// Requests a membership change. Returns `None` if the node is stopped.
-    pub fn change(&mut self, id: NodeId, set: ChangeSet) -> Option<RequestId> {
+    ///
+    /// A new member that exists already is added together with its disk. The disk of any other one is
+    /// recorded after its first message.
+    pub fn change(&mut self, id: NodeId, mut set: ChangeSet) -> Option<RequestId> {
+        let added = set.changes.iter().filter_map(|change| match change {
+            Change::AddVoter(new) | Change::AddLearner(new) => Some(new.id),
+            _ => None,
+        });
+        let existing: Vec<_> = added.filter(|new| self.members.contains_key(new)).collect();
+        set.changes
+            .extend(existing.into_iter().map(|new| Change::SetIncarnation(new, disk_of(new))));
         self.administer(id, AdminRequest::Change(set))
     }
 

@@ -6,8 +6,7 @@ use super::{CoreCluster, Member};
 
 /// Restored disks.
 impl CoreCluster {
-    /// Stores the knowledge of each core from now on, and turns the oracles off: a disk that goes
-    /// back in time breaks the promises that they check.
+    /// Turns the oracles off: a disk that goes back in time breaks the promises that they check.
     pub fn allow_restored_disks(&mut self) {
         self.has_restored_disks = true;
     }
@@ -20,8 +19,7 @@ impl CoreCluster {
         assert!(member.raft.is_none(), "the node is stopped");
         member.store = copy.store.clone();
         member.machine = copy.machine.clone();
-        member.knowledge = copy.knowledge.clone();
-        member.knowledge.is_restored = is_told;
+        member.store.set_restored(is_told);
     }
 
     /// Calls a method of a running core that is not an event, and performs its effects.
@@ -36,16 +34,5 @@ impl CoreCluster {
         let result = call(raft, now, &mut effects);
         self.end_step(id, effects);
         result
-    }
-
-    pub(super) fn store_knowledge(&mut self, id: NodeId) {
-        let stores_all = self.has_restored_disks;
-        let member = self.member_mut(id);
-        let Some(knowledge) = member.raft.as_mut().and_then(Raft::take_knowledge) else { return };
-        if stores_all {
-            member.knowledge = knowledge;
-        } else {
-            member.unsynced_promise_ms = Some(knowledge.lease_promise_ms);
-        }
     }
 }

@@ -10,8 +10,8 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use kontiki_core::{
-    Entries, Entry, HardState, Index, LogPosition, Membership, Payload, RepairTarget, Saved,
-    Snapshot, Term, TermRuns, Ticket, Write,
+    Entries, Entry, HardState, Incarnation, Index, Knowledge, LogPosition, Membership, Payload,
+    RepairTarget, Saved, Snapshot, Term, TermRuns, Ticket, Write,
 };
 
 /// The contents of a disk: hard state, log and snapshot.
@@ -190,6 +190,8 @@ impl Image {
         let memberships =
             self.memberships().map(|(index, membership)| (index, Arc::clone(membership)));
         Saved {
+            incarnation: None,
+            knowledge: Knowledge::default(),
             hard_state: self.hard_state,
             log,
             memberships: memberships.collect(),
@@ -214,6 +216,8 @@ pub struct SnapshotFile {
 pub struct Store {
     live: Image,
     durable: Image,
+    /// The durable knowledge.
+    knowledge: Knowledge,
     pending: VecDeque<Write>,
     files: BTreeMap<LogPosition, SnapshotFile>,
 }
@@ -222,7 +226,13 @@ impl Store {
     /// Creates a disk that holds `image`.
     pub fn new(image: Image) -> Self {
         let (pending, files) = (VecDeque::new(), BTreeMap::new());
-        Self { live: image.clone(), durable: image, pending, files }
+        Self {
+            live: image.clone(),
+            durable: image,
+            knowledge: Knowledge::default(),
+            pending,
+            files,
+        }
     }
 
     /// Returns the contents visible to the running node.
@@ -233,6 +243,22 @@ impl Store {
     /// Returns the contents that survive a crash.
     pub fn durable(&self) -> &Image {
         &self.durable
+    }
+
+    /// Returns the knowledge that survives a crash.
+    pub fn knowledge(&self) -> &Knowledge {
+        &self.knowledge
+    }
+
+    /// Sets whether the node knows at its next start that this disk is an old copy.
+    pub fn set_restored(&mut self, is_restored: bool) {
+        self.knowledge.is_restored = is_restored;
+    }
+
+    /// Returns the state from which a node restarts, given the applied index of its state machine.
+    pub fn saved(&self, incarnation: Incarnation, applied: Index) -> Saved {
+        let knowledge = self.knowledge.clone();
+        Saved { incarnation: Some(incarnation), knowledge, ..self.durable.saved(applied) }
     }
 
     /// Returns the snapshots, oldest first.
@@ -259,7 +285,7 @@ impl Store {
     /// Makes all writes up to `ticket` durable, and deletes snapshots that are no longer needed.
     pub fn sync(&mut self, ticket: Ticket) {
         while let Some(write) = self.pending.pop_front_if(|write| write.ticket <= ticket) {
-            self.durable.apply(&write);
+            self.make_durable(&write);
             if let Some(mark) = &write.snapshot {
                 let last = mark.snapshot.last;
                 assert!(self.files.contains_key(&last), "the log refers only to durable snapshots");
@@ -281,10 +307,17 @@ impl Store {
     /// Drops the pending writes, except for the `kept` oldest ones. These may have reached the disk
     /// although they were not acknowledged.
     pub fn crash(&mut self, kept: usize) {
-        for write in self.pending.drain(..).take(kept) {
-            self.durable.apply(&write);
+        for write in std::mem::take(&mut self.pending).iter().take(kept) {
+            self.make_durable(write);
         }
         self.live = self.durable.clone();
+    }
+
+    fn make_durable(&mut self, write: &Write) {
+        self.durable.apply(write);
+        if let Some(knowledge) = &write.knowledge {
+            self.knowledge.clone_from(knowledge);
+        }
     }
 
     /// Returns the contents after a crash that the `kept` oldest pending writes survive.
@@ -307,6 +340,7 @@ impl Store {
         let commit = image.hard_state.commit.min(last);
         image.hard_state = HardState { term: image.last().term, vote: None, commit };
         image.repair_target = None;
+        self.knowledge = Knowledge::default();
         self.crash(0);
     }
 

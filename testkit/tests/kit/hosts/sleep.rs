@@ -2,7 +2,7 @@
 
 use kontiki_core::{
     Append, Config, Entry, Envelope, Event, Index, Instant, LogPosition, Membership, Message,
-    Payload, Raft, Saved, Term, Ticket,
+    Payload, Saved, Term, Ticket,
 };
 use kontiki_testkit::internal::cluster::node;
 use kontiki_testkit::simulation::Outcome::{Executed, Pending};
@@ -211,7 +211,8 @@ fn a_follower_that_never_noticed_its_outage_catches_up() {
 fn a_follower_that_waits_for_a_commit_neither_sleeps_nor_trusts_pulses() {
     let members = Membership::new([1, 2, 3].map(node)).expect("voters");
     let (config, saved) = (Config::new(node(3)), Saved::first_start(members));
-    let mut raft = Raft::restore(config, saved, 1, Instant(0)).expect("valid");
+    let mut raft =
+        kontiki_core::internal::restore_hosted(config, saved, 1, Instant(0)).expect("valid");
     let (term, mut effects) = (Term(1), Vec::new());
     let entries = Entry { index: Index(1), term, payload: Payload::Empty }.into();
     let append = Append { previous: LogPosition::ZERO, entries, commit: Index::ZERO };

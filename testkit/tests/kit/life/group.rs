@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
+use kontiki_core::internal::restore_hosted;
 use kontiki_core::{
     AdminRequest, Change, ChangeSet, Config, Effect, Entries, Entry, Envelope, Event, HardState,
     Incarnation, Instant, Member, MemberState, Membership, NodeId, Raft, RequestId, Requests,
@@ -313,15 +314,10 @@ impl Group {
     fn launch(&mut self, at: usize) {
         let seed = self.next_request().0;
         let volume = self.machines[at].volume.as_ref().expect("a log");
-        let config = Config {
-            incarnation: Some(volume.disk),
-            check_invariants: false,
-            ..Config::new(volume.id)
-        };
-        let mut raft = Raft::restore(config, volume.saved(), seed, self.now).expect("a valid log");
-        if self.left.rules != Rules::AllDisksCount {
-            raft = raft.counting_recorded_disks();
-        }
+        let config = Config { check_invariants: false, ..Config::new(volume.id) };
+        let restore =
+            if self.left.rules == Rules::AllDisksCount { restore_hosted } else { Raft::restore };
+        let raft = restore(config, volume.saved(), seed, self.now).expect("a valid log");
         self.machines[at].process = Some(Process { raft: Box::new(raft), seen: BTreeMap::new() });
     }
 

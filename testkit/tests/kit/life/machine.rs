@@ -95,6 +95,7 @@ impl Volume {
 
     pub(super) fn saved(&self) -> Saved {
         let mut saved = Saved::first_start(Membership::unknown());
+        saved.incarnation = Some(self.disk);
         saved.hard_state = self.hard_state;
         saved.memberships =
             self.memberships().map(|(index, members)| (index, Arc::clone(members))).collect();

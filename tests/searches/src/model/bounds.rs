@@ -81,8 +81,9 @@ pub enum Opening {
 /// The voters that count for a majority.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Counting {
+    /// As in the groups of a host other than the root.
     AllVoters,
-    /// The voters whose disks the group has recorded, as in the engine.
+    /// The voters whose disks the group has recorded, as in any other group.
     RecordedDisks,
 }
 

@@ -3,10 +3,11 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;
+use kontiki_core::internal::restore_hosted;
 use kontiki_core::{
     AdminRequest, Change, ChangeSet, Config, Effect, Entries, Entry, Event, HardState, Incarnation,
-    Index, Instant, Knowledge, Membership, Message, NodeId, Payload, Raft, RequestId, Requests,
-    RoleKind, Saved, Snapshot, Term, Ticket,
+    Index, Instant, Membership, Message, NodeId, Payload, Raft, RequestId, Requests, RoleKind,
+    Saved, Snapshot, Term, Ticket,
 };
 
 use super::action::{Action, Machine, Packet};
@@ -23,8 +24,6 @@ pub(super) struct Local {
     pub(super) store: Store,
     /// The last index applied by the state machine.
     pub(super) machine: Index,
-    /// The knowledge on the disk.
-    knowledge: Knowledge,
     /// The number of times that the disk was restored from a copy.
     pub(super) restores: u8,
     pub(super) open: BTreeMap<RequestId, Open>,
@@ -88,7 +87,6 @@ impl Local {
             raft,
             store: Store::new(image),
             machine: Index::ZERO,
-            knowledge: Knowledge::default(),
             restores: 0,
             open: BTreeMap::new(),
             requests: 0,
@@ -106,7 +104,7 @@ impl Local {
     pub(super) fn describe(&self, text: &mut Text) {
         let pending: Vec<_> = self.store.writes().collect();
         let files: Vec<_> = self.store.files().map(|file| &file.snapshot).collect();
-        let disk = (self.store.durable(), pending, files, &self.knowledge, self.restores);
+        let disk = (self.store.durable(), pending, files, self.store.knowledge(), self.restores);
         text.show(&(&self.raft, disk, self.machine, &self.open, self.run));
         text.counting_from(self.clock.0);
     }
@@ -224,11 +222,6 @@ impl Local {
                 step.administer(bounds, Open::Transfer, AdminRequest::Transfer(Some(to)));
             }
         }
-        if step.local.store.pending().len() == 0
-            && let Some(knowledge) = step.local.raft.take_knowledge()
-        {
-            step.local.knowledge = knowledge;
-        }
         rules::check_settled(self, &mut step);
         step
     }
@@ -273,7 +266,10 @@ impl Outcome {
             Packet::Sent { peer, last, .. } => Event::SnapshotSent { peer: *peer, last: *last },
             Packet::Question { restores, report, .. } => {
                 // A copy answers: recording its leadership would only multiply the states.
-                let (to, report) = (report.from(), self.local.raft.clone().report());
+                let (to, report) = (
+                    report.from(),
+                    self.local.raft.clone().report(self.local.clock, &mut Vec::new()),
+                );
                 return self.sent.push(Packet::Answer { to, restores: *restores, report });
             }
             Packet::Answer { restores, .. } if *restores != self.local.restores => return,
@@ -347,6 +343,8 @@ impl Outcome {
             | Effect::ReadReady { .. }
             | Effect::Transferred { .. }
             | Effect::MembershipChanged { .. }
+            | Effect::MembershipCommitted { .. }
+            | Effect::Stop(_)
             | Effect::Resolve { .. }
             | Effect::Refuse { .. }
             | Effect::PeerRegressed { .. }
@@ -375,10 +373,9 @@ impl Outcome {
         local.open.clear();
         local.requests = 0;
         local.run += u64::from(bounds.reads > 0);
-        let (saved, seed) = (local.store.durable().saved(local.machine), local.run);
+        let (saved, seed) = (local.store.saved(disk(), local.machine), local.run);
         let config = bounds.config(local.raft.id());
-        let raft = start(config, local.counting, saved, seed, local.clock);
-        local.raft = raft.with_knowledge(local.knowledge.clone());
+        local.raft = start(config, local.counting, saved, seed, local.clock);
         if local.raft.deadline() == Some(local.clock) {
             self.handle_event(bounds, Event::Timer); // Entries can be applied immediately.
         }
@@ -388,11 +385,11 @@ impl Outcome {
         let local = &mut self.local;
         local.store.rewind(last);
         local.machine = local.machine.min(last);
-        local.knowledge = Knowledge::default();
-        local.knowledge.is_restored = true;
+        local.store.set_restored(true);
         local.restores += 1;
         self.crash(bounds, 0, Machine::Stays);
-        let (restores, report) = (self.local.restores, self.local.raft.report());
+        let (restores, report) =
+            (self.local.restores, self.local.raft.report(self.local.clock, &mut Vec::new()));
         let others = (1..=bounds.nodes() as u64).map(node).filter(|to| *to != report.from());
         self.sent.extend(others.map(|to| Packet::Question {
             to,
@@ -417,11 +414,16 @@ impl Outcome {
     }
 }
 
-fn start(mut config: Config, counting: Counting, saved: Saved, seed: u64, now: Instant) -> Raft {
-    let records = counting == Counting::RecordedDisks;
-    config.incarnation = records.then(disk);
-    let raft = Raft::restore(config, saved, seed, now).expect("the saved state is valid");
-    if records { raft.counting_recorded_disks() } else { raft }
+fn start(config: Config, counting: Counting, saved: Saved, seed: u64, now: Instant) -> Raft {
+    let restored = match counting {
+        Counting::RecordedDisks => {
+            Raft::restore(config, Saved { incarnation: Some(disk()), ..saved }, seed, now)
+        }
+        Counting::AllVoters => {
+            restore_hosted(config, Saved { incarnation: None, ..saved }, seed, now)
+        }
+    };
+    restored.expect("the saved state is valid")
 }
 
 /// Returns a log whose only entry records the disks of N1 and N2.

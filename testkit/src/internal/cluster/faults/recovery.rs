@@ -82,7 +82,7 @@ impl RandomRun {
         cluster.resume(id, Wake::MessagesFirst);
         cluster.set_disk(id, DiskMode::Working);
         if let Some(raft) = cluster.member(id).raft().filter(|raft| raft.deadline().is_none()) {
-            assert_eq!(raft.contradiction(), None, "{id:?} stops although all disks are honest");
+            assert!(raft.deadline().is_some(), "{id:?} stops although all disks are honest");
             cluster.crash(id, 0); // The restart uses working storage.
         }
         self.start(id);
