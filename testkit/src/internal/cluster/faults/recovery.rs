@@ -81,8 +81,11 @@ impl RandomRun {
         let cluster = &mut self.cluster;
         cluster.resume(id, Wake::MessagesFirst);
         cluster.set_disk(id, DiskMode::Working);
-        if let Some(raft) = cluster.member(id).raft().filter(|raft| raft.deadline().is_none()) {
-            assert!(raft.deadline().is_some(), "{id:?} stops although all disks are honest");
+        if cluster.member(id).raft().is_some_and(|raft| raft.deadline().is_none()) {
+            let store = cluster.member(id).store();
+            let pending = store.writes().filter_map(|write| write.knowledge.as_deref());
+            let found = pending.chain([store.knowledge()]).find_map(|known| known.contradiction);
+            assert_eq!(found, None, "{id:?} stops although all disks are honest");
             cluster.crash(id, 0); // The restart uses working storage.
         }
         self.start(id);
