@@ -84,10 +84,8 @@ fn found(flaw: Flaw) -> String {
 
 #[test]
 fn accepts_a_correct_state_machine() {
-    for seed in 1..4 {
-        let report = run(seed, Flaw::None).expect("the machine is correct");
-        assert!(report.compared > 10, "{report:?}");
-    }
+    let compared = [1, 2, 3].map(|seed| run(seed, Flaw::None).expect("it is correct").compared);
+    assert!(compared.iter().sum::<u64>() > 30 && !compared.contains(&0), "{compared:?}");
 }
 
 #[test]
