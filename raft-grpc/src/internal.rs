@@ -15,7 +15,6 @@ use bytes::Bytes;
 use kontiki_core::{Lane, NodeId};
 use kontiki_platform::Listener;
 
-#[cfg(feature = "tls")]
 pub use crate::handshake::discovery::{Found, find_groups, mark, survey};
 pub use crate::net::address::{is_address, is_wildcard};
 pub use crate::net::checked::Checked;
