@@ -28,8 +28,8 @@ pub struct Identity {
     pub cluster_id: u64,
     /// The node id.
     pub node_id: NodeId,
-    /// A random number that the caller draws for each new log. A node that lost its disk comes back
-    /// with a different incarnation, which tells its peers that its votes and entries are gone.
+    /// A random number other than zero, which the caller draws for each new log. A node that lost its disk
+    /// comes back with a different incarnation, which tells its peers that its votes and entries are gone.
     pub incarnation: u64,
 }
 
@@ -152,4 +152,7 @@ pub enum OptionsError {
         min = Options::SEGMENT_BYTES_MIN
     )]
     SegmentTooSmall(u64),
+    /// The identity of a new log has the incarnation zero.
+    #[error("the incarnation of a new log is zero; draw a random number other than zero")]
+    ZeroIncarnation,
 }

@@ -29,7 +29,7 @@ use crate::format::state::State;
 use crate::logs::shared::convert::{holds_catalog, remove_leftovers};
 use crate::logs::single::SingleLog;
 use crate::logs::single::map::Map;
-use crate::options::{Identity, Options};
+use crate::options::{Identity, Options, OptionsError};
 use crate::snapshots::format::Name;
 use crate::wal::recovered::Recovered;
 use crate::wal::{Wal, Writer, set_aside};
@@ -138,6 +138,9 @@ impl<'a> EmptyDir<'a> {
         options: &'a Options,
     ) -> Result<Self, CreateError> {
         options.validate()?;
+        if identity.incarnation == 0 {
+            return Err(OptionsError::ZeroIncarnation.into());
+        }
         let disk = &options.disk;
         disk.create_dir(dir).map_err(|error| DiskError::new("create", dir, 0, error))?;
         let lock =

@@ -222,3 +222,13 @@ fn the_next_start_gets_the_incarnation_and_the_written_knowledge() {
     assert_eq!(saved.incarnation.map(|disk| disk.get()), Some(identity.incarnation));
     assert_eq!(saved.knowledge, knowledge);
 }
+
+#[test]
+fn a_log_from_which_no_core_could_start_is_not_created() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let identity =
+        Identity { cluster_id: 7, node_id: NodeId::new(1).expect("not zero"), incarnation: 0 };
+    let created = Wal::create(dir.path(), identity, &Membership::unknown(), &Options::default());
+    assert!(created.is_err_and(|error| error.to_string().contains("other than zero")));
+    assert_eq!(dir.path().read_dir().expect("a directory").count(), 0);
+}
