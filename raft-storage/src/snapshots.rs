@@ -105,6 +105,9 @@ impl Snapshots {
             match self.verified(last) {
                 Ok(source) => return Ok(Some(source)),
                 Err(SnapshotError::Disk(error)) => return Err(error),
+                Err(SnapshotError::Damaged(damage)) => {
+                    tracing::warn!(%damage, "ignored a damaged snapshot");
+                }
                 Err(error) => tracing::warn!(%error, "ignored an unusable snapshot"),
             }
         }
@@ -172,8 +175,11 @@ impl Snapshots {
     pub(crate) fn quarantine_unusable(&self) -> Result<(), DiskError> {
         for last in self.directory.complete()? {
             match self.verify(last) {
-                Err(error @ (SnapshotError::Damaged(_) | SnapshotError::Foreign { .. })) => {
-                    tracing::warn!(%error, "set aside an unusable snapshot");
+                Err(
+                    SnapshotError::Damaged(Damage { file, .. })
+                    | SnapshotError::Foreign { file, .. },
+                ) => {
+                    tracing::warn!(file = %file.display(), "set aside a damaged or foreign snapshot");
                     if let Err(SnapshotError::Disk(error)) = self.set_aside(last) {
                         return Err(error);
                     }

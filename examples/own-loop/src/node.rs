@@ -104,7 +104,7 @@ impl Node {
             }
             Effect::Refuse { requests, reason } => {
                 let verdict = if reason.is_transient() { "retry" } else { "refused" };
-                self.reply(requests, &format!("{verdict}: {reason}"));
+                self.reply(requests, &format!("{verdict}: {reason}{}", self.obstacle()));
             }
             Effect::Transferred { request, .. } => self.reply(Requests::one(request), "ok"),
             Effect::MembershipChanged { membership, .. } => {
@@ -138,6 +138,19 @@ impl Node {
         };
         self.callers.insert(request, caller);
         Some(event)
+    }
+
+    /// Describes why this node cannot lead, if an operator may have to act.
+    fn obstacle(&self) -> String {
+        match (self.raft.awaited_founders(), self.raft.repair_target()) {
+            ([founder, ..], _) => {
+                format!(" (a new group waits for all founders; start node {founder:#})")
+            }
+            (_, Some(_)) => {
+                " (this node has lost entries, which only another member can send)".into()
+            }
+            _ => String::new(),
+        }
     }
 
     /// Takes a snapshot right after the entries up to `last`, if the log has grown enough.

@@ -284,6 +284,7 @@ fn empty_founders_found_no_second_group() {
     group.start(1);
     group.start(2);
     group.expect_no_service(1);
+    group.until(1, "get", |reply| reply.contains("start node 3"));
     group.start(3);
     group.expect_exit(1, "another data directory");
     group.expect_exit(2, "another data directory");
@@ -303,6 +304,7 @@ fn the_only_founder_founds_no_second_group_even_after_a_restart() {
     group.kill(4);
     group.start_among(1, &[1]);
     group.expect_no_service(1);
+    group.until(1, "get", |reply| reply.contains("has lost entries"));
 }
 
 #[test]

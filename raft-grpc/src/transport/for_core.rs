@@ -24,6 +24,7 @@ use super::GrpcTransport;
 use crate::config::{ClusterId, Config, ConfigError, Identity};
 use crate::peers::event::PeerEvent;
 use crate::protocol::proto::Standing;
+use crate::protocol::refusal::Refused;
 use crate::services::messages::{Inbound, Receivers};
 
 /// A [`GrpcTransport`] that performs the network effects of a core, and hands out its events.
@@ -184,17 +185,17 @@ impl CoreTransport {
     }
 
     fn for_core(&self, event: PeerEvent) -> Option<Event> {
-        match event {
-            PeerEvent::FoundedBefore { peer, cluster, .. }
-                if cluster == self.grpc.identity().cluster =>
-            {
-                Some(Event::Stop(Stop::WrongDisk(format!(
-                    "node {peer:#} knows this node with another data directory; correct the \
-                     directory, or remove this member and add a node with a new id"
-                ))))
-            }
-            event => event.into_core_event(),
-        }
+        let own = self.grpc.identity().cluster;
+        let informant = match event {
+            PeerEvent::FoundedBefore { peer, cluster, .. } if cluster == own => peer,
+            // The message of this refusal advises the users of the engine.
+            PeerEvent::RefusedUs { peer, reason: Refused::Incarnation { .. }, .. } => peer,
+            event => return event.into_core_event(),
+        };
+        Some(Event::Stop(Stop::WrongDisk(format!(
+            "node {informant:#} knows this node with another data directory; correct the directory, or \
+             remove this member and add a node with a new id"
+        ))))
     }
 }
 
