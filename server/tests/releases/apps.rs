@@ -56,7 +56,7 @@ async fn directories_open_with_their_state_and_their_clock() {
     }
 }
 
-/// The replay of the old log would read such a call by the old rules, which know no keys.
+/// The wait ends by itself, and the call then has the features of the newest format, such as keys.
 #[tokio::test]
 async fn a_call_at_the_start_waits_for_the_newest_format() {
     for release in Release::all().iter().filter(|release| !release.is_first()) {
