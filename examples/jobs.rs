@@ -4,9 +4,10 @@
 //!
 //! ```sh
 //! curl localhost:7301/jobs -H 'Idempotency-Key: monday' --data 'send the newsletter'
+//! curl localhost:7301/jobs/at/$(date -d '03:00 tomorrow' +%s) --data 'close the books'
 //! ticket=$(curl -X POST localhost:7302/take)    # waits up to 20 s for a job
 //! curl localhost:7303/finish -H 'Content-Type: application/json' --data "$ticket"
-//! curl localhost:7301/board                     # the jobs that are ready, taken or dead
+//! curl localhost:7301/board                     # the jobs that are planned, ready, taken or dead
 //! curl -X DELETE localhost:7301/jobs/1          # discards a job, such as a dead one
 //! ```
 //!
@@ -19,7 +20,7 @@ mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard};
-use std::time::Duration;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use axum::extract::{Path, State};
 use axum::http::{HeaderMap, StatusCode};
@@ -60,6 +61,7 @@ struct Job {
 
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
 enum Stage {
+    Planned,
     Ready,
     Taken,
     Dead,
@@ -68,9 +70,18 @@ enum Stage {
 #[derive(Clone, Serialize, Deserialize)]
 enum Command {
     Add(String),
+    /// Adds a job that becomes ready at a time of day.
+    AddAt(SystemTime, String),
+    Release(u64),
     Take,
-    Finish { id: u64, receipt: Position },
-    Expire { id: u64, receipt: Position },
+    Finish {
+        id: u64,
+        receipt: Position,
+    },
+    Expire {
+        id: u64,
+        receipt: Position,
+    },
     Discard(u64),
     Delivered(Position),
 }
@@ -98,18 +109,20 @@ impl App for Queue {
             Command::Delivered(position) => self.outbox.acknowledge(position),
             Command::Finish { id, receipt } | Command::Expire { id, receipt }
                 if self.jobs.get(&id).is_none_or(|job| job.receipt != receipt) => {}
-            Command::Expire { .. } if !has_room => {
+            Command::Expire { .. } | Command::Release(_) if !has_room => {
                 self.timers.schedule(context.time + Duration::from_secs(1), command);
             }
             _ if !has_room => return Err(Full),
-            Command::Add(_) if self.jobs.len() >= JOBS_MAX => return Err(Full),
-            Command::Add(task) => {
-                self.last_id += 1;
-                let job =
-                    Job { task, attempts: 0, stage: Stage::Ready, receipt: Position::default() };
-                self.jobs.insert(self.last_id, job);
-                return Ok(self.change(context, self.last_id, Some(Stage::Ready)));
+            Command::Add(_) | Command::AddAt(..) if self.jobs.len() >= JOBS_MAX => {
+                return Err(Full);
             }
+            Command::Add(task) => return Ok(self.add(context, task, Stage::Ready)),
+            Command::AddAt(time, task) => {
+                let ticket = self.add(context, task, Stage::Planned);
+                self.timers.schedule_at(time, Command::Release(self.last_id));
+                return Ok(ticket);
+            }
+            Command::Release(id) => _ = self.change(context, id, Some(Stage::Ready)),
             Command::Take => {
                 let first = self.ready.first().copied();
                 return Ok(first.and_then(|id| self.change(context, id, Some(Stage::Taken))));
@@ -136,6 +149,13 @@ impl App for Queue {
 }
 
 impl Queue {
+    fn add(&mut self, context: &Context, task: String, stage: Stage) -> Option<Ticket> {
+        self.last_id += 1;
+        self.jobs
+            .insert(self.last_id, Job { task, attempts: 0, stage, receipt: Position::default() });
+        self.change(context, self.last_id, Some(stage))
+    }
+
     /// Moves a job to a stage, or removes it.
     fn change(&mut self, context: &Context, id: u64, stage: Option<Stage>) -> Option<Ticket> {
         let job = self.jobs.get_mut(&id)?;
@@ -150,7 +170,7 @@ impl Queue {
                 job.attempts += 1;
                 self.timers.schedule(context.time + TIME_PER_JOB, Command::Expire { id, receipt });
             }
-            Some(Stage::Dead) => {}
+            Some(Stage::Planned | Stage::Dead) => {}
             None => _ = self.jobs.remove(&id),
         }
         Some(ticket)
@@ -290,6 +310,16 @@ async fn add(State(api): State<Api>, headers: HeaderMap, task: String) -> Answer
     api.execute(&headers, Command::Add(task)).await
 }
 
+async fn add_at(
+    State(api): State<Api>,
+    headers: HeaderMap,
+    Path(unix_s): Path<u32>,
+    task: String,
+) -> Answer {
+    api.execute(&headers, Command::AddAt(UNIX_EPOCH + Duration::from_secs(unix_s.into()), task))
+        .await
+}
+
 /// A job whose ticket is lost returns after its timeout, so a retry does no harm.
 async fn take(State(api): State<Api>) -> Answer {
     answer(api.take(Instant::now() + POLL_TIME).await, true)
@@ -316,6 +346,7 @@ async fn main() -> Result<(), kontiki::Error> {
         let Board(rows) = board.clone();
         let routes = Router::new()
             .route("/jobs", post(add))
+            .route("/jobs/at/{unix_s}", post(add_at))
             .route("/jobs/{id}", delete(discard))
             .route("/take", post(take))
             .route("/finish", post(finish))

@@ -12,7 +12,7 @@ use axum::Router;
 use axum::extract::Path;
 use axum::http::StatusCode;
 use axum::routing::{get, put};
-use kontiki::{App, Builder, Context, Node, Retry, Secret, StartError, StopReason};
+use kontiki::{App, Context, Node, Retry, Secret};
 use rpds::RedBlackTreeMapSync;
 use serde::{Deserialize, Serialize};
 use tokio::net::TcpListener;
@@ -38,17 +38,6 @@ impl App for Catalog {
 
     fn cheap_copy(&self) -> Option<Self> {
         Some(self.clone())
-    }
-}
-
-/// Starts the node. After the loss of its disk, it waits until the other members replace it.
-async fn start(builder: Builder) -> Result<Node<Catalog>, StartError> {
-    loop {
-        match builder.clone().start(Catalog::default()).await {
-            Err(error) if error.retry() == Retry::Later => eprintln!("retrying the start: {error}"),
-            result => return result,
-        }
-        sleep(Duration::from_secs(1)).await;
     }
 }
 
@@ -80,15 +69,6 @@ async fn back_up(node: Node<Catalog>, file: PathBuf) {
     }
 }
 
-/// Waits for the SIGTERM of a service manager.
-async fn stop_requested() -> std::io::Result<()> {
-    #[cfg(unix)]
-    tokio::signal::unix::signal(tokio::signal::unix::SignalKind::terminate())?.recv().await;
-    #[cfg(not(unix))]
-    tokio::signal::ctrl_c().await?;
-    Ok(())
-}
-
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn std::error::Error>> {
     tracing_subscriber::fmt().init();
@@ -104,19 +84,12 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
         .secret(&Secret::new(secret)?)
         .log_retention(2 * BACKUP_INTERVAL)
         .rejoin();
-    let node = start(builder).await?;
+    // After the loss of its disk, the node waits here until the other members replace it.
+    let node = builder.start_when_ready(Catalog::default).await?;
 
     let listener = TcpListener::bind(format!("127.0.0.1:{}", 7400 + id)).await?;
     println!("node {id} is serving on {}", listener.local_addr()?);
     tokio::spawn(axum::serve(listener, routes(&node)).into_future());
     tokio::spawn(back_up(node.clone(), dir.join(format!("{id}.backup"))));
-
-    let reason = tokio::select! {
-        Ok(()) = stop_requested() => node.shutdown().await,
-        reason = node.stopped() => reason,
-    };
-    if reason != StopReason::Shutdown {
-        return Err(reason.into());
-    }
-    Ok(())
+    Ok(node.run_until_signal().await?)
 }

@@ -3,6 +3,7 @@
 //! A `Node` is a thin wrapper around a [`Service`], which is the same code for every app. Commands
 //! go through `executing`, reads through `reading`, and the background work is in `maintenance`.
 
+pub(crate) mod announcing;
 mod arrivals;
 pub(crate) mod calls;
 mod decode_test;
@@ -24,15 +25,16 @@ mod service;
 pub(crate) mod typed;
 mod versions;
 
-use std::fmt;
 use std::marker::PhantomData;
 use std::ops::Deref;
 use std::sync::Arc;
+use std::{fmt, io};
 
 use kontiki_driver::sessions::Answer;
 use kontiki_driver::{App, Runner};
+use tokio::signal;
 
-use crate::error::{ExecuteError, StartError, StopReason};
+use crate::error::{Error, ExecuteError, StartError, StopReason};
 use crate::handle::{Handle, OfApp};
 pub(crate) use deployment::{Deployment, OldEntries};
 pub use reading::Changes;
@@ -106,6 +108,37 @@ impl<A: App> Node<A> {
     pub async fn shutdown(&self) -> StopReason {
         self.service.check_before_shutdown().await;
         self.handle.shutdown().await
+    }
+
+    /// Waits for SIGTERM or Ctrl-C, and then [shuts the node down](Self::shutdown). Return the result from `main`.
+    ///
+    /// # Errors
+    /// The node has stopped by itself, or the process cannot handle signals.
+    #[doc(alias("SIGTERM", "graceful shutdown"))]
+    pub async fn run_until_signal(&self) -> Result<(), Error> {
+        let reason = tokio::select! {
+            biased;
+            reason = self.stopped() => reason,
+            signal = stop_signal() => {
+                signal?;
+                self.shutdown().await
+            }
+        };
+        if reason == StopReason::Shutdown { Ok(()) } else { Err(reason.into()) }
+    }
+}
+
+async fn stop_signal() -> io::Result<()> {
+    #[cfg(unix)]
+    let mut termination = signal::unix::signal(signal::unix::SignalKind::terminate())?;
+    #[cfg(unix)]
+    let terminated = termination.recv();
+    #[cfg(not(unix))]
+    let terminated = std::future::pending::<()>();
+    tokio::select! {
+        biased;
+        _ = terminated => Ok(()),
+        interrupted = signal::ctrl_c() => interrupted,
     }
 }
 

@@ -26,6 +26,7 @@ mod pacer;
 pub(crate) mod persist;
 pub(crate) mod proposing;
 pub(crate) mod reads;
+pub(crate) mod relays;
 pub(crate) mod removal;
 pub(crate) mod replica;
 mod root;

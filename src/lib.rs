@@ -224,9 +224,9 @@ pub use handle::sessions;
 #[cfg(all(feature = "wal", feature = "grpc-plaintext"))]
 pub use host::{Caller, Host, HostError, Placement};
 pub use kontiki_core::{GroupId, Index, NodeId, Term};
-pub use kontiki_driver::sessions::Context;
+pub use kontiki_driver::sessions::{Clocks, Context};
 pub use kontiki_driver::tables::{Table, Tables};
-pub use kontiki_driver::{App, Queries, Query, Rejected, TimerId, Timers, codec, trace};
+pub use kontiki_driver::{App, Deadline, Queries, Query, Rejected, TimerId, Timers, codec, trace};
 pub use outbox::Outbox;
 #[cfg(feature = "wal")]
 pub use start::{Builder, JoinAs};
@@ -257,7 +257,7 @@ pub mod internal {
     #[cfg(feature = "wal")]
     pub use crate::{aborts::Aborts, aborts::Named, replay::files::Files, start::OWN_LOG_FOLDER};
     pub use kontiki_driver::protocol::{
-        CommandNames, Control, Listed, SkipVote, StateSink, list_state,
+        CommandNames, Control, Firing, Listed, SkipVote, StateSink, list_state,
     };
 }
 

@@ -7,21 +7,28 @@
 //!
 //! The page `docs/embed/outbox.md` in the repository shows a complete service.
 
+mod consumer;
+mod gauge;
 mod relay;
 
 use std::collections::VecDeque;
 
-use kontiki_driver::sessions::Context;
+use kontiki_driver::sessions::{Context, has_time_of_day};
 use serde::{Deserialize, Serialize};
 
 use crate::error::error_from;
-pub use relay::{Consumer, ConsumerError, relay};
+pub use consumer::{Consumer, ConsumerError, Review};
+pub use relay::relay;
 
-/// The capacity of an outbox that has set none. Stored states rely on this value.
-const DEFAULT_CAPACITY: u64 = 10_000;
+/// The capacity that an outbox takes with its first event, unless it has one. A single stream has up to 16,384
+/// commands in flight, which no acknowledgement can overtake.
+const DEFAULT_CAPACITY: u64 = 100_000;
+/// The capacity until then. The logs of 0.1 rely on this value.
+const UNSET_CAPACITY: u64 = 10_000;
 
 /// A bounded queue of events that wait for their delivery. Keep it in a field of the state, so that
-/// an event is added atomically with the change that it reports. The events stay in memory.
+/// an event is added atomically with the change that it reports. The events stay in memory. Each consumer needs
+/// an outbox of its own.
 ///
 /// ```
 /// use kontiki::outbox::{Outbox, OutboxFull, Position};
@@ -81,6 +88,11 @@ pub enum Gap {
     /// The outbox has removed events that the consumer lacks, or the consumer has those of another group.
     #[error("the outbox lacks the events that the consumer needs; rebuild it from the state")]
     Missing,
+    /// A leader that had diverged may have delivered a wrong event. Only a [`Review`] has this reason.
+    #[error(
+        "a leader that had diverged may have delivered a wrong event; rebuild the consumer from the state"
+    )]
+    Doubted,
 }
 
 /// The refusal of an event by an [`Outbox`] that has reached its capacity. If a response carries it,
@@ -93,7 +105,7 @@ error_from!(Gap, OutboxFull);
 
 /// The methods for `apply`.
 impl<E> Outbox<E> {
-    /// Returns an empty outbox for at most `capacity` events. The default is 10,000.
+    /// Returns an empty outbox for at most `capacity` events. The default is 100,000.
     ///
     /// The capacity is part of the replicated state, so the value of the founders stays in force
     /// until a command calls [`set_capacity`](Self::set_capacity).
@@ -108,7 +120,7 @@ impl<E> Outbox<E> {
 
     /// Returns the number of events that [`push`](Self::push) still accepts.
     pub fn remaining(&self) -> u64 {
-        self.capacity.unwrap_or(DEFAULT_CAPACITY).saturating_sub(self.len())
+        self.capacity.unwrap_or(UNSET_CAPACITY).saturating_sub(self.len())
     }
 
     /// Adds an event, and returns its position. Call this before the command changes anything else.
@@ -144,6 +156,9 @@ impl<E> Outbox<E> {
     }
 
     fn append(&mut self, context: &Context, event: E) -> Position {
+        if has_time_of_day(context) {
+            self.capacity.get_or_insert(DEFAULT_CAPACITY);
+        }
         let position = self.last().next(context);
         self.events.push_back((position, event));
         position
@@ -185,6 +200,11 @@ impl<E> Outbox<E> {
         let count = self.count_up_to(seen).ok_or_else(|| self.gap_at(seen))?;
         let events = self.events.range(count..).take(count_max).cloned().collect();
         Ok(Page { after: seen, events })
+    }
+
+    fn without_events(&self) -> Outbox<()> {
+        let events = self.events.iter().map(|(position, _)| (*position, ())).collect();
+        Outbox { capacity: self.capacity, removed: self.removed, events }
     }
 
     /// Returns the number of kept events up to a position, or `None` if no kept event continues from it.

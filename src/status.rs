@@ -235,6 +235,8 @@ pub struct AppStatus {
     pub repairs: u64,
     /// The number of commands that this node has rejected since it started.
     pub rejected_commands: u64,
+    /// The number of [timers](crate::Timers::failed) whose commands have panicked, and that the state still keeps.
+    pub failed_timers: u64,
     /// The approximate size of the encoded state at the last comparison of the replicas, with the responses
     /// that sessions keep for retries.
     pub state_bytes: u64,
@@ -245,7 +247,7 @@ pub struct AppStatus {
     pub key_bytes: u64,
     /// The [size](crate::App::KEY_MEMORY_BYTES) at which this node refuses new keys.
     pub key_bytes_max: u64,
-    /// The fields that differ from their own round trip, and that this node therefore does not compare with
+    /// The floats that a round trip rounds, and that this node therefore does not compare with
     /// other replicas. Each text names the field and the remedy.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub uncompared: Vec<String>,

@@ -170,3 +170,40 @@ fn no_job_and_no_event_is_lost() {
         assert_eq!(delivered(&nodes, &board).await, late);
     });
 }
+
+#[test]
+fn a_job_at_a_time_of_day_runs_once_through_a_failover_and_an_outage() {
+    const HOUR: Duration = Duration::from_secs(3600);
+    World::search(0..2, async |world| {
+        let board = Board::default();
+        let nodes = found(&world, &board, "/first", None).await;
+        let soon = world.time_of_day() + Duration::from_secs(20);
+        for (task, time) in [("soon", soon), ("tonight", soon + HOUR)] {
+            call(&nodes, task, Command::AddAt(time, task.into())).await.expect("not full");
+        }
+        sleep(Duration::from_secs(18)).await;
+        assert_eq!(delivered(&nodes, &board).await, [(1, Stage::Planned), (2, Stage::Planned)]);
+
+        sleep(soon.duration_since(world.time_of_day()).expect("ahead")).await;
+        world.machine(nodes.get(1).await.leader().await.expect("running").get()).kill();
+        world.settle().await;
+        let ticket = take(nodes.get(1).await).await;
+        assert!(ticket.task == "soon" && finish(&nodes, &ticket).await);
+        assert_eq!(delivered(&nodes, &board).await, [(2, Stage::Planned)]);
+
+        for machine in world.machines() {
+            machine.cut_power();
+        }
+        world.set_time_of_day(soon + 2 * HOUR);
+        world.settle().await;
+        let ticket = take(nodes.get(1).await).await;
+        assert!(ticket.task == "tonight" && finish(&nodes, &ticket).await);
+
+        // The night passes a second time.
+        world.set_time_of_day(soon + HOUR - TIME_PER_JOB);
+        sleep(2 * TIME_PER_JOB).await;
+        assert_eq!(delivered(&nodes, &board).await, []);
+        let events = nodes.get(1).await.read(|queue| queue.outbox.last().number).await;
+        assert_eq!(events, Ok(8), "each job was planned, released, taken and finished once");
+    });
+}

@@ -82,7 +82,14 @@ impl Platform {
     pub fn unix_time(&self) -> Duration {
         match self.simulated() {
             Some(process) => process.unix_time(),
-            None => SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default(),
+            None => {
+                let real = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+                // A test may have paused tokio's time, and the time of day then passes with that.
+                let virtual_now = tokio::time::Instant::now().into_std();
+                let real_now = std::time::Instant::now();
+                (real + virtual_now.saturating_duration_since(real_now))
+                    .saturating_sub(real_now.saturating_duration_since(virtual_now))
+            }
         }
     }
 

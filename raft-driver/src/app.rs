@@ -12,6 +12,7 @@
 //! |---|---|
 //! | `listing` | decodes entries and snapshots without their types, for the command line |
 //! | `replica` | applies entries, and tells the engine what to propose |
+//! | `fingerprint` | compares values for the simulator, as replicas do |
 //! | `copies` | rolls back a command that has panicked; keeps a standby, which must equal the state |
 //! | `snapshot` | writes a snapshot only if it can be read, and reads one only if nothing is lost |
 //! | `group` | the replicated metadata: versions, keys and the registry |
@@ -22,7 +23,7 @@
 //! | `entry` | the layouts of entries |
 //! | `contract` | the traits that an application and an engine implement, and queries |
 //!
-//! Digests and the round-trip checks of values are in `crate::values`, because tables use them too.
+//! Digests and the round-trip checks of values are in the crate `kontiki-values`.
 //!
 //! # Terms
 //! - To *found* a group is to bootstrap it: the first leader replicates the initial state.
@@ -46,7 +47,7 @@ mod supervisor;
 
 pub use contract::App;
 pub use contract::query::{Queries, Query};
-pub(crate) use entry::{fired_at, head_in};
+pub(crate) use entry::{firing_in, head_in};
 pub use replica::runner::{Runner, View};
 
 /// The interface between a [`Runner`] and the engine or the simulator.
@@ -54,18 +55,22 @@ pub mod protocol {
     pub use super::any::{AnyApp, AppType};
     pub use super::command::lists::ShapeLists;
     pub use super::command::response::{Response, decode_response};
-    pub use super::command::{Prepared, command_of, decode_command};
+    pub use super::command::{Prepared, Written, command_of, decode_command};
     pub use super::contract::host::Host;
     pub use super::contract::query::{AnyQuery, decode_value, encode_value};
     pub use super::entry::key::{KeyRefusal, is_valid_key};
     pub use super::entry::registration::{Directive, Registered, Registration};
     pub use super::entry::skip_vote::SkipVote;
-    pub use super::entry::{Control, FirstPart, Roster, admit_key, has_key, ids_in, is_command};
+    pub use super::entry::{
+        Announcement, Control, Firing, FirstPart, Roster, admit_key, has_key, ids_in, is_command,
+    };
     pub use super::group::registry::{Directives, Registry};
+    pub use super::group::relays::Relays;
     pub use super::group::{Founding, Phase};
     pub use super::listing::{CommandNames, Listed, StateSink, list_state};
     pub use super::outside::{Stamp, rewrite_frame};
     pub use super::replica::duties::{Activation, is_active};
+    pub use super::replica::fingerprint::Fingerprint;
     pub use super::replica::{AbortNote, Executed, Overview, Replica, Supervision};
     pub use super::snapshot::Image;
     pub use super::supervisor::Supervisor;
@@ -83,7 +88,8 @@ pub mod protocol {
     };
     pub use crate::tables::rows::Blob;
     pub use crate::tables::stream::Incoming;
-    pub use crate::values::digest::Fingerprint;
+    pub use crate::timers::TimerSummary;
+    pub use kontiki_values::digest::is_tagged;
 }
 
 #[cfg(test)]

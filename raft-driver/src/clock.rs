@@ -16,22 +16,29 @@
 //! Followers ask the leader for readings, because the last entry of an idle group is old. The
 //! groups of a host send no such RPCs, so that they can sleep: their leaders follow the clock of
 //! the root, the group of all hosts.
+//!
+//! A leader without a reading has lost time, as after an outage. So it also waits for the `wall` clocks of a
+//! majority, from which it corrects the time of day.
 
 mod stamps;
+mod wall;
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::{Buf, Bytes};
 use kontiki_core::{Entry, Instant, Raft, RoleKind, Term};
 use parking_lot::{Mutex, MutexGuard};
 
 pub(crate) use stamps::{is_tick, stamp};
+use wall::WallClocks;
+pub use wall::{Range, TimeReply};
 
 /// The election timeouts for which the groups of a host wait for the time, once after its start. They must
 /// serve without the root, but a root that has a leader only needs to replay its log.
 const ROOT_TIMEOUTS: u32 = 3;
 const LED_ROOT_TIMEOUTS: u32 = 20;
+/// The election timeouts for which a leader waits for the wall clocks. Its peers may have no sessions, and never tell.
+const WALL_TIMEOUTS: u32 = 3;
 
 /// The clock of one replica. Its driver, its applier and its engine share clones.
 #[derive(Clone, Debug)]
@@ -39,7 +46,7 @@ const LED_ROOT_TIMEOUTS: u32 = 20;
 pub struct ReplicatedClock(Arc<Mutex<State>>);
 
 /// A time that the clock of a leader has reached.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct Reading {
     /// The term of the leader.
     term: Term,
@@ -71,6 +78,7 @@ struct State {
     relies_on_log: bool,
     /// The time at which the first group of the host needed this clock.
     awaited_since: Option<Instant>,
+    wall: WallClocks,
 }
 
 #[derive(Debug, Default)]
@@ -89,7 +97,9 @@ enum Role {
     Waiting {
         term: Term,
         previous: Term,
+        /// The ends of the waits for a reading, and for the wall clocks.
         until: Instant,
+        wall_until: Instant,
     },
     Leading(Running),
 }
@@ -114,8 +124,7 @@ impl ReplicatedClock {
         })
     }
 
-    /// Returns the reply to a peer's request for the time, if this replica knows the time.
-    pub fn reading(&self, now: Instant) -> Option<Reading> {
+    fn reading(&self, now: Instant) -> Option<Reading> {
         let current = self.state().current?;
         Some(Reading { clock_ms: current.ms_at(now), ..current.reading })
     }
@@ -158,10 +167,12 @@ impl ReplicatedClock {
         let mut state = self.state();
         state.has_leader = raft.leader().is_some();
         state.role = Role::Following;
+        state.wall.logged = None;
         if raft.role() == RoleKind::Leader {
             let has_peers = raft.membership().members().len() > 1;
             let until = if has_peers { now + state.election_timeout / 2 } else { now };
-            state.role = Role::Waiting { term: raft.term(), previous, until };
+            let wall_until = now + state.election_timeout.saturating_mul(WALL_TIMEOUTS);
+            state.role = Role::Waiting { term: raft.term(), previous, until, wall_until };
         }
     }
 
@@ -229,11 +240,12 @@ impl State {
 
     /// Starts the clock of a new leader, unless it must wait for a reading.
     fn try_to_lead(&mut self, now: Instant) {
-        let Role::Waiting { term, previous, until } = self.role else { return };
+        let Role::Waiting { term, previous, until, wall_until } = self.role else { return };
+        let awaits_wall = now < wall_until && self.time_of_day(now).is_none();
         let current = self.current.filter(|current| current.reading.is_of(previous));
         let continued = match &self.source {
             Source::None => return,
-            Source::Members if current.is_none() && now < until => return,
+            Source::Members if current.is_none() && (now < until || awaits_wall) => return,
             Source::Members => {
                 current.or(self.applied.filter(|applied| applied.reading.term >= previous))
             }
@@ -259,7 +271,8 @@ impl State {
     fn is_awaited(&self, now: Instant) -> bool {
         let timeouts = if self.has_leader { LED_ROOT_TIMEOUTS } else { ROOT_TIMEOUTS };
         let is_recent = |since| now.since(since) < self.election_timeout.saturating_mul(timeouts);
-        self.current.is_none() && !self.relies_on_log && self.awaited_since.is_some_and(is_recent)
+        let is_known = self.current.is_some() && self.time_of_day(now).is_some();
+        !is_known && !self.relies_on_log && self.awaited_since.is_some_and(is_recent)
     }
 }
 
@@ -267,17 +280,6 @@ impl Reading {
     /// Returns whether the clock of this term has reached the time.
     pub fn is_of(&self, term: Term) -> bool {
         term == self.term || term == self.previous
-    }
-
-    /// Encodes the term, the previous term and the milliseconds, each as a little-endian `u64`.
-    pub fn encode(&self) -> Bytes {
-        [self.term.0, self.previous.0, self.clock_ms].map(u64::to_le_bytes).concat().into()
-    }
-
-    /// Decodes a reading. Ignores further bytes, which a later release may add.
-    pub fn decode(mut bytes: &[u8]) -> Option<Self> {
-        let mut next = || bytes.try_get_u64_le().ok();
-        Some(Self { term: Term(next()?), previous: Term(next()?), clock_ms: next()? })
     }
 }
 

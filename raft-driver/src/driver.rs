@@ -236,6 +236,7 @@ impl<W> Driver<W> {
         if entries.is_empty() {
             return;
         }
+        self.correct_time_of_day(now, work);
         let requests = self.waiters.add(calls);
         // A leader sets the indexes of the entries in place, so share them only afterwards.
         let in_place = self.raft.role() == RoleKind::Leader && !self.retries_unstamped(&entries);

@@ -6,17 +6,20 @@
 //!
 //! | format | adds |
 //! |---|---|
-//! | 1 | values in bincode, which are compared by fields; no entry founds the group |
+//! | 1 | values in bincode; no entry founds the group |
 //! | 2 | labels and headers; values in the app's encoding, except those with `Some(None)` or the like |
-//! | 3 | all values in the app's encoding, which are also compared as a whole; bans of removed groups |
+//! | 3 | all values in the app's encoding; bans of removed groups |
 //! | 4 | the order and the keys of commands, and more commands in flight |
 //! | 5 | checks that name the origin of their group, and sessions that close |
-//! | 6 | shapes, responses that are compared as a whole, snapshots that name the fields which are not compared, and one hash for a JSON number in all builds |
+//! | 6 | shapes |
+//! | 7 | digests, keys and sums of rows that are computed from bytes; no digest of the responses; entries that name their timer; records of relays |
+//!
+//! No replica computes the digest of an earlier format. Such reports still decide rejections.
 //!
 //! Only this file says which format has which rule. Other files call its methods, and
 //! `tests/architecture` checks that they compare no format with a constant.
 
-use crate::codec::Encoding;
+use kontiki_values::codec::Encoding;
 
 /// The format of a group. Each format includes the earlier ones.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -29,11 +32,12 @@ pub enum Format {
     Four,
     Five,
     Six,
+    Seven,
 }
 
 impl Format {
     /// The format that this release writes.
-    pub const NEWEST: Self = Self::Six;
+    pub const NEWEST: Self = Self::Seven;
 
     /// Returns whether the group may take calls.
     #[inline]
@@ -47,36 +51,27 @@ impl Format {
         self >= Self::Two
     }
 
-    /// Returns whether values are also compared as a whole.
-    pub(crate) fn compares_wholes(self) -> bool {
-        self >= Self::Three
-    }
-
     /// Returns whether the removal of a group records a ban.
     pub(crate) fn records_bans(self) -> bool {
         self >= Self::Three
     }
 
-    /// Returns whether values may have [shapes](crate::codec::shapes), and whether the reader of a response may check it.
+    /// Returns whether values may have [shapes](kontiki_values::codec::shapes), and whether the reader of a response may check it.
     #[inline]
     pub(crate) fn has_shapes(self) -> bool {
         self >= Self::Six
     }
 
-    /// Returns whether only the first [responses](crate::values::responses) after a check are compared in detail.
-    pub(crate) fn has_lean_sums(self) -> bool {
-        self >= Self::Six
-    }
-
-    /// Returns whether a state that differs from its own round trip may get a snapshot.
-    pub(crate) fn names_unstable_fields(self) -> bool {
-        self >= Self::Six
-    }
-
-    /// Returns whether a number of serde_json is hashed as a [plain one](crate::codec::json).
+    /// Returns whether its writers have checked values by today's rules. An earlier log may have a command or a row
+    /// that these rules refuse, and must still replay.
     #[inline]
-    pub(crate) fn has_plain_numbers(self) -> bool {
-        self >= Self::Six
+    pub(crate) fn has_strict_values(self) -> bool {
+        self >= Self::Seven
+    }
+
+    /// Returns whether keys and rows have the data sums of their bytes.
+    pub(crate) fn has_data_sums(self) -> bool {
+        self >= Self::Seven
     }
 
     /// Returns the byte by which a snapshot names this format. The tags leave out 4, which a
@@ -87,28 +82,13 @@ impl Format {
 
     /// Returns the format of the snapshots with this tag, if this release knows it.
     pub(crate) fn of_snapshot_tag(tag: u8) -> Option<Self> {
-        let tagged = [Self::Two, Self::Three, Self::Four, Self::Five, Self::Six];
+        let tagged = [Self::Two, Self::Three, Self::Four, Self::Five, Self::Six, Self::Seven];
         tagged.into_iter().find(|format| format.snapshot_tag() == tag)
     }
 
-    /// Returns the encoding of a value of an app that has chosen `own`. The value may contain `Some(None)` or the like.
-    pub(crate) fn encoding(self, own: Encoding, has_some_nothing: bool) -> Encoding {
-        match self {
-            Self::One => Encoding::Bincode,
-            Self::Two if has_some_nothing => Encoding::Bincode,
-            _ => own,
-        }
-    }
-
-    /// Returns whether a value has this encoding only because format 2 cannot express it in `own`.
+    /// Returns the encoding of the responses and the snapshots of an app that has chosen `own`.
     #[inline]
-    pub(crate) fn is_detour(self, encoding: Encoding, own: Encoding) -> bool {
-        self == Self::Two && encoding != own
-    }
-
-    /// Returns whether each value is in MessagePack, so that the walk that hashes a value can encode it.
-    #[inline]
-    pub(crate) fn always_packs(self, own: Encoding) -> bool {
-        self >= Self::Three && own == Encoding::MessagePack
+    pub(crate) fn encoding(self, own: Encoding) -> Encoding {
+        if self.has_labels() { own } else { Encoding::Bincode }
     }
 }

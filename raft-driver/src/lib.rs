@@ -31,11 +31,11 @@
 //! | `start`, `host`, `trace` | restore a replica, schedule many replicas, and record their steps |
 //! | `applier`, `driver`, `clock` | run the state machine and the core of one replica |
 //! | `app` | the state machine of an [`App`], which has layers of its own |
-//! | `tables`, `values`, `timers` | the parts of an app's state, and their digests |
+//! | `tables`, `timers` | the parts of an app's state |
 //! | `sessions` | exactly-once commands |
 //! | `life` | the decisions to bootstrap, join or rejoin a group |
 //! | `transfer`, `snapshot`, `source_reader` | send, write and read snapshots |
-//! | `waiters`, `machine`, `outcome`, `panics`, `format`, `codec`, `threshold` | interfaces and helpers |
+//! | `waiters`, `machine`, `outcome`, `panics`, `format`, `codec` | interfaces and helpers |
 
 mod app;
 mod applier;
@@ -56,12 +56,10 @@ mod snapshot;
 mod source_reader;
 pub mod start;
 pub mod tables;
-pub mod threshold;
 mod timers;
 pub mod trace;
 #[doc(alias = "InstallSnapshot")]
 pub mod transfer;
-mod values;
 mod waiters;
 
 pub use app::protocol;
@@ -71,8 +69,9 @@ pub use driver::{
     Batch, BuildFailed, Driver, DurableState, Input, Load, MembershipUpdate, Observer, Progress,
     Questions, ReadKind, Regression, Settings, SnapshotJob, SnapshotPolicy, Task, Work,
 };
+pub use kontiki_values::threshold;
 pub use machine::{Applied, StateMachine};
 pub use outcome::{NoSnapshot, Rejected, RequestResult};
 pub use panics::describe;
 pub use snapshot::build_snapshot;
-pub use timers::{TimerId, Timers};
+pub use timers::{Deadline, TimerId, Timers};

@@ -4,10 +4,11 @@
 //! The input of a caller, such as a command to decode or a query, then fails only its own call, and
 //! not the node.
 
+use kontiki_values::codec::Reason;
 use std::any::Any;
 use std::panic::{self, AssertUnwindSafe};
 
-use crate::codec::CodecError;
+use kontiki_values::codec::CodecError;
 
 /// Returns the message of a panic.
 pub fn describe(panic: &(dyn Any + Send)) -> String {

@@ -26,8 +26,9 @@ pub mod queue;
 mod responses;
 mod run;
 mod secret;
+mod settings;
 pub mod stopwatch;
-mod version;
+mod time_of_day;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem;
@@ -45,6 +46,9 @@ use responses::Responses;
 use crate::threshold::Threshold;
 pub(crate) use run::Freshness;
 pub(crate) use secret::{SecretOpening, is_secret};
+use settings::Settings;
+pub use time_of_day::{Clocks, Correction, has_time_of_day};
+pub(crate) use time_of_day::{TOLERANCE_MS, signed};
 
 /// The most responses that a session keeps. A caller must not have more commands in flight.
 pub const RESPONSES_MAX: u64 = 1024;
@@ -74,11 +78,14 @@ pub struct Context {
     /// lasts at least its time, counted from the start of the call that took it. The page
     /// "Guarantees" of the manual has the exact bounds.
     ///
-    /// This is not the time of day, and the date of a machine has no influence. Only the speed of
+    /// This is not the [time of day](Self::time_of_day), and the date of a machine has no influence. Only the speed of
     /// the leader's clock counts. While all nodes are down, the clock stands still, and it loses
     /// up to about ten seconds before that.
     pub time: Duration,
     version: u32,
+    /// The distance from `time` to the time of day. An `Option` would enlarge each recorded step.
+    offset_ms: i64,
+    has_offset: bool,
 }
 
 impl Context {
@@ -98,7 +105,14 @@ impl Context {
 
 impl Default for Context {
     fn default() -> Self {
-        Self { index: Index::ZERO, term: Term::default(), time: Duration::ZERO, version: 1 }
+        Self {
+            index: Index::ZERO,
+            term: Term::default(),
+            time: Duration::ZERO,
+            version: 1,
+            offset_ms: 0,
+            has_offset: true,
+        }
     }
 }
 
@@ -259,6 +273,10 @@ impl Sessions {
         if let Some(frame) = Frame::decode(bytes) {
             return Ok(Some(self.apply_request(entry, &frame)));
         }
+        if let Some(correction) = Correction::decode(bytes) {
+            let outcome = self.correct(correction);
+            return Ok(Some(self.answer(outcome)));
+        }
         let outcome = match (SecretOpening::decode(bytes), Closing::decode(bytes)) {
             (Some(opening), _) => self.open_secret(entry.index, opening),
             (_, Some(closing)) => {
@@ -281,7 +299,15 @@ impl Sessions {
     }
 
     pub(crate) fn context(&self, entry: &Entry) -> Context {
-        Context { index: entry.index, term: entry.term, time: self.time(), version: self.version() }
+        let Settings { version, offset_ms } = self.settings();
+        Context {
+            index: entry.index,
+            term: entry.term,
+            time: self.time(),
+            version,
+            offset_ms: offset_ms.unwrap_or(0),
+            has_offset: offset_ms.is_some(),
+        }
     }
 
     pub(crate) fn clock_ms(&self) -> u64 {

@@ -26,18 +26,22 @@ mod snapshots;
 pub(crate) mod stream;
 mod vacant;
 
+use kontiki_values::codec::Codec;
+use kontiki_values::codec::CodecError;
+use kontiki_values::round_trip::append_checked;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::marker::PhantomData;
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use crate::codec::{Encoding, OWN_VALUE_ADVICE};
 use crate::outcome::Rejected;
 pub use key::{AsKey, Key, KeyRange};
+use kontiki_values::codec::{Encoding, OWN_VALUE_ADVICE};
 pub use prefetch::Prefetch;
 use rows::{Blob, HASH_BYTES, Rows};
 
@@ -48,6 +52,8 @@ pub const VALUE_BYTES_MAX: usize = 8 << 20;
 /// The most that one command may write. Each write counts with its key, its new value, its old
 /// value, and 512 bytes.
 pub const COMMAND_BYTES_MAX: usize = 64 << 20;
+/// The initial capacity of the buffer for a row. The tables keep only a copy.
+const USUAL_ROW_BYTES: usize = 512;
 /// The number of keys that the removal of a range reads at a time.
 const REMOVAL_ROWS: u64 = 256;
 
@@ -84,7 +90,7 @@ pub struct Tables {
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 struct Totals {
-    /// The sum of the hashes of all rows.
+    /// The [sum](rows::Size::compared) over all rows.
     contents: u64,
     by_name: BTreeMap<String, Total>,
 }
@@ -149,10 +155,9 @@ impl Tables {
     ) -> Option<V> {
         let name = table.name;
         let key = key.after(self.prefix(table));
-        let (mut row, hash) =
-            self.rows().stability.encode(name, value, HASH_BYTES).unwrap_or_else(|error| {
-                panic!("cannot store a value in the table `{name}`: {error}")
-            });
+        let mut row = self
+            .encode(value)
+            .unwrap_or_else(|error| panic!("cannot store a value in the table `{name}`: {error}"));
         for (part, bytes, max, limit) in [
             ("key", key.len() - 1 - name.len(), KEY_BYTES_MAX, Rejected::KeyTooLarge),
             ("value", row.len() - HASH_BYTES, VALUE_BYTES_MAX, Rejected::ValueTooLarge),
@@ -162,7 +167,8 @@ impl Tables {
                 panic!("a {part} for the table `{name}` has {bytes} bytes; use at most {max}");
             }
         }
-        row[..HASH_BYTES].copy_from_slice(&xxh3_64_with_seed(&key, hash).to_le_bytes());
+        let hash = rows::data_sum(&key, &row);
+        row[..HASH_BYTES].copy_from_slice(&hash.to_le_bytes());
         self.write(table, &key, Some(&row))
     }
 
@@ -247,7 +253,7 @@ impl Tables {
             return true;
         }
         self.owner = RowsOwner::Replica(Arc::clone(rows));
-        self.sum() == rows.size().sum
+        self.sum() == rows.size().compared
     }
 
     /// Leaves only the totals, also if serde has filled in a default.
@@ -257,6 +263,28 @@ impl Tables {
 
     pub(crate) fn sum(&self) -> u64 {
         self.totals.contents
+    }
+
+    /// Begins the sum anew, with a number that follows from the sizes of the tables alone.
+    pub(crate) fn restart_sum(&mut self) {
+        let hash = |sum: u64, (name, total): (&String, &Total)| {
+            sum.wrapping_add(xxh3_64_with_seed(name.as_bytes(), total.rows))
+        };
+        self.totals.contents = self.totals.by_name.iter().fold(0, hash);
+        self.rows().set_compared(self.totals.contents);
+    }
+
+    /// Returns the row with this value, after room for its hash.
+    fn encode<V: Serialize + DeserializeOwned>(&self, value: &V) -> Result<Vec<u8>, CodecError> {
+        let mut row = Vec::with_capacity(USUAL_ROW_BYTES);
+        row.resize(HASH_BYTES, 0);
+        match append_checked(value, &mut row) {
+            Ok(()) => Ok(row),
+            Err(_) if self.rows().is_lenient.load(Relaxed) => {
+                Encoding::MessagePack.decode::<V>(&row[HASH_BYTES..]).map(|_| row)
+            }
+            Err(error) => Err(error),
+        }
     }
 
     fn rows(&self) -> &Arc<Rows> {
@@ -296,7 +324,7 @@ impl Tables {
         row: Option<&[u8]>,
     ) -> Option<Blob> {
         let old = self.rows().write(key, row);
-        self.totals.contents = self.rows().size().sum;
+        self.totals.contents = self.rows().size().compared;
         if row.is_some() != old.is_some() {
             let rows = self.count(table) + u64::from(row.is_some()) - u64::from(old.is_some());
             match rows {

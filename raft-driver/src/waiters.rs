@@ -32,6 +32,14 @@ impl<W> Waiters<W> {
         Requests { first, count: count as u64 }
     }
 
+    /// Returns the number of a request without a caller.
+    pub(crate) fn skip_one(&mut self) -> Requests {
+        let requests = Requests { count: 1, ..self.add([]) };
+        self.slots.push_back(None);
+        self.take(requests, |_, _| {});
+        requests
+    }
+
     /// Removes the callers that still wait for `requests`, and passes each to `take` with its
     /// offset.
     pub(crate) fn take(&mut self, requests: Requests, mut take: impl FnMut(u64, W)) {

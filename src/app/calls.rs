@@ -40,6 +40,11 @@ pub(crate) trait Destination: Sync {
         None
     }
 
+    /// Returns the size above which a command is certain to be refused.
+    fn entry_bytes_max(&self) -> usize {
+        usize::MAX
+    }
+
     /// Returns the facts that a command needs, if it may leave at once.
     fn known(&self) -> Option<Serving>;
 
@@ -99,7 +104,7 @@ async fn prepare<A: App>(
     }
     let group = facts(to, deadline).await?;
     let mut prepared = buffer(to);
-    let needed = encode::<A>(key, command, &mut prepared)?;
+    let needed = encode::<A>(key, command, &mut prepared, to.entry_bytes_max())?;
     if let Some(checking) = to.check(needed, &prepared, group, deadline) {
         checking.await?;
     }
@@ -128,8 +133,13 @@ fn encode<A: App>(
     key: Option<Key<'_>>,
     command: A::Command,
     prepared: &mut Prepared,
+    bytes_max: usize,
 ) -> Result<u32, Box<NotExecuted>> {
-    if let Err(error) = prepared.encode::<A>(&command).map_err(NotExecuted::Encode)? {
+    let written = prepared.write::<A>(&command).map_err(NotExecuted::Encode)?;
+    if prepared.command().len() > bytes_max {
+        return Err(NotExecuted::TooLarge.into());
+    }
+    if let Err(error) = prepared.check::<A>(&command, written).map_err(NotExecuted::Encode)? {
         tracing::warn!(%error, "rejected a command that cannot be decoded");
         return Err(NotExecuted::Rejected(Rejected::Undecodable).into());
     }

@@ -2,8 +2,9 @@
 //! to decode it (a *decode test*).
 //!
 //! A member that cannot decode a committed command must stop, so a new variant that is used too
-//! early could stop a majority. The test is an RPC to every member. It runs only if the command has
-//! a field, a skipped field or a variant that the members have not accepted since the last start of any of them.
+//! early could stop a majority. The test is an RPC to every member. It runs only if the command has a *fact*
+//! that the members have not accepted since the last start of any of them: a variant, or a field that is skipped,
+//! that is empty, or that has data.
 //!
 //! A member that does not reply in time does not delay the command, and stops later if it cannot
 //! decode it. A long command is tested with a short sample, and in full only if a member refuses
@@ -16,7 +17,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt};
-use kontiki_driver::protocol::Prepared;
+use kontiki_driver::protocol::{Prepared, is_tagged};
 use parking_lot::RwLock;
 use rustc_hash::FxHashSet;
 use tokio::time::timeout;
@@ -27,25 +28,34 @@ use crate::peers::wire::ReplicaRpc;
 
 /// The time that a member has to reply, unless the call timeout is short.
 const REPLY_TIMEOUT: Duration = Duration::from_millis(500);
-/// The most fields that are remembered. Beyond it, commands are not tested.
-const FIELDS_MAX: usize = 4096;
+/// The most facts that are remembered. Then the cache begins anew.
+const FACTS_MAX: usize = 64 << 10;
+/// The most facts with a [tag](is_tagged). Beyond it, the tags are data, and no longer cause tests.
+const TAGGED_MAX: usize = 4096;
 
 static NEXT_ID: AtomicU64 = AtomicU64::new(1);
 
 thread_local! {
-    /// The cache, the starts and a hash of the fields of the last command that this thread has found accepted. Taking
+    /// The cache, the starts and a hash of the facts of the last command that this thread has found accepted. Taking
     /// the lock for each command would move a cache line between the cores.
     static LAST_ACCEPTED: Cell<[u64; 3]> = const { Cell::new([0; 3]) };
 }
 
-/// A cache of the fields and variants that all members have accepted.
+/// A cache of the facts that all members have accepted.
 pub(super) struct DecodeTests {
     /// Tells this cache from the others in the process.
     id: u64,
-    /// The number of starts of members, and the fields that were accepted after the last one.
-    accepted: RwLock<(u64, FxHashSet<u64>)>,
+    accepted: RwLock<Accepted>,
     /// Held during a decode test, so that concurrent commands of one kind cause only one.
     running: tokio::sync::Mutex<()>,
+}
+
+/// The facts that were accepted after the last start of a member.
+#[derive(Default)]
+struct Accepted {
+    starts: u64,
+    facts: FxHashSet<u64>,
+    tagged_count: usize,
 }
 
 impl Default for DecodeTests {
@@ -57,29 +67,34 @@ impl Default for DecodeTests {
 
 impl DecodeTests {
     pub(super) fn is_accepted(&self, command: &Prepared, starts: u64) -> bool {
-        let asked =
-            [self.id, starts, command.fields().fold(0, |hash: u64, id| hash.rotate_left(7) ^ id)];
-        let is_accepted = LAST_ACCEPTED.get() == asked || self.has_fields(command, starts);
+        let asked = [
+            self.id,
+            starts,
+            command.facts().iter().fold(0, |hash: u64, id| hash.rotate_left(7) ^ id),
+        ];
+        let is_accepted = LAST_ACCEPTED.get() == asked || self.has_facts(command, starts);
         if is_accepted {
             LAST_ACCEPTED.set(asked);
         }
         is_accepted
     }
 
-    fn has_fields(&self, command: &Prepared, starts: u64) -> bool {
-        let (since, fields) = &*self.accepted.read();
-        let is_known =
-            |id| *since >= starts && (fields.len() >= FIELDS_MAX || fields.contains(&id));
-        command.fields().all(is_known)
+    fn has_facts(&self, command: &Prepared, starts: u64) -> bool {
+        let accepted = self.accepted.read();
+        let is_known = |fact: &u64| {
+            accepted.facts.contains(fact) || is_tagged(*fact) && accepted.tagged_count >= TAGGED_MAX
+        };
+        accepted.starts >= starts && command.facts().iter().all(is_known)
     }
 
     fn accept(&self, command: &Prepared, starts: u64) {
-        let (since, fields) = &mut *self.accepted.write();
-        if *since < starts {
-            *since = starts;
-            fields.clear();
+        let accepted = &mut *self.accepted.write();
+        if accepted.starts < starts || accepted.facts.len() >= FACTS_MAX {
+            *accepted = Accepted { starts: starts.max(accepted.starts), ..Accepted::default() };
         }
-        fields.extend(command.fields());
+        for fact in command.facts() {
+            accepted.tagged_count += usize::from(accepted.facts.insert(*fact) && is_tagged(*fact));
+        }
     }
 }
 

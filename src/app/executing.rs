@@ -171,6 +171,10 @@ impl<A: App> Node<A> {
 }
 
 impl Destination for Service {
+    fn entry_bytes_max(&self) -> usize {
+        self.link.entry_bytes_max
+    }
+
     fn sender(&self) -> &Arc<Sender> {
         &self.session.sender
     }

@@ -16,6 +16,7 @@ mod checks;
 mod repair;
 mod source;
 mod supervising;
+mod timers;
 mod veto;
 
 use std::io;
@@ -27,7 +28,6 @@ use kontiki_core::Index;
 use kontiki_driver::View;
 use kontiki_driver::codec::CodecError;
 use kontiki_driver::protocol::{Control, Overview, Phase};
-use kontiki_platform::JoinSet;
 use tokio::task::JoinError;
 use tokio::time::{sleep, timeout};
 
@@ -193,7 +193,7 @@ impl Service {
             || it.needs_check
             || facts.has_supervisor_duties
             || it.undigested.is_some()
-            || !it.next_timers_ms.is_empty()
+            || it.timers.is_waiting()
             || self.uncompacted(facts).is_some()
     }
 
@@ -308,30 +308,6 @@ impl Service {
         while is_old() && self.propose(&Control::Convert, self.link.deadline()).await.is_err() {
             sleep(RETRY_AFTER).await;
         }
-    }
-
-    /// Proposes an entry for each timer that is due, while this node leads.
-    async fn fire_timers(self: &Arc<Self>) {
-        loop {
-            self.wait_as_leader(Overview::has_timers).await;
-            let timers_ms = self.facts.borrow().overview.next_timers_ms.clone();
-            let clock_ms = self.session.clock_ms();
-            let due = self.facts.borrow().overview.due_timers(clock_ms);
-            let mut fired: JoinSet<()> =
-                (0..due).map(|_| Arc::clone(self).fire(clock_ms)).collect();
-            while fired.join_next().await.is_some() {}
-            self.publish().await;
-            // The estimate of the clock may jump ahead, so look at it at least once per second.
-            let left_ms = timers_ms.first().and_then(|at_ms| at_ms.checked_sub(clock_ms + 1));
-            let pause = left_ms.map_or(RETRY_AFTER, |ms| Duration::from_millis(ms.min(999) + 1));
-            let _ = timeout(pause, self.wait(|it| it.next_timers_ms != timers_ms)).await;
-        }
-    }
-
-    async fn fire(self: Arc<Self>, clock_ms: u64) {
-        let deadline = self.link.deadline();
-        // Ignore the error: the timer is still due then.
-        let _ = self.session.propose(Control::Fire { clock_ms }.encode(), deadline).await;
     }
 
     /// Takes a snapshot after each repair, each skip, and each change of the format or the version, so that

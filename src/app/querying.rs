@@ -12,7 +12,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::FutureExt;
 use kontiki_core::Index;
-use kontiki_driver::codec::encode;
+use kontiki_driver::codec::{CodecError, encode};
 use kontiki_driver::protocol::{AnyApp, AnyQuery, Replica, decode_value, encode_value};
 use kontiki_driver::{App, Query, View};
 use serde::de::DeserializeOwned;
@@ -22,7 +22,6 @@ use tokio::time::{Instant, sleep, timeout_at};
 use super::Node;
 use super::reading::{RETRY_AFTER, ReadPass};
 use super::service::Service;
-use super::typed::Typed;
 use crate::engine::reads::{Consistency, ReadPermit};
 use crate::error::query::QueryError;
 use crate::error::{ReadError, Retry};
@@ -234,7 +233,17 @@ impl Service {
             let OpenQuery { query, ref argument, .. } = *open;
             let argument = argument.clone();
             let app = self.app;
-            let job = move || (try_query(app, &view, query, &argument, permit, at_least), slot);
+            let time = self.link.time.clone();
+            let clock = self.link.clock;
+            let answer = move |replica: &Replica<dyn AnyApp>| {
+                app.answer(
+                    query,
+                    replica.state(),
+                    time.estimate(clock.now(), replica.clocks()),
+                    &argument,
+                )
+            };
+            let job = move || (try_query(&view, permit, at_least, answer), slot);
             match thread.run(job).await.map_err(|_| ReadError::Stopped)?.0 {
                 JobResult::Ended(end) => return Ok(Some(end)),
                 JobResult::NoAnswerAt(changed_at) => {
@@ -257,12 +266,10 @@ impl Service {
 /// Runs the function of a query on the calling thread, unless the state is locked or in doubt, or
 /// the lease has expired.
 fn try_query(
-    app: &dyn Typed,
     view: &View<dyn AnyApp>,
-    query: usize,
-    argument: &[u8],
     permit: ReadPermit,
     at_least: Option<Index>,
+    answer: impl FnOnce(&Replica<dyn AnyApp>) -> Result<Option<Vec<u8>>, CodecError>,
 ) -> JobResult {
     let attempt = |replica: &Replica<dyn AnyApp>| {
         // The state cannot change while it is locked, so a lease need not outlast the query.
@@ -270,7 +277,7 @@ fn try_query(
             return JobResult::LeaseExpired;
         }
         let Ok(replica) = replica.for_read(at_least) else { return JobResult::Unready };
-        match replica.guarded(|replica| app.answer(query, replica.state(), argument)) {
+        match replica.guarded(answer) {
             Ok(Ok(Some(answer))) => JobResult::Ended(Queried::Answered(answer.into())),
             Ok(Ok(None)) => JobResult::NoAnswerAt(replica.changed_at()),
             Ok(Err(reason)) => JobResult::Ended(Queried::Refused(reason.to_string())),

@@ -16,6 +16,7 @@ use std::time::Duration;
 
 use kontiki_core::Index;
 use kontiki_driver::protocol::{AnyApp, Claim, Closed, Replica};
+use kontiki_driver::sessions::Clocks;
 use kontiki_driver::{App, ReadKind};
 use tokio::time::{Instant, sleep, timeout_at};
 
@@ -39,6 +40,24 @@ impl<A: App> Node<A> {
     #[doc(alias("ReadIndex", "read_index", "linearizable read", "ensure_linearizable"))]
     pub async fn read<T>(&self, read: impl FnOnce(&A) -> T) -> Result<T, ReadError> {
         self.service.read(|replica| read(replica.state().typed())).await
+    }
+
+    /// Works like [`read`](Self::read), and also passes the present time of the group.
+    ///
+    /// The clocks are this node's estimate of those that a command would get now. So they advance in an idle group, and
+    /// may differ between nodes by the delay of a message. Decide in `apply` whether a deadline has passed.
+    ///
+    /// # Errors
+    /// See [`ReadError`].
+    #[doc(alias("now", "time_of_day"))]
+    pub async fn read_with_clocks<T>(
+        &self,
+        read: impl FnOnce(&A, Clocks) -> T,
+    ) -> Result<T, ReadError> {
+        let service = &self.service;
+        service
+            .read(|replica| read(replica.state().typed(), service.present(replica.clocks())))
+            .await
     }
 
     /// Reads the state under another [`Consistency`]. `read` may be called twice, and the last
@@ -154,7 +173,7 @@ impl Service {
         self.look_through_gate(Some(permit.index), deadline, read).await
     }
 
-    async fn read_with<T>(
+    pub(super) async fn read_with<T>(
         &self,
         consistency: Consistency,
         mut read: impl FnMut(&Replica<dyn AnyApp>) -> T,

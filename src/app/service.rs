@@ -15,7 +15,7 @@ use kontiki_driver::protocol::{
     AnyApp, Claim, Closed, Control, Overview, Phase, Replica, Roster, ShapeLists, Supervision,
     Supervisor,
 };
-use kontiki_driver::sessions::{Answer, Outcome};
+use kontiki_driver::sessions::{Answer, Clocks, Outcome};
 use kontiki_driver::threshold::Threshold;
 use kontiki_platform::Boxed;
 use tokio::sync::Semaphore;
@@ -177,6 +177,11 @@ impl Service {
         self.app.constants().version
     }
 
+    /// Returns the clocks that a command would get now, on a replica whose state has these.
+    pub(super) fn present(&self, applied: Clocks) -> Clocks {
+        self.link.time.estimate(self.link.clock.now(), applied)
+    }
+
     /// Calls `look` with the replica as soon as it is unlocked.
     pub(super) async fn look<T>(&self, look: impl FnOnce(&Replica<dyn AnyApp>) -> T) -> T {
         self.host.look(&self.view, look).await
@@ -197,6 +202,7 @@ impl Service {
         self.look(|replica| {
             self.facts.send_modify(|facts| {
                 facts.overview = replica.overview();
+                self.link.time.on_clocks_applied(facts.overview.clocks);
                 facts.usual_digest_time = replica.usual_digest_time();
                 let (has_open_skip, doubted) = self.supervision.look(|supervisor| {
                     // Calls are written only in the newest format, which the maintenance task begins.
@@ -221,6 +227,7 @@ impl Service {
                     doubted_entry: doubted.map(|index| index.0),
                     repairs,
                     rejected_commands: rejected,
+                    failed_timers: facts.overview.timers.failed,
                     state_bytes,
                     capture_wait_ms: replica.capture_wait().as_millis() as u64,
                     key_bytes: replica.key_bytes(),

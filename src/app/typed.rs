@@ -13,6 +13,7 @@ use kontiki_driver::codec::CodecError;
 use kontiki_driver::protocol::{
     AnyApp, AppType, Prepared, ShapeLists, Stamp, command_of, decode_command,
 };
+use kontiki_driver::sessions::Clocks;
 
 use super::identity::AppId;
 
@@ -56,6 +57,7 @@ pub(crate) trait Typed: Sync {
         &self,
         query: usize,
         state: &dyn AnyApp,
+        now: Clocks,
         argument: &[u8],
     ) -> Result<Option<Vec<u8>>, CodecError>;
 }
@@ -117,8 +119,9 @@ impl<A: App> Typed for TypeOf<A> {
         &self,
         query: usize,
         state: &dyn AnyApp,
+        now: Clocks,
         argument: &[u8],
     ) -> Result<Option<Vec<u8>>, CodecError> {
-        A::QUERIES[query].answer(state.typed(), argument)
+        A::QUERIES[query].answer(state.typed(), now, argument)
     }
 }

@@ -15,6 +15,7 @@ use crate::peers::Endpoint;
 /// The sources of the metrics that the status does not contain.
 pub(crate) struct Sources {
     pub(crate) commits: Arc<Commits>,
+    pub(crate) relays: super::relays::Relays,
     /// Set for a group of a host, except the root.
     pub(crate) group: OnceLock<GroupId>,
     /// Set if the node runs on a transport of the user's.
@@ -54,6 +55,7 @@ impl Sources {
 
     pub(crate) fn new(commits: &CommitTimer) -> Self {
         Self {
+            relays: Default::default(),
             commits: commits.histogram(),
             group: OnceLock::new(),
             endpoint: OnceLock::new(),

@@ -7,6 +7,7 @@
 #[cfg(feature = "tls")]
 pub mod certificates;
 pub mod family;
+mod relays;
 #[cfg(all(feature = "wal", feature = "grpc-plaintext"))]
 mod transport;
 #[cfg(feature = "wal")]
@@ -34,6 +35,7 @@ pub(crate) fn of_link<R: Send + 'static>(link: &Link<R>) -> Vec<MetricFamily> {
     families.extend(log(&status, link.clock.now()));
     families.extend(replication(&status));
     families.extend(status.app.iter().flat_map(app));
+    families.extend(relays::families(&link.metrics.relays));
     families.push(commits(&link.metrics.commits));
     if let Some(group) = link.metrics.group.get() {
         for metric in families.iter_mut().flat_map(MetricFamily::mut_metric) {
@@ -168,7 +170,7 @@ fn replication(status: &Status) -> [MetricFamily; 2] {
     ]
 }
 
-fn app(app: &AppStatus) -> [MetricFamily; 10] {
+fn app(app: &AppStatus) -> [MetricFamily; 11] {
     [
         gauge("kontiki_app_version", "The version that this node runs.", app.version.into()),
         gauge(
@@ -213,8 +215,13 @@ fn app(app: &AppStatus) -> [MetricFamily; 10] {
         ),
         gauge(
             "kontiki_app_uncompared_fields",
-            "The number of fields that differ from their own round trip, and are not compared.",
+            "The number of fields that their parser rounds, and that are not compared.",
             app.uncompared.len() as f64,
+        ),
+        gauge(
+            "kontiki_app_failed_timers",
+            "The number of timers whose commands have panicked.",
+            app.failed_timers as f64,
         ),
     ]
 }
@@ -240,6 +247,7 @@ mod tests {
             key_bytes: 8,
             key_bytes_max: 9,
             uncompared: vec![String::new(); 10],
+            failed_timers: 11,
             doubted_entry: None,
             has_open_skip: false,
         };
@@ -256,6 +264,7 @@ mod tests {
             "kontiki_app_key_bytes 8",
             "kontiki_app_key_limit_bytes 9",
             "kontiki_app_uncompared_fields 10",
+            "kontiki_app_failed_timers 11",
         ];
         assert_eq!(values, expected);
     }

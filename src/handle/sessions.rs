@@ -119,7 +119,7 @@ impl Session {
     /// [learn](Self::learn_time) and [keep](Self::keep_time) the time.
     pub(crate) fn idle(route: Arc<dyn Route>, link: Link<Answer>) -> Self {
         link.time.start(link.host.get().and_then(|host| host.root_clock()).cloned());
-        link.rpcs.answer_for_clock(&link.time, link.clock);
+        link.rpcs.answer_for_clock(&link.time, link.clock, &link.platform);
         let linger = Linger::new(link.callers).within(link.host_load.clone());
         let home = Home {
             runtime: link.runtime.clone(),

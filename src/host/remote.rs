@@ -169,6 +169,10 @@ impl<A: App> Remote<A> {
 }
 
 impl<A> Destination for Remote<A> {
+    fn entry_bytes_max(&self) -> usize {
+        self.caller.origin.entry_bytes_max()
+    }
+
     fn sender(&self) -> &Arc<Sender> {
         &self.sender
     }

@@ -66,7 +66,10 @@ fn the_stored_form_is_frozen() {
     let mut outbox = history(&[1]);
     outbox.acknowledge(outbox.last());
     outbox.push(&context(2, 1500), 7).expect("not full");
-    let stored = r#"{"capacity":null,"removed":{"term":1,"number":1,"check":138250547},"events":[[{"term":2,"number":2,"check":3296543542},7]]}"#;
+    let stored = r#"{"capacity":100000,"removed":{"term":1,"number":1,"check":138250547},"events":[[{"term":2,"number":2,"check":3296543542},7]]}"#;
     assert_eq!(serde_json::to_string(&outbox).expect("encoded"), stored);
-    assert_eq!(outbox.remaining(), 9999);
+    assert_eq!(outbox.remaining(), 99_999);
+    let earlier: Outbox<u64> =
+        serde_json::from_str(&stored.replace("100000", "null")).expect("decoded");
+    assert_eq!(earlier.remaining(), 9999, "the log of 0.1 is replayed with its capacity");
 }

@@ -22,8 +22,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use kontiki_core::NodeId;
-use kontiki_driver::clock::{Reading, ReplicatedClock};
+use kontiki_driver::clock::{ReplicatedClock, TimeReply};
+use kontiki_driver::codec;
 use kontiki_driver::threshold::Threshold;
+use kontiki_platform::Platform;
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
@@ -115,8 +117,8 @@ struct Answering {
     replica: Mutex<Option<Weak<AnswerFn>>>,
     /// The handler of the host whose root this node is.
     host: Mutex<Option<Weak<AnswerFn>>>,
-    /// The replicated clock and the local one, once the node has a session.
-    clocks: OnceLock<(ReplicatedClock, Clock)>,
+    /// The replicated clock, the local one and the wall clock, once the node has a session.
+    clocks: OnceLock<(ReplicatedClock, Clock, Platform)>,
     permits: Semaphore,
     reports: ReportReceiver,
 }
@@ -153,8 +155,9 @@ impl Answerer {
     }
 
     fn tell_time(&self) -> Result<Bytes, Refusal> {
-        let (replicated, local) = self.0.clocks.get().ok_or(Refusal::NotAnswering)?;
-        Ok(replicated.reading(local.now()).map(|reading| reading.encode()).unwrap_or_default())
+        let (replicated, local, platform) = self.0.clocks.get().ok_or(Refusal::NotAnswering)?;
+        let reply = replicated.reply(local.now(), platform.unix_time());
+        Ok(codec::encode(&reply).expect("it is plain data"))
     }
 
     async fn call(
@@ -239,16 +242,21 @@ impl Rpcs {
     }
 
     /// Handles the RPCs of [`ask_for_time`](Self::ask_for_time) from now on.
-    pub(crate) fn answer_for_clock(&self, replicated: &ReplicatedClock, local: Clock) {
-        self.answerer.0.clocks.get_or_init(|| (replicated.clone(), local));
+    pub(crate) fn answer_for_clock(
+        &self,
+        replicated: &ReplicatedClock,
+        local: Clock,
+        platform: &Platform,
+    ) {
+        self.answerer.0.clocks.get_or_init(|| (replicated.clone(), local, platform.clone()));
     }
 
-    /// Returns a peer's reading of the replicated clock. Takes no permit, so that the RPCs of the
+    /// Returns a peer's reading of the replicated clock, and its wall clock. Takes no permit, so that the RPCs of the
     /// application cannot delay it.
-    pub(crate) async fn ask_for_time(&self, peer: NodeId) -> Result<Option<Reading>, AskError> {
+    pub(crate) async fn ask_for_time(&self, peer: NodeId) -> Result<TimeReply, AskError> {
         let request = Rpc::Time.encode();
         let asking = self.transport.upgrade().ok_or(AskError::Stopped)?.ask(peer, request);
-        Ok(Reading::decode(&decode(peer, &asking.await?)?))
+        codec::decode(&decode(peer, &asking.await?)?).map_err(|_| AskError::NotAnswering(peer))
     }
 
     pub(crate) async fn ask_replica(

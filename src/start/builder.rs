@@ -22,7 +22,7 @@ use super::opened::Opened;
 use super::plan::Program;
 use super::settings::Settings;
 use crate::app::{Node, typed};
-use crate::error::StartError;
+use crate::error::{Retry, StartError};
 use crate::handle::Handle;
 
 /// The settings of a node; [`Node::builder`] creates them. Most nodes need
@@ -78,6 +78,26 @@ impl Builder {
         let opened = self.open_for(Program::App).await?;
         let started = opened.start_app(typed::of::<A>(), machine, None)?;
         Ok(Node::new(started.handle, started.service))
+    }
+
+    /// Works like [`start`](Self::start), but logs an error that [may pass](crate::Retry::Later), and retries each
+    /// second. A node that has lost its disk thus waits until the group has [replaced](Self::rejoin) it.
+    ///
+    /// # Errors
+    /// The first error that no retry can end.
+    pub async fn start_when_ready<A: App>(
+        self,
+        mut app: impl FnMut() -> A,
+    ) -> Result<Node<A>, StartError> {
+        loop {
+            match self.clone().start(app()).await {
+                Err(error) if error.retry() == Retry::Later => {
+                    tracing::warn!(%error, "retrying the start")
+                }
+                result => return result,
+            }
+            tokio::time::sleep(std::time::Duration::from_secs(1)).await;
+        }
     }
 
     /// Starts the node with a state machine that you have implemented yourself.

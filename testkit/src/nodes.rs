@@ -14,6 +14,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::ops::Index;
 use std::sync::Arc;
+use std::time::SystemTime;
 
 use kontiki::machine::Handle;
 use kontiki::membership::{Change, ChangeMembershipError, Membership, NewMember};
@@ -22,6 +23,7 @@ use kontiki_platform::Platform;
 use tokio::time::{sleep, timeout};
 
 use crate::disk::SimDisk;
+use crate::seeded::Seeded;
 pub use builder::NodesBuilder;
 use builder::{Launch, Startup};
 use network::Network;
@@ -44,6 +46,7 @@ pub struct Nodes<N> {
     settings: NodesBuilder,
     launch: Launch<N>,
     platform: Platform,
+    seeded: Option<Arc<Seeded>>,
 }
 
 impl Nodes<()> {
@@ -78,7 +81,15 @@ impl<A: App> Nodes<Node<A>> {
     ) -> Result<Nodes<Node<B>>, StartError> {
         let Self { nodes, disks, network, settings, platform, .. } = self;
         let launch = builder::launch_app(app);
-        let mut next = Nodes { nodes: BTreeMap::new(), disks, network, settings, launch, platform };
+        let mut next = Nodes {
+            seeded: self.seeded.clone(),
+            nodes: BTreeMap::new(),
+            disks,
+            network,
+            settings,
+            launch,
+            platform,
+        };
         for (id, node) in nodes {
             if next.network.is_running(id) {
                 node.shutdown().await;
@@ -115,6 +126,18 @@ impl<N: Running> Nodes<N> {
                 "no leader within {limit:?}; heal links or restart nodes for a majority: {self:?}"
             )
         })
+    }
+
+    /// Sets the wall clocks of all nodes, which begin at the start of 2030. The group follows within about a second.
+    ///
+    /// # Panics
+    /// The group has no [seed](NodesBuilder::seed), so its nodes read the clock of the real machine.
+    #[track_caller]
+    pub fn set_time_of_day(&self, time: SystemTime) {
+        self.seeded
+            .as_ref()
+            .expect("give the group a seed to set its time of day")
+            .set_time_of_day(time);
     }
 
     /// Cuts the link between two nodes, in both directions.

@@ -1,7 +1,7 @@
 //! The simplest simulated machine: a seed and a time of day, without faults or a network.
 
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use kontiki_platform::Simulated;
 use kontiki_storage::{Options, Preparation};
@@ -12,19 +12,28 @@ use crate::Dice;
 use crate::disk::SimDisk;
 
 /// The time since 1970 at which each run begins: the start of 2030.
-const BEGINNING: Duration = Duration::from_secs(1_893_456_000);
+pub(crate) const BEGINNING: Duration = Duration::from_secs(1_893_456_000);
 /// The size of a file of the log. It is small, because the simulated disk keeps it in memory.
 const SEGMENT_BYTES: u64 = 64 << 10;
 
 #[derive(Debug)]
 pub(crate) struct Seeded {
     dice: Mutex<Dice>,
-    origin: Instant,
+    /// A time since 1970, and the instant at which the clock has shown it.
+    origin: Mutex<(Duration, Instant)>,
 }
 
 impl Seeded {
     pub(crate) fn new(seed: u64) -> Self {
-        Self { dice: Mutex::new(Dice::new(seed)), origin: Instant::now() }
+        Self { dice: Mutex::new(Dice::new(seed)), origin: Mutex::new((BEGINNING, Instant::now())) }
+    }
+
+    pub(crate) fn time_of_day(&self) -> SystemTime {
+        UNIX_EPOCH + self.unix_time()
+    }
+
+    pub(crate) fn set_time_of_day(&self, time: SystemTime) {
+        *self.origin.lock() = (time.duration_since(UNIX_EPOCH).unwrap_or_default(), Instant::now());
     }
 }
 
@@ -34,7 +43,8 @@ impl Simulated for Seeded {
     }
 
     fn unix_time(&self) -> Duration {
-        BEGINNING + self.origin.elapsed()
+        let (shown, at) = *self.origin.lock();
+        shown + at.elapsed()
     }
 
     /// Returns the real disk, which receives the backups of nodes in memory.

@@ -49,7 +49,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::marker::PhantomData;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use kontiki::{Builder, StartError, StopReason};
 use kontiki_platform::Platform;
@@ -173,6 +173,17 @@ impl World {
     /// Returns the virtual time since the start of the run.
     pub fn elapsed(&self) -> Duration {
         self.shared.timeline.elapsed()
+    }
+
+    /// Returns the time that all right wall clocks show. A run begins at the start of 2030.
+    pub fn time_of_day(&self) -> SystemTime {
+        self.shared.seeded.time_of_day()
+    }
+
+    /// Sets the wall clocks of all machines, in either direction. A running group follows within about a second.
+    pub fn set_time_of_day(&self, time: SystemTime) {
+        self.note("sets the time of day");
+        self.shared.seeded.set_time_of_day(time);
     }
 
     /// Adds a line to the timeline, and to the [fingerprint](Run::fingerprint) of the run.

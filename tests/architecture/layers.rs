@@ -112,7 +112,6 @@ const DRIVER: Layers = Layers {
         "clock",
         "app",
         "tables",
-        "values",
         "timers",
         "sessions",
         "life",
@@ -150,18 +149,24 @@ const APP: Layers = in_driver(
 
 /// The order within the layers of the driver and of its `app`.
 const DRIVER_LAYERS: [Layers; 4] = [
-    in_driver(
-        "app/copies",
-        &["savepoint", "standby", "steps", "pauses"],
-        &["DIGESTS_MAX", "digest_state"],
-    ),
-    in_driver("app/group", &["registry", "keys"], &[]),
+    in_driver("app/copies", &["savepoint", "standby", "surveys", "steps", "pauses"], &[]),
+    in_driver("app/group", &["relays", "registry", "keys"], &[]),
     in_driver("app/entry", &["skip_vote", "registration", "key"], &[]),
-    in_driver(
-        "values",
-        &["responses", "stability", "fidelity", "completeness", "subject", "lean", "digest"],
-        &[],
-    ),
+    Layers {
+        source: "values/src",
+        folder: "",
+        order: &[
+            "survey",
+            "reading",
+            "round_trip",
+            "diff",
+            "digest",
+            "tokens",
+            "codec",
+            "threshold",
+        ],
+        exported: &[],
+    },
 ];
 
 const fn in_driver(

@@ -13,7 +13,8 @@ use cargo_metadata::{Dependency, DependencyKind, Metadata, MetadataCommand};
 /// The crates of this workspace, and the workspace crates that each may depend on.
 const DEPENDENCIES: &[(&str, &[&str])] = &[
     ("kontiki-core", &[]),
-    ("kontiki-driver", &["kontiki-core"]),
+    ("kontiki-values", &[]),
+    ("kontiki-driver", &["kontiki-core", "kontiki-values"]),
     ("kontiki-storage", &["kontiki-core"]),
     ("kontiki-tls", &[]),
     ("kontiki-platform", &["kontiki-storage"]),
@@ -42,6 +43,7 @@ const DEPENDENCIES: &[(&str, &[&str])] = &[
             "kontiki-platform",
             "kontiki-storage",
             "kontiki-testkit",
+            "kontiki-values",
         ],
     ),
     ("kontiki-play", &["kontiki-core", "kontiki-driver", "kontiki-testkit"]),
@@ -71,6 +73,7 @@ const DEPENDENCIES: &[(&str, &[&str])] = &[
 /// `kontiki-harness`.
 const TEST_DEPENDENCIES: &[(&str, &[&str])] = &[
     ("kontiki", &["kontiki-testkit", "kontiki-benchkit"]),
+    ("kontiki-driver", &["kontiki-values"]),
     ("kontiki-protocol-tests", &["kontiki-core", "kontiki-testkit"]),
     ("kontiki-storage", &["kontiki-searches", "kontiki-testkit"]),
     ("kontiki-grpc", &["kontiki-testkit"]),
@@ -96,14 +99,14 @@ const FORBIDDEN_DEPENDENCIES: &[(&str, &[&str])] = &[
 /// Paths that must not occur in the source code of a directory.
 const FORBIDDEN_PATHS: &[(&str, &[&str])] = &[
     ("raft-core/src", &["std::time", "std::thread", "std::fs", "std::net", "rand::random"]),
-    ("raft-driver/src", &["SystemTime", "std::thread", "std::fs", "std::net", "Instant::now"]),
+    ("raft-driver/src", &["SystemTime::now", "std::thread", "std::fs", "std::net", "Instant::now"]),
     ("raft-storage/src", &["tokio", "std::net", "SystemTime"]),
     ("raft-grpc/src", &["std::fs"]),
     ("src", &["prost::", "tonic::", "std::fs", "std::net"]),
-    ("testkit/src", &["SystemTime", "Instant::now", "std::net", "rand::random", "rand::rng"]),
+    ("testkit/src", &["SystemTime::now", "Instant::now", "std::net", "rand::random", "rand::rng"]),
     (
         "tests/searches/src",
-        &["SystemTime", "Instant::now", "std::net", "rand::random", "rand::rng"],
+        &["SystemTime::now", "Instant::now", "std::net", "rand::random", "rand::rng"],
     ),
 ];
 

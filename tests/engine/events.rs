@@ -92,7 +92,7 @@ fn a_panic_names_the_kind_of_its_command_and_no_value() {
 
         node.execute(Command::SpoilSoon).await.expect("executed");
         eventually("the timer panics", || {
-            !log.lines_with("belongs to a timer, which is dropped").is_empty()
+            !log.lines_with("belongs to a timer, which is kept as failed").is_empty()
         })
         .await;
         assert!(log.lines_with("belongs to a timer")[0].contains("Command::Spoil\""));

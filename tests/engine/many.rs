@@ -118,13 +118,13 @@ fn concurrent_calls_share_their_syncs_and_none_affects_another() {
         sleep(Duration::from_secs(1)).await;
         let mut commands = Vec::from_iter(texts(0..300));
         commands[100] = "panic".into();
-        commands[200] = "x".repeat(4000);
         let operations = world().machine(1).disk().operations();
         let mut calls =
             Vec::from_iter(commands.iter().map(|text| Box::pin(node.execute(text.clone()))));
         for call in &mut calls {
             assert!(call.as_mut().poll(&mut task::Context::from_waker(Waker::noop())).is_pending());
         }
+        assert_eq!(node.execute("x".repeat(4000)).await, Err(NotExecuted::TooLarge.into()));
         drop(calls.remove(0)); // The call that has opened the batch.
         let _never_polled = calls.remove(0);
 
@@ -134,10 +134,8 @@ fn concurrent_calls_share_their_syncs_and_none_affects_another() {
                 ("panic", outcome) => {
                     assert_eq!(outcome, Err(NotExecuted::Rejected(Rejected::Panicked).into()))
                 }
-                (_, Err(error)) => {
-                    assert_eq!((text.len(), error), (4000, NotExecuted::TooLarge.into()))
-                }
-                (_, Ok(index)) => {
+                (_, outcome) => {
+                    let index = outcome.expect("executed");
                     let fresh = Consistency::Stale { at_least: Index(index) };
                     assert_eq!(
                         node.read_with(fresh, |state| state.0[text].clone()).await,
@@ -147,7 +145,7 @@ fn concurrent_calls_share_their_syncs_and_none_affects_another() {
                 }
             }
         }
-        assert_eq!(indexes.len(), 296);
+        assert_eq!(indexes.len(), 297);
         let operations = world().machine(1).disk().operations() - operations;
         assert!(operations < 30, "{operations} operations of the disk");
         node.execute("last".into()).await.expect("a caller that is never polled holds nothing up");
@@ -183,4 +181,28 @@ fn a_call_from_another_runtime_ends_when_that_of_the_node_is_gone() {
     for _ in 0..2 {
         assert_eq!(other.block_on(node.execute("second".into())), Err(NotExecuted::Stopped.into()));
     }
+}
+
+#[test]
+fn short_lists_share_batches_with_single_calls_and_keep_their_order() {
+    simulate(async {
+        let node = Site::new(1).node(1).start(Indexes::default()).await.expect("starts");
+        node.execute("first".into()).await.expect("the session is open");
+        let operations = world().machine(1).disk().operations();
+        // The window cuts some of these lists, and the list with one command is a single call.
+        let list =
+            |number: u64| node.execute_many(texts(10 * number..10 * number + 1 + number % 7));
+        let lists = futures_util::future::join_all((0..1000).map(list)).await;
+        let stored = node.read(|state| state.0.clone()).await.expect("read");
+        for (number, outcomes) in (0..).zip(lists) {
+            let indexes =
+                Vec::from_iter(outcomes.into_iter().map(|outcome| outcome.expect("executed")));
+            assert!(indexes.is_sorted(), "{indexes:?}");
+            let own = texts(10 * number..10 * number + 1 + number % 7)
+                .flat_map(|text| stored[&text].clone());
+            assert_eq!(indexes, Vec::from_iter(own));
+        }
+        let operations = world().machine(1).disk().operations() - operations;
+        assert!(operations < 100, "{operations} operations of the disk");
+    });
 }

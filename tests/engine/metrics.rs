@@ -75,6 +75,7 @@ async fn the_manual_lists_the_metrics_of_an_app() {
     .await;
     assert!(value(&page, "kontiki_log_sync_duration_seconds_count") > 0.0);
     assert_eq!(value(&page, "kontiki_app_version"), 3.0);
+    page += &crate::relays::page_with_relay(&dir.path().join("relayed")).await;
 
     let shown: BTreeSet<_> =
         page.lines().filter_map(|line| line.strip_prefix("# TYPE ")?.split_once(' ')).collect();

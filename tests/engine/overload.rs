@@ -116,6 +116,30 @@ fn most_commands_of_an_overload_are_answered_although_their_callers_give_up_soon
 }
 
 #[test]
+fn most_commands_of_an_overload_by_lists_are_answered_although_their_callers_give_up() {
+    World::run(0, async |world| {
+        let node = world.start(1, |builder| builder.start(Worker::default())).await.get(1).await;
+        let mut calls = Vec::new();
+        for _ in 0..3000 {
+            let node = node.clone();
+            calls.push(world.machine(1).spawn(async move {
+                let list = node.execute_many([Duration::from_millis(5); 2]);
+                timeout(Duration::from_secs(1), list)
+                    .await
+                    .is_ok_and(|all| all.iter().all(Result::is_ok))
+            }));
+            sleep(Duration::from_millis(3)).await;
+        }
+        let mut answered = 0;
+        for call in calls {
+            answered += 2 * u64::from(call.await.expect("it ends"));
+        }
+        let executed = node.read(|worker| worker.0).await.expect("read");
+        assert!(answered > 1000 && 4 * answered > 3 * executed, "{answered} of {executed}");
+    });
+}
+
+#[test]
 fn a_slow_import_after_quick_commands_leaves_no_outcome_unknown_and_other_nodes_serve() {
     World::run(0, async |world| {
         let nodes = world.start(3, |builder| builder.start(Worker(0))).await;

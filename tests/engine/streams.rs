@@ -77,10 +77,7 @@ fn a_stream_continues_after_a_panic_and_executes_nothing_after_a_refusal() {
         let outcomes: Outcomes = node.execute_stream(stream::iter(commands)).collect().await;
         assert_eq!(outcomes[5], Err(NotExecuted::Rejected(Rejected::Panicked).into()));
         assert_eq!(outcomes[100], Err(NotExecuted::TooLarge.into()));
-        assert!((102..10_000).contains(&outcomes.len()), "{} were taken", outcomes.len());
-        assert!(
-            outcomes[101..].iter().all(|outcome| *outcome == Err(NotExecuted::Interrupted.into()))
-        );
+        assert_eq!(outcomes.len(), 101, "no command is taken after the refused one");
         assert_eq!(node.read(|state| state.0.len()).await, Ok(99));
     });
 }

@@ -4,14 +4,15 @@
 //! A replica and the engine around it are compiled once, for `dyn AnyApp`. The functions in this file, and the
 //! serde code that they call, are compiled again for each `App`.
 //!
-//! The trait also executes a command, and records a hash of its response. A command that cannot be
+//! The trait also executes a command, and records the sum of its response. A command that cannot be
 //! decoded without a loss leaves the state unchanged. A copy of the state that replays the command
-//! must get the same hash.
+//! must get the same sum.
 
-mod responses;
-
+use kontiki_values::codec::Codec;
+use kontiki_values::codec::Value;
+use kontiki_values::digest::outermost_names;
+use kontiki_values::survey::keeps_order;
 use std::any::{Any, type_name};
-use std::io::Write;
 use std::mem;
 use std::sync::Arc;
 
@@ -24,19 +25,14 @@ use tracing::span::EnteredSpan;
 use super::App;
 use super::command::check_complete;
 use super::command::lists::ShapeLists;
-use super::command::response::Addressee;
+use super::command::response::{Addressee, Responder, ResponseSum};
 use super::entry::Label;
-use crate::codec::packer::Packer;
-use crate::codec::shapes::Shapes;
-use crate::codec::{CodecError, Encoding};
-use crate::sessions::Context;
+use crate::sessions::{Clocks, Context};
 use crate::tables::rows::Rows;
 use crate::tables::{Prefetch, Tables};
-use crate::values::digest::{Digester, Rules, Summary};
-use crate::values::fidelity::{changed_places, has_kept_data};
-use crate::values::lean::Hashes;
-use crate::values::stability::{Places, StateStability};
-pub(super) use responses::{ResponseHash, Responses};
+use crate::timers::{TimerId, TimerSummary};
+use kontiki_values::codec::shapes::Shapes;
+use kontiki_values::codec::{CodecError, Encoding};
 
 /// The state of any [`App`].
 #[expect(private_interfaces, reason = "only this crate calls the methods")]
@@ -56,44 +52,19 @@ pub trait AnyApp: Any + Send + Sync {
     /// Calls [`App::disk_tables`].
     fn tables(&mut self) -> Option<&mut Tables>;
 
-    /// Returns whether a digest of the state has met timers that [`App::timers`] does not return.
-    fn has_idle_timers(&mut self, digester: &Digester) -> bool;
+    /// Returns whether a state with this many `Timers` has one that [`App::timers`] does not return.
+    fn has_idle_timers(&mut self, count: u8) -> bool;
 
-    /// Returns the time of the next [timer](App::timers).
-    fn first_timer_ms(&mut self) -> Option<u64>;
+    /// Returns the facts of the [timers](App::timers).
+    fn timer_summary(&mut self) -> TimerSummary;
 
-    /// Sets `times_ms` to the time of the next timer, and of up to `count_max` that are due at
-    /// `now_ms`. Returns whether they have changed.
-    fn update_next_timers(
-        &mut self,
-        now_ms: u64,
-        count_max: usize,
-        times_ms: &mut Vec<u64>,
-    ) -> bool;
+    /// Lends the first timers that are due, in the order of their execution.
+    fn visit_due_timers(&mut self, now: Clocks, count_max: usize, visit: &mut TimerVisitor<'_>);
 
-    /// Computes the digest of this state, as a replica would that knows nothing of it yet.
-    fn survey(&self, rules: Rules) -> Result<Digester, CodecError>;
+    /// Returns this state as a value that can be encoded and checked.
+    fn value(&self) -> &dyn Value;
 
-    /// Adds this state to a digester.
-    fn add_to(&self, digester: &mut Digester) -> Result<Summary, CodecError>;
-
-    /// Adds this state to a digester, and writes it as MessagePack.
-    fn add_and_pack(
-        &self,
-        digester: &mut Digester,
-        packer: Packer<'_>,
-    ) -> Result<Summary, CodecError>;
-
-    /// Appends the encoded state to `bytes`.
-    fn append_to(&self, encoding: Encoding, bytes: &mut Vec<u8>) -> Result<(), CodecError>;
-
-    /// Writes the encoded state.
-    fn write_to(&self, encoding: Encoding, into: &mut dyn Write) -> Result<(), CodecError>;
-
-    /// Fails unless `bytes`, in the encoding of the app, decode to all data of this state.
-    fn check_encoded(&self, bytes: &[u8]) -> Result<(), CodecError>;
-
-    /// Executes a command, and records its response. Panics if the response cannot be encoded.
+    /// Executes a command, and records its response.
     ///
     /// # Errors
     /// The command cannot be decoded. The state is then unchanged.
@@ -118,17 +89,11 @@ pub struct AppType {
     pub key_memory_bytes: u64,
     pub(super) encoding: Encoding,
     pub(super) decode: fn(Encoding, &[u8]) -> Decoded,
-    /// Computes the digest by which a state is compared with other replicas.
-    pub(super) digest: fn(&dyn AnyApp, Rules, &StateStability) -> Result<Digester, CodecError>,
-    /// Works like [`AnyApp::check_encoded`], and returns the fields that have changed.
-    pub(super) check: fn(&dyn AnyApp, &[u8]) -> Result<Places, CodecError>,
-    /// Calls [`has_kept_data`] for a state.
-    pub(super) has_kept_data: fn(Encoding, &[u8], &dyn AnyApp) -> bool,
     pub(super) has_standby: bool,
     /// Exchanges two states of this type.
     pub(super) exchange: fn(&mut dyn AnyApp, &mut dyn AnyApp),
-    /// Decodes a command, and hashes it as a whole.
-    pub(super) hash_command: fn(&Shapes, Encoding, &[u8]) -> Result<u64, CodecError>,
+    /// Decodes a command, and calls [`keeps_order`].
+    pub(super) keeps_order: fn(&Shapes, Encoding, &[u8]) -> Result<bool, CodecError>,
     /// Decodes a command, and calls [`App::PREFETCH`].
     pub(super) name_rows: Option<NameRows>,
     /// Calls [`ShapeLists::export`].
@@ -136,9 +101,11 @@ pub struct AppType {
     /// Returns the type and variant of a caller's command, for the log.
     pub(super) kind_of_call: fn(&Call<'_>) -> Option<String>,
     /// Returns the type and variant of the first timer's command, for the log.
-    pub(super) kind_of_timer: fn(&mut dyn AnyApp) -> Option<String>,
+    pub(super) kind_of_timer: fn(&mut dyn AnyApp, Clocks) -> Option<String>,
 }
 
+/// Takes a timer, and the function that encodes its command.
+type TimerVisitor<'a> = dyn FnMut(TimerId, &dyn Fn() -> Result<Vec<u8>, CodecError>) + 'a;
 type NameRows = fn(&Shapes, Encoding, &[u8], &mut Prefetch);
 type Decoded = Result<Box<dyn AnyApp>, CodecError>;
 
@@ -146,10 +113,12 @@ type Decoded = Result<Box<dyn AnyApp>, CodecError>;
 #[derive(Clone, Copy)]
 pub(super) enum StateChange {
     /// A command was executed.
-    Command(Encoding, ResponseHash),
+    Command(Encoding, ResponseSum),
     /// The first timer was executed.
-    Timer(ResponseHash),
-    /// The first timer was dropped, because its command panics.
+    Timer(ResponseSum),
+    /// The first timer is kept as failed, because its command panics.
+    FailedTimer,
+    /// An entry of format 6 or an earlier one has dropped it instead.
     DroppedTimer,
 }
 
@@ -159,10 +128,8 @@ pub(super) struct Execution<'a> {
     /// `None` executes the first timer, which must be due.
     pub(super) call: Option<Call<'a>>,
     pub(super) rows: Option<&'a Arc<Rows>>,
-    pub(super) responses: &'a mut Responses,
-    /// Set once the command has been applied.
-    pub(super) is_responding: bool,
-    pub(super) response_hash: ResponseHash,
+    pub(super) responder: &'a mut Responder,
+    pub(super) response_sum: ResponseSum,
     /// The result of [`App::uses_key`].
     pub(super) uses_key: bool,
 }
@@ -185,15 +152,14 @@ impl<'a> Execution<'a> {
         context: &'a Context,
         call: Option<Call<'a>>,
         rows: Option<&'a Arc<Rows>>,
-        responses: &'a mut Responses,
+        responder: &'a mut Responder,
     ) -> Self {
         Self {
             context,
             call,
             rows,
-            responses,
-            is_responding: false,
-            response_hash: ResponseHash::default(),
+            responder,
+            response_sum: ResponseSum::default(),
             uses_key: true,
         }
     }
@@ -209,24 +175,19 @@ impl AppType {
                 key_memory_bytes: A::KEY_MEMORY_BYTES,
                 encoding: A::ENCODING,
                 decode: |encoding, bytes| Ok(Box::new(encoding.decode_all::<A>(bytes)?)),
-                digest: |state, rules, known| known.digest(state.typed::<A>(), rules, A::ENCODING),
-                check: |state, bytes| changed_places(state.typed::<A>(), bytes, A::ENCODING),
-                has_kept_data: |encoding, bytes, state| {
-                    has_kept_data(encoding, bytes, state.typed::<A>())
-                },
                 has_standby: A::STANDBY,
                 exchange: |one, other| mem::swap(one.typed_mut::<A>(), other.typed_mut()),
-                hash_command: |listed, encoding, bytes| {
-                    let command: A::Command = listed.decode(encoding, bytes)?;
-                    Ok(Digester::for_total(Rules::Fields).add(0, &command)?.identity.whole)
+                keeps_order: |listed, encoding, bytes| {
+                    keeps_order(&listed.decode::<A::Command>(encoding, bytes)?, A::ENCODING)
                 },
                 name_rows: if A::PREFETCH.is_some() { Some(name_rows::<A>) } else { None },
                 export: ShapeLists::export::<A>,
                 kind_of_call: |call| {
                     kind_of::<A::Command>(&call.listed.decode(call.encoding, call.command).ok()?)
                 },
-                kind_of_timer: |state| {
-                    kind_of(state.typed_mut::<A>().timers()?.for_replica().first()?)
+                kind_of_timer: |state, now| {
+                    let timers = state.typed_mut::<A>().timers()?.for_replica();
+                    kind_of(timers.first_due(now, 1).first()?.1)
                 },
             }
         }
@@ -248,8 +209,7 @@ impl dyn AnyApp {
 
     /// Returns the state in the encoding of its app.
     pub(super) fn encode(&self) -> Result<Vec<u8>, CodecError> {
-        let mut bytes = Vec::with_capacity(64);
-        self.append_to(self.app_type().encoding, &mut bytes).map(|()| bytes)
+        self.value().encoded(self.app_type().encoding)
     }
 }
 
@@ -275,61 +235,34 @@ impl<A: App> AnyApp for A {
         self.disk_tables()
     }
 
-    fn update_next_timers(
-        &mut self,
-        now_ms: u64,
-        count_max: usize,
-        times_ms: &mut Vec<u64>,
-    ) -> bool {
-        self.timers().is_some_and(|it| it.for_replica().update_next(now_ms, count_max, times_ms))
+    fn has_idle_timers(&mut self, count: u8) -> bool {
+        count > u8::from(self.timers().is_some())
     }
 
-    fn has_idle_timers(&mut self, digester: &Digester) -> bool {
-        digester.timers > u8::from(self.timers().is_some())
+    fn timer_summary(&mut self) -> TimerSummary {
+        self.timers().map(|timers| timers.for_replica().summary()).unwrap_or_default()
     }
 
-    fn first_timer_ms(&mut self) -> Option<u64> {
-        self.timers()?.for_replica().first_ms()
+    fn visit_due_timers(&mut self, now: Clocks, count_max: usize, visit: &mut TimerVisitor<'_>) {
+        let Some(timers) = self.timers() else { return };
+        for (timer, command) in timers.for_replica().first_due(now, count_max) {
+            visit(timer, &|| Encoding::MessagePack.encode(command));
+        }
     }
 
-    fn survey(&self, rules: Rules) -> Result<Digester, CodecError> {
-        StateStability::default().digest(self, rules, A::ENCODING)
-    }
-
-    fn add_to(&self, digester: &mut Digester) -> Result<Summary, CodecError> {
-        digester.add(0, self)
-    }
-
-    fn add_and_pack(
-        &self,
-        digester: &mut Digester,
-        packer: Packer<'_>,
-    ) -> Result<Summary, CodecError> {
-        digester.add_and_pack(0, self, Some(packer))
-    }
-
-    fn append_to(&self, encoding: Encoding, bytes: &mut Vec<u8>) -> Result<(), CodecError> {
-        encoding.append(self, bytes)
-    }
-
-    fn write_to(&self, encoding: Encoding, into: &mut dyn Write) -> Result<(), CodecError> {
-        encoding.write(self, into)
-    }
-
-    fn check_encoded(&self, bytes: &[u8]) -> Result<(), CodecError> {
-        changed_places(self, bytes, A::ENCODING).map(drop)
+    fn value(&self) -> &dyn Value {
+        self
     }
 
     fn execute(&mut self, execution: &mut Execution<'_>) -> Result<(), CodecError> {
-        let Execution { context, call, rows, responses, is_responding, response_hash, uses_key } =
-            execution;
+        let Execution { context, call, rows, responder, response_sum, uses_key } = execution;
         let command = match call {
-            Some(Call { encoding, command: bytes, listed, unchecked, .. }) => {
+            Some(Call { encoding, command: bytes, listed, unchecked, addressee, .. }) => {
                 let command = listed.decode(*encoding, bytes)?;
                 if let Some(label) = unchecked {
                     let named =
                         if label.has_shapes { listed.named(bytes)? } else { (*bytes).into() };
-                    check_complete::<A>(*label, &named, &command)?;
+                    check_complete::<A>(*label, addressee.format, &named, &command)?;
                 }
                 command
             }
@@ -340,9 +273,12 @@ impl<A: App> AnyApp for A {
             attach(self, rows);
         }
         *uses_key = call.is_none() || A::uses_key(context, &response);
-        *is_responding = true;
-        let hash = responses.add::<A>(&response, context.index.0, call.as_mut());
-        *response_hash = hash.unwrap_or_else(|error| panic!("its response: {error}"));
+        *response_sum = match call {
+            Some(Call { addressee, responses, .. }) => responder
+                .encode::<A>(&response, *addressee, responses)
+                .unwrap_or_else(|error| panic!("its response: {error}")),
+            None => ResponseSum::of(&response),
+        };
         Ok(())
     }
 
@@ -357,11 +293,15 @@ impl<A: App> AnyApp for A {
                 (Some(listed.decode(encoding, command)?), first)
             }
             StateChange::Timer(first) => (pop_timer(self, context), first),
+            StateChange::FailedTimer => {
+                return Ok(self
+                    .timers()
+                    .is_some_and(|timers| timers.for_replica().fail_due(context.into())));
+            }
             StateChange::DroppedTimer => return Ok(pop_timer(self, context).is_some()),
         };
         let Some(command) = command else { return Ok(false) };
-        let hashes = Hashes::of(&apply(self, context, command))?;
-        Ok(ResponseHash::of(&hashes, first.is_outline) == first)
+        Ok(ResponseSum::of(&apply(self, context, command)) == first)
     }
 }
 
@@ -386,9 +326,13 @@ fn name_rows<A: App>(listed: &Shapes, encoding: Encoding, command: &[u8], rows: 
 
 /// Names a command by its type, and by its variant or else its fields. No value appears in the result.
 fn kind_of<C: Serialize>(command: &C) -> Option<String> {
-    let mut digester = Digester::new(Rules::Fields);
-    digester.add(0, command).ok()?;
-    Some(digester.kind(type_name::<C>()))
+    let (names, is_variant) = outermost_names(command).ok()?;
+    let owner = type_name::<C>();
+    Some(match &names[..] {
+        [] => owner.to_owned(),
+        [variant] if is_variant => format!("{owner}::{variant}"),
+        fields => format!("{owner} {{ {} }}", fields.join(", ")),
+    })
 }
 
 /// Connects a state with the rows of its replica. Panics if its tables have other contents.
@@ -399,5 +343,5 @@ pub(super) fn attach(state: &mut dyn AnyApp, rows: &Arc<Rows>) {
 
 /// Removes the first timer if it is due.
 fn pop_timer<A: App>(state: &mut A, context: &Context) -> Option<A::Command> {
-    state.timers()?.for_replica().pop_due(context.time)
+    state.timers()?.for_replica().pop_due(context.into())
 }

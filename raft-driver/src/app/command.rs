@@ -6,21 +6,26 @@
 //! checks that it has decoded all data of a MessagePack command, unless the command comes from an
 //! earlier version.
 //!
-//! A replica writes its commands with [shapes](crate::codec::shapes). A command names the
+//! A replica writes its commands with [shapes](kontiki_values::codec::shapes). A command names the
 //! shapes that the group has not listed yet, and so adds them to the list. No call waits for that.
 //!
 //! | module | job |
 //! |---|---|
 //! | `response` | encodes and decodes responses |
 //! | `lists` | shares the shapes that a replica knows with its callers |
-//! | `usage` | finds the fields in which a command has data |
 //! | `sample` | shortens a command for a decode test |
 
 pub(super) mod lists;
 pub(super) mod response;
 mod sample;
-mod usage;
 
+use crate::format::Format;
+use kontiki_values::codec::Codec;
+use kontiki_values::codec::Reason;
+use kontiki_values::codec::{Hashes, Walk};
+use kontiki_values::digest::Usage;
+use kontiki_values::reading::{Loss, Reading};
+use kontiki_values::round_trip::{self, Changes};
 use std::borrow::Cow;
 use std::sync::Arc;
 
@@ -30,16 +35,12 @@ use kontiki_core::Index;
 use super::App;
 use super::entry::key::{CommandKey, Fingerprint};
 use super::entry::{Command, Contents, Label, admit_key, key_prefix};
-use crate::codec::packer::Packer;
-use crate::codec::shapes::{Shapes, Table};
-use crate::codec::{CodecError, Encoding};
 use crate::sessions::Head;
 use crate::sessions::queue::Commands;
-use crate::values::completeness::{check_kept, check_numbers};
-use crate::values::fidelity::Original;
-use crate::values::lean::Hashes;
+use kontiki_values::codec::Packer;
+use kontiki_values::codec::shapes::{Shapes, Table};
+use kontiki_values::codec::{CodecError, Encoding};
 use lists::Lists;
-use usage::Usage;
 
 /// The size from which a command has shapes only if they shorten it, so that they never push it over a limit.
 const LARGE_BYTES: usize = 16 << 10;
@@ -59,6 +60,15 @@ pub struct Prepared {
     key: Vec<u8>,
     /// The shapes of the replica that proposes the command. Without one, the command is written with names.
     lists: Option<Arc<Lists>>,
+    /// Set if the command does not come back exactly.
+    changes: Option<Box<Changes>>,
+}
+
+/// A command that was [written](Prepared::write), and still needs its check.
+#[must_use]
+pub struct Written {
+    hashes: Hashes,
+    has_shapes: bool,
 }
 
 impl Default for Prepared {
@@ -72,7 +82,7 @@ impl Default for Prepared {
 impl Prepared {
     #[inline]
     fn with_lists(lists: Option<Arc<Lists>>) -> Self {
-        Self { encoded: Commands::default(), usage: None, key: Vec::new(), lists }
+        Self { encoded: Commands::default(), usage: None, key: Vec::new(), lists, changes: None }
     }
 
     /// Encodes a command; see [`encode`](Self::encode).
@@ -91,50 +101,81 @@ impl Prepared {
         &mut self,
         value: &A::Command,
     ) -> Result<Result<(), CodecError>, CodecError> {
-        let Self { encoded, lists, .. } = self;
-        let encoding = A::ENCODING;
-        let is_packed = encoding == Encoding::MessagePack;
-        let mut listed =
-            lists.as_ref().and_then(|lists| lists.commands.as_ref()).filter(|_| is_packed);
-        let (hashes, usage) =
-            encoded.replace(&[0; Label::BYTES], usual_bytes::<A::Command>(), |bytes| {
-                let start = bytes.len();
-                let hashes = match listed {
-                    Some(list) => Table::borrow(|table| {
-                        let hashes = Hashes::pack(value, Some(Packer::with_shapes(bytes, table)))?;
-                        table.insert_into(bytes, start, list).map(|()| hashes)
-                    })?,
-                    None => Hashes::pack(value, is_packed.then(|| Packer::new(bytes)))?,
-                };
-                let usage = Usage::remembered(value, &hashes)?;
-                if !is_packed {
-                    encoding.append(value, bytes)?;
-                } else if let Some(list) = listed.filter(|_| bytes.len() - start > LARGE_BYTES)
-                    && prefer_names(bytes, start, list)?
-                {
-                    listed = None;
-                }
-                Ok::<_, CodecError>((hashes, usage))
-            })?;
-        let has_shapes = listed.is_some();
-        let label = Label { encoding, version: A::VERSION, usage: usage.hash, has_shapes };
-        encoded.relabel(&label.encode());
-        self.usage = Some(usage);
-        let bytes = encoded.first().1;
-        let original = Original { value, encoding };
-        let named = || listed.map_or(Ok(bytes.into()), |list| list.named(bytes));
-        match listed.map_or_else(|| encoding.decode(bytes), |list| list.decode(encoding, bytes)) {
-            Ok(decoded) => original.check(&hashes, named, &decoded, A::ENCODING).map(|_| Ok(())),
-            Err(error) => Ok(Err(error)),
-        }
+        let written = self.write::<A>(value)?;
+        self.check::<A>(value, written)
     }
 
-    /// Gives the command a [valid](super::entry::key::is_valid_key) key.
+    /// Does the first half of [`encode`](Self::encode), after which the size of the command is known.
+    ///
+    /// # Errors
+    /// Serde cannot serialize the command.
+    #[inline]
+    pub fn write<A: App>(&mut self, value: &A::Command) -> Result<Written, CodecError> {
+        let Self { encoded, lists, .. } = self;
+        let is_packed = A::ENCODING == Encoding::MessagePack;
+        let listed = lists.as_ref().and_then(|lists| lists.commands.as_ref()).filter(|_| is_packed);
+        encoded.replace(&[0; Label::BYTES], usual_bytes::<A::Command>(), |bytes| {
+            let start = bytes.len();
+            let Some(list) = listed else {
+                let hashes = Hashes::pack(value, is_packed.then(|| Packer::new(bytes)))?;
+                if !is_packed {
+                    A::ENCODING.append(value, bytes)?;
+                }
+                return Ok(Written { hashes, has_shapes: false });
+            };
+            let hashes = Table::borrow(|table| {
+                let hashes = Hashes::pack(value, Some(Packer::with_shapes(bytes, table)))?;
+                table.insert_into(bytes, start, list).map(|()| hashes)
+            })?;
+            let has_names = bytes.len() - start > LARGE_BYTES && prefer_names(bytes, start, list)?;
+            Ok(Written { hashes, has_shapes: !has_names })
+        })
+    }
+
+    /// Does the second half of [`encode`](Self::encode).
+    ///
+    /// # Errors
+    /// The command would lose data.
+    #[inline]
+    pub fn check<A: App>(
+        &mut self,
+        value: &A::Command,
+        Written { hashes, has_shapes }: Written,
+    ) -> Result<Result<(), CodecError>, CodecError> {
+        let encoding = A::ENCODING;
+        let usage = Usage::of(value, &hashes)?;
+        let label = Label { encoding, version: A::VERSION, usage: usage.hash, has_shapes };
+        self.encoded.relabel(&label.encode());
+        self.usage = Some(usage);
+        let bytes = self.command();
+        let listed = self.lists.as_ref().and_then(|lists| lists.commands.as_ref());
+        let decoded = match listed.filter(|_| has_shapes) {
+            Some(list) => list.decode::<A::Command>(encoding, bytes),
+            None => encoding.decode(bytes),
+        };
+        let decoded = match decoded {
+            Ok(decoded) => decoded,
+            Err(error) => return Ok(Err(error)),
+        };
+        let named = || match encoding {
+            Encoding::MessagePack => Ok(self.named_command()),
+            _ => Encoding::MessagePack.encode(value).map(Cow::Owned),
+        };
+        self.changes = round_trip::check(&hashes, &decoded, encoding, named)?;
+        Ok(Ok(()))
+    }
+
+    /// Gives the encoded command a [valid](super::entry::key::is_valid_key) key.
     ///
     /// # Errors
     /// Serde cannot serialize the command.
     pub fn set_key<A: App>(&mut self, key: &[u8], value: &A::Command) -> Result<(), CodecError> {
-        self.set_fingerprint::<A>(key, Fingerprint::of_command::<A>(value)?);
+        // A member that gets the retry from a `Caller` has only the decoded command.
+        let fingerprint = match &self.changes {
+            Some(changes) => Fingerprint::of_command(&changes.marked)?,
+            None => Fingerprint::of_command(&value.marked()?.1)?,
+        };
+        self.set_fingerprint::<A>(key, fingerprint);
         Ok(())
     }
 
@@ -202,10 +243,10 @@ impl Prepared {
         [key, &label, &entry[head_at..][..Head::BYTES], self.command()].concat().into()
     }
 
-    /// Returns the ids of the fields and variants of the command, with or without data.
+    /// Returns the [facts](Usage::facts) of the command.
     #[inline]
-    pub fn fields(&self) -> impl Iterator<Item = u64> {
-        self.usage.as_ref().map_or(&[][..], |usage| &usage.fields).iter().copied()
+    pub fn facts(&self) -> &[u64] {
+        self.usage.as_ref().map_or(&[], |usage| &usage.facts)
     }
 
     /// Returns the command, for its session to take.
@@ -243,29 +284,45 @@ pub fn command_of<A: App>(entry: &Bytes) -> Result<Option<A::Command>, CodecErro
 
 fn decode_labelled<A: App>(label: Label, bytes: &[u8]) -> Result<A::Command, CodecError> {
     let command = label.encoding.decode(bytes)?;
-    check_complete::<A>(label, bytes, &command).map(|()| command)
+    check_complete::<A>(label, Format::NEWEST, bytes, &command).map(|()| command)
 }
 
-/// Checks that `command` has all data of the bytes from which it was decoded. Serde ignores unknown
-/// fields, which is intended only if this release is later than the command's and has removed them.
+/// Checks that `command` has all data of the bytes from which it was decoded, which are of this format.
 pub(super) fn check_complete<A: App>(
     label: Label,
+    format: Format,
     bytes: &[u8],
     command: &A::Command,
 ) -> Result<(), CodecError> {
-    if label.encoding != Encoding::MessagePack || label.usage == LOSSY {
+    let is_strict = format.has_strict_values();
+    if label.encoding != Encoding::MessagePack || label.usage == LOSSY && !is_strict {
         return Ok(());
     }
-    // With the same usage, all fields with data are still there.
-    if Usage::remembered(command, &Hashes::of(command)?)?.hash == label.usage {
+    // With the same usage, all variants and all fields with data are still there.
+    if Usage::of(command, &Hashes::of(command)?)?.hash == label.usage {
         return Ok(());
     }
-    check_numbers(bytes, command)?;
+    let reading = Reading::of(bytes, command)?;
     if label.version < A::VERSION {
-        return Ok(());
+        return Ok(()); // A later release removes a field on purpose.
     }
-    check_kept(bytes, &label.encoding.encode(command)?)
-        .map_err(|error| CodecError::new(format!("{error}; {NEW_FIELD_ADVICE}")))
+    // The usages of an earlier format always differ.
+    check_reading(&reading, format, is_strict)
+}
+
+/// Fails if a command of this format has lost a part. If it `has_other_usage` now, a zero in an unknown field was
+/// a `Some`.
+pub(super) fn check_reading(
+    reading: &Reading,
+    format: Format,
+    has_other_usage: bool,
+) -> Result<(), CodecError> {
+    let mut losses = reading.losses(|_, shows_data| shows_data || has_other_usage);
+    match losses.find(|loss| format.has_strict_values() || matches!(loss, Loss::Field(_))) {
+        Some(loss @ Loss::Field(_)) => Err(CodecError::new(format!("{loss}; {NEW_FIELD_ADVICE}"))),
+        Some(loss) => Err(CodecError::new(loss.to_string())),
+        None => Ok(()),
+    }
 }
 
 /// Replaces the command from `start` on by its form with names, if that is shorter. Returns whether it has.

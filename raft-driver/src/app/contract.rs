@@ -14,10 +14,10 @@ use std::time::Duration;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use crate::codec::Encoding;
 use crate::sessions::Context;
 use crate::tables::{Prefetch, Tables};
 use crate::timers::Timers;
+use kontiki_values::codec::Encoding;
 use query::Queries;
 
 /// The state of a replicated service, and the effect of each command on it.
@@ -29,8 +29,8 @@ use query::Queries;
 ///
 /// Each command, response and snapshot is decoded once, and compared with the original in serde's
 /// data model. A command that would lose data is refused. Such a response is replaced by an
-/// error, and such a state gets no snapshot, so the node keeps its log. A value that its own parser
-/// normalises, or that is written differently each time, passes, but replicas do not compare its field.
+/// error, and such a state gets no snapshot, so the node keeps its log. A float that its own parser
+/// rounds in the last digits passes, but replicas do not compare its field.
 ///
 /// A later release may add fields with `#[serde(default)]`, and enum variants. A default that is not
 /// zero or empty also needs `skip_serializing_if`, or the previous release refuses the value. A release that

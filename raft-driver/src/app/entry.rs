@@ -8,15 +8,18 @@
 //!   f5 4b │ 2 │ a `Control` in bincode
 //!   f5 4b │ the rest of a `SecretOpening`, from format 3 on
 //!   f5 4b │ the rest of a `Closing`, from format 5 on
+//!   f5 4b │ the rest of a `Correction`, in any format
 //!   f5 4b │ 3 │ a `CommandKey` │ a command as above                                   from format 4 on
 //!   f5 4b │ 4 │ a `Control` in bincode                                                from format 4 on
 //!   f5 4b │ 5 │ a `Control` in bincode                                                from format 5 on
 //!   f5 4b │ 6 │ origin u64 │ a `Control` in bincode                                   from format 5 on
 //!   f5 4b │ 7 │ a `Control` in bincode                                                from format 6 on
 //!   f5 4b │ 8 │ origin u64 │ a `Control` in bincode                                   from format 6 on
+//!   f5 4b │ 9 │ a `Control` in bincode                                                from format 7 on
+//!   f5 4b │ 10 │ origin u64 │ a `Control` in bincode                                  from format 7 on
 //!   Numbers are little-endian.
 //! ```
-//! The kinds 2 and 4 to 6 are only read. In format 1 an entry is a bare frame of the sessions, with a command in
+//! The kinds 2 and 4 to 8 are only read. In format 1 an entry is a bare frame of the sessions, with a command in
 //! bincode, and the entries above have no effect on the state until the group is [converted](Control::Convert).
 //! From format 4 on, any entry of a format begins that format.
 
@@ -27,14 +30,17 @@ pub(super) mod skip_vote;
 
 use bytes::{Buf, Bytes};
 use kontiki_core::{Entry, Index, Membership, Payload};
+use kontiki_values::codec::Codec;
+use kontiki_values::codec::Reason;
+use kontiki_values::digest::Digest;
 use serde::{Deserialize, Serialize};
 
-use crate::codec::{CodecError, Encoding, decode, encode};
 use crate::format::Format;
 use crate::sessions::queue::CommandId;
-use crate::sessions::{Closing, Frame, Head, Order, SecretOpening};
-use crate::values::digest::Digest;
+use crate::sessions::{Closing, Correction, Frame, Head, Order, SecretOpening};
+use crate::timers::TimerId;
 use key::{CommandKey, set_verdict};
+use kontiki_values::codec::{CodecError, Encoding, decode, encode};
 use registration::Registration;
 use skip_vote::SkipVote;
 
@@ -49,6 +55,10 @@ const CONTROL_IN_FORMAT_5: u8 = 5;
 const CONTROL_WITH_ORIGIN: u8 = 6;
 const CONTROL_IN_FORMAT_6: u8 = 7;
 const CONTROL_WITH_ORIGIN_IN_FORMAT_6: u8 = 8;
+const CONTROL_IN_FORMAT_7: u8 = 9;
+const CONTROL_WITH_ORIGIN_IN_FORMAT_7: u8 = 10;
+/// The range of the notes in a report that name a format.
+const FORMAT_IDS: u64 = 1 << 8;
 
 /// The contents of an entry.
 pub(super) enum Contents<'a> {
@@ -58,6 +68,7 @@ pub(super) enum Contents<'a> {
     Control(Control),
     Opening(SecretOpening),
     Closing(Closing),
+    Correction(Correction),
     SkipVote(SkipVote),
     /// Bytes that the application has proposed by itself. They have no effect.
     Foreign,
@@ -81,7 +92,7 @@ pub(super) struct Label {
     pub(super) version: u32,
     /// A hash of the fields in which the command has data.
     pub(super) usage: u32,
-    /// True if a replica has encoded the command with the [shapes](crate::codec::shapes) of its group. A replica then also
+    /// True if a replica has encoded the command with the [shapes](kontiki_values::codec::shapes) of its group. A replica then also
     /// reads the response.
     pub(super) has_shapes: bool,
 }
@@ -104,7 +115,7 @@ pub enum Control {
     Report { node: u64, version: u32, check: u64, digests: Digests },
     /// Makes the rejection of the command at this index final.
     Reject { index: u64 },
-    /// Advances the clock, and executes the first timer if it is due.
+    /// Advances the clock, and executes the first timer if it is due, or drops it after a panic. It is only read.
     Fire { clock_ms: u64 },
     /// Declares the state of this node to be the state of the group.
     Force { node: u64 },
@@ -114,6 +125,36 @@ pub enum Control {
     FoundInFormat3(FirstPart),
     /// Ends format 2. It is only read.
     BeginFormat3,
+    /// Advances the clock, and executes the named timer if it is the first that is due.
+    Timer(Firing),
+    /// Declares that a node relays an outbox.
+    Relay(Announcement),
+}
+
+/// The entry by which a node begins to deliver to a consumer.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Announcement {
+    /// The node.
+    pub node: u64,
+    /// The hash of the consumer's name.
+    pub consumer: u64,
+    /// The index of the state from which the node has rebuilt the consumer, or zero.
+    pub rebuilt_at: u64,
+    /// The [origin](Control::encode_with_origin) of the group.
+    pub origin: u64,
+    /// The id that the group takes, unless it has one for that origin.
+    pub random: u64,
+}
+
+/// The entry of a timer.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Firing {
+    /// The replicated clock.
+    pub clock_ms: u64,
+    /// The timer.
+    pub timer: TimerId,
+    /// Its command in MessagePack, unless that is long. Only a listing of the log reads this copy.
+    pub command: Option<Bytes>,
 }
 
 /// A chunk of the snapshot with the initial state of a group.
@@ -138,14 +179,25 @@ pub struct Roster {
     pub learners: Vec<u64>,
 }
 
-/// The digests of a replica at a check. An empty one agrees with any other.
+/// The digest of a replica at a check. An empty one agrees with any other.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(Hash))]
 pub struct Digests {
-    /// The responses since the previous check. It also names the newest format that the node knows,
-    /// from format 3 on, and the index of its last repair.
-    pub(super) responses: Digest,
+    /// From format 3 on, the first pair is the newest format that the node knows, and the index of its last repair.
+    /// Up to format 6, the digest of the responses follows.
+    notes: Vec<(u64, u64)>,
     pub(super) state: Digest,
+}
+
+impl Digests {
+    /// Returns the report of a node whose last repair was at this index, or zero.
+    pub(super) fn new(state: Digest, repaired_at: Index) -> Self {
+        Self { notes: vec![(Format::NEWEST as u64, repaired_at.0)], state }
+    }
+
+    pub(super) fn repaired_at(&self) -> Index {
+        Index(self.notes.first().filter(|(id, _)| *id < FORMAT_IDS).map_or(0, |(_, index)| *index))
+    }
 }
 
 /// Returns the position of the head in the entry of a command, and that head.
@@ -179,6 +231,7 @@ pub(super) fn format_begun_by(entry: &[u8]) -> Option<Format> {
         [CONTROL_IN_FORMAT_4, ..] => Some(Format::Four),
         [CONTROL_IN_FORMAT_5 | CONTROL_WITH_ORIGIN, ..] => Some(Format::Five),
         [CONTROL_IN_FORMAT_6 | CONTROL_WITH_ORIGIN_IN_FORMAT_6, ..] => Some(Format::Six),
+        [CONTROL_IN_FORMAT_7 | CONTROL_WITH_ORIGIN_IN_FORMAT_7, ..] => Some(Format::Seven),
         _ => (head_in(entry)?.1.order != Order::Untracked).then_some(Format::Four),
     }
 }
@@ -191,8 +244,10 @@ pub(super) fn key_prefix(key: CommandKey<'_>) -> Vec<u8> {
 /// Returns the [origin](Control::encode_with_origin) that an entry names.
 pub(super) fn origin_in(entry: &Entry) -> Option<u64> {
     let Payload::Command(bytes) = &entry.payload else { return None };
-    let [CONTROL_WITH_ORIGIN | CONTROL_WITH_ORIGIN_IN_FORMAT_6, rest @ ..] =
-        bytes.strip_prefix(&MAGIC)?
+    let [
+        CONTROL_WITH_ORIGIN | CONTROL_WITH_ORIGIN_IN_FORMAT_6 | CONTROL_WITH_ORIGIN_IN_FORMAT_7,
+        rest @ ..,
+    ] = bytes.strip_prefix(&MAGIC)?
     else {
         return None;
     };
@@ -218,10 +273,11 @@ pub(super) fn control_in(entry: &Entry) -> Option<(Index, Control)> {
     Some((entry.index, Contents::control(bytes)?))
 }
 
-/// Returns the time in an entry that fires a timer.
-pub(crate) fn fired_at(entry: &[u8]) -> Option<u64> {
-    let Control::Fire { clock_ms } = Contents::control(entry)? else { return None };
-    Some(clock_ms)
+/// Decodes an entry if it fires a timer.
+#[inline]
+pub(crate) fn firing_in(entry: &[u8]) -> Option<Firing> {
+    let Control::Timer(firing) = Contents::control(entry)? else { return None };
+    Some(firing)
 }
 
 impl Roster {
@@ -247,13 +303,13 @@ impl Roster {
 impl Control {
     /// Returns the entry. It begins the newest format.
     pub fn encode(&self) -> Bytes {
-        self.encode_after(&[CONTROL_IN_FORMAT_6])
+        self.encode_after(&[CONTROL_IN_FORMAT_7])
     }
 
     /// Returns an entry that also names the *origin* of the group: a number on which all members agree, and
     /// which each restore or recovery changes.
     pub fn encode_with_origin(&self, origin: u64) -> Bytes {
-        self.encode_after(&[&[CONTROL_WITH_ORIGIN_IN_FORMAT_6][..], &origin.to_le_bytes()].concat())
+        self.encode_after(&[&[CONTROL_WITH_ORIGIN_IN_FORMAT_7][..], &origin.to_le_bytes()].concat())
     }
 
     fn encode_after(&self, head: &[u8]) -> Bytes {
@@ -283,21 +339,6 @@ impl Label {
         let version = label.try_get_u32_le().ok()?;
         let usage = label.try_get_u32_le().ok()?;
         Some(Self { encoding, version, usage, has_shapes })
-    }
-}
-
-impl Encoding {
-    #[inline]
-    pub(super) fn tag(self) -> u8 {
-        match self {
-            Self::Bincode => 0,
-            Self::MessagePack => 1,
-        }
-    }
-
-    #[inline]
-    pub(super) fn from_tag(tag: u8) -> Option<Self> {
-        [Self::Bincode, Self::MessagePack].into_iter().find(|encoding| encoding.tag() == tag)
     }
 }
 
@@ -348,7 +389,8 @@ impl<'a> Contents<'a> {
         let control = || Self::control(bytes).map(Self::Control);
         let opening = || SecretOpening::decode(bytes).map(Self::Opening);
         let closing = || Closing::decode(bytes).map(Self::Closing);
-        request().or_else(control).or_else(opening).or_else(closing).ok_or_else(|| {
+        let correction = || Correction::decode(bytes).map(Self::Correction);
+        request().or_else(control).or_else(opening).or_else(closing).or_else(correction).ok_or_else(|| {
             CodecError::new(format!(
                 "entry {index} has a format that this release of Kontiki does not know; upgrade it"
             ))
@@ -366,12 +408,16 @@ impl<'a> Contents<'a> {
     pub(super) fn control(bytes: &[u8]) -> Option<Control> {
         let control = match bytes.strip_prefix(&MAGIC)? {
             [
-                CONTROL | CONTROL_IN_FORMAT_4 | CONTROL_IN_FORMAT_5 | CONTROL_IN_FORMAT_6,
+                CONTROL | CONTROL_IN_FORMAT_4 | CONTROL_IN_FORMAT_5 | CONTROL_IN_FORMAT_6
+                | CONTROL_IN_FORMAT_7,
                 control @ ..,
             ] => control,
-            [CONTROL_WITH_ORIGIN | CONTROL_WITH_ORIGIN_IN_FORMAT_6, rest @ ..] => {
-                rest.get(size_of::<u64>()..)?
-            }
+            [
+                CONTROL_WITH_ORIGIN
+                | CONTROL_WITH_ORIGIN_IN_FORMAT_6
+                | CONTROL_WITH_ORIGIN_IN_FORMAT_7,
+                rest @ ..,
+            ] => rest.get(size_of::<u64>()..)?,
             _ => return None,
         };
         decode(control).ok()

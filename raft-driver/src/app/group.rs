@@ -12,7 +12,7 @@
 //! The format only rises. This file also splits the initial state into entries, and keeps three
 //! records:
 //!
-//! - The list of [shapes](crate::codec::shapes). It follows from the bytes of the log alone, whatever the types of
+//! - The list of [shapes](kontiki_values::codec::shapes). It follows from the bytes of the log alone, whatever the types of
 //!   a release are, and whether or not it has executed the commands.
 //! - For each *usage* (a hash of the fields in which a command has data), the lowest version that
 //!   has proposed it. An earlier release learns from that whether it understands all commands so
@@ -24,9 +24,11 @@
 //! |---|---|
 //! | `registry` | registers the id of each group once, in the root of the hosts |
 //! | `keys` | executes a command once while the group remembers its idempotency key |
+//! | `relays` | records which consumers of an outbox may have got a wrong event |
 
 pub(super) mod keys;
 pub(super) mod registry;
+pub(super) mod relays;
 
 use std::collections::BTreeMap;
 use std::io::{self, Read};
@@ -36,10 +38,11 @@ use serde::{Deserialize, Serialize};
 
 use super::entry::{Command, Control, FirstPart, Label, origin_in};
 use super::supervisor::Rejections;
-use crate::codec::shapes::Shapes;
 use crate::format::Format;
 use keys::Keys;
+use kontiki_values::codec::shapes::Shapes;
 use registry::Registry;
+use relays::Relays;
 
 /// The gap in terms that counts as a restore if a check names no origin, as before format 5. A founder that
 /// restores late causes such a gap too, but those entries must keep the effect that they have had.
@@ -92,6 +95,8 @@ pub(super) struct Group {
     /// The shapes of structs whose names later commands may leave out.
     #[serde(default, skip_serializing_if = "Shapes::is_empty")]
     pub(super) listed: Shapes,
+    #[serde(default, skip_serializing_if = "Relays::is_empty")]
+    pub(super) relays: Relays,
 }
 
 /// The replicated clock and the time of day at the last check.
@@ -124,6 +129,7 @@ impl Group {
             registry: Registry::default(),
             keys: Keys::default(),
             listed: Shapes::default(),
+            relays: Relays::default(),
         }
     }
 

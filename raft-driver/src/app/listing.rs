@@ -14,14 +14,14 @@ use kontiki_core::Index;
 use rmpv::Value;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use super::entry::{Command, Contents, Control, has_magic};
+use super::entry::{Command, Contents, Control, Firing, has_magic};
 use super::snapshot::{read_head, read_shapes};
-use crate::codec::Encoding;
-use crate::codec::named::Named;
-use crate::codec::shapes::Shapes;
-use crate::sessions::Frame;
+use crate::sessions::{Correction, Frame};
 use crate::tables::key::KeyType;
 use crate::tables::stream::{Records, Row};
+use kontiki_values::codec::Encoding;
+use kontiki_values::codec::named::Named;
+use kontiki_values::codec::shapes::Shapes;
 
 /// The meaning of an entry.
 #[derive(Debug)]
@@ -39,6 +39,8 @@ pub enum Listed<'a> {
     },
     /// The entry opens a session, or advances the clock.
     Session,
+    /// The entry corrects the time of day, unless that is in its range.
+    TimeOfDay(Correction),
     /// An entry of the engine.
     Control(Control),
     /// Bytes that the application has proposed by itself, or an entry of a later format.
@@ -85,9 +87,12 @@ impl<'a> Listed<'a> {
             Contents::Request(Frame { clock_ms, .. }) => (Self::Session, Some(clock_ms)),
             Contents::Opening(opening) => (Self::Session, Some(opening.clock_ms)),
             Contents::Closing(_) => (Self::Session, None),
-            Contents::Control(control @ Control::Fire { clock_ms }) => {
-                (Self::Control(control), Some(clock_ms))
+            Contents::Correction(correction) => {
+                (Self::TimeOfDay(correction), Some(correction.clock_ms))
             }
+            Contents::Control(
+                control @ (Control::Fire { clock_ms } | Control::Timer(Firing { clock_ms, .. })),
+            ) => (Self::Control(control), Some(clock_ms)),
             Contents::Control(control) => (Self::Control(control), None),
             Contents::SkipVote(_) | Contents::Foreign => (Self::Other, None),
         }

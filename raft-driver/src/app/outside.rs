@@ -6,16 +6,20 @@
 //! replicas with bytes that they cannot read. Its sessions are [secret](SecretOpening), so it
 //! cannot use those of others either.
 
+use crate::format::Format;
 use bytes::Bytes;
+use kontiki_values::codec::Codec;
+use kontiki_values::codec::Reason;
+
+use kontiki_values::reading::Reading;
 
 use super::App;
-use super::command::Prepared;
+use super::command::{Prepared, check_reading};
 use super::entry::key::CommandKey;
 use super::entry::{Command, Label};
-use crate::codec::{CodecError, Encoding};
 use crate::panics::without_panic;
 use crate::sessions::{Closing, Frame, Head, Request, SecretOpening, is_secret};
-use crate::values::completeness::{check_kept, check_numbers};
+use kontiki_values::codec::{CodecError, Encoding};
 
 /// The parts of an entry that come from the replica.
 #[derive(Clone, Copy, Debug)]
@@ -80,17 +84,16 @@ fn prepare<A: App>(
     let command = label.encoding.decode(sent)?;
     prepared.encode::<A>(&command)??;
     let own = Label::decode(prepared.label()).ok_or_else(unknown_format)?;
-    if label.encoding == Encoding::MessagePack && own.usage != label.usage {
-        check_numbers(sent, &command)?;
+    let has_other_usage = own.usage != label.usage;
+    // The bytes of bincode have no names, but the usage is a hash of them.
+    if label.encoding != Encoding::MessagePack && has_other_usage {
+        return Err(CodecError::new("it has other fields or variants".into()));
     }
-    match label.encoding {
-        Encoding::MessagePack if own.encoding == label.encoding => {
-            check_kept(sent, &prepared.named_command())?
-        }
-        Encoding::MessagePack => check_kept(sent, &label.encoding.encode(&command)?)?,
-        // The bytes have no names, but the usage is a hash of them.
-        Encoding::Bincode if own.usage == label.usage => {}
-        Encoding::Bincode => return Err(CodecError::new("it has other fields or variants".into())),
+    // Unlike a command in the log, this one can still be refused for a field that was removed.
+    if label.encoding == Encoding::MessagePack
+        && (has_other_usage || *prepared.named_command() != *sent)
+    {
+        check_reading(&Reading::of(sent, &command)?, Format::NEWEST, has_other_usage)?;
     }
     match key {
         Some(key) if key.fingerprint.is_of_request() => {

@@ -9,7 +9,7 @@
 //! | module | job |
 //! |---|---|
 //! | `runner` | implements `StateMachine`, and shares the replica with readers |
-//! | `execute`, `control` | apply commands and timers, and control entries |
+//! | `execute`, `firing`, `control` | apply commands, timers and control entries |
 //! | `bootstrap` | replicates the initial state |
 //! | `overview`, `duties` | collect the facts for the engine, and decide what it proposes |
 //! | `supervision` | shares the supervisor, which decides whether the replica may answer |
@@ -17,6 +17,7 @@
 //! | `poison` | names a command that aborts the process |
 //! | `snapshots`, `saving`, `prefetching` | take snapshots, and save and read tables |
 //! | `uncompared` | names the fields that are left out of the comparison |
+//! | `fingerprint` | lets the simulator compare values as replicas do |
 //! | `offline` | replays a log outside of a node |
 
 mod bootstrap;
@@ -24,6 +25,8 @@ mod control;
 mod digests;
 pub(super) mod duties;
 mod execute;
+pub(super) mod fingerprint;
+mod firing;
 mod offline;
 mod overview;
 mod poison;
@@ -36,6 +39,7 @@ mod snapshots;
 mod supervision;
 mod uncompared;
 
+use super::command::response::Responder;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::mem;
 use std::sync::Arc;
@@ -43,32 +47,30 @@ use std::time::Duration;
 
 use kontiki_core::{Entry, Index, Payload};
 
-use super::any::{AnyApp, AppType, Responses};
+use super::any::{AnyApp, AppType};
 use super::command::lists::ShapeLists;
 use super::contract::host::Host;
 use super::copies::pauses::Pauses;
 use super::copies::savepoint::Savepoint;
 use super::entry::{Command, Contents, Control, control_in, format_begun_by};
 use super::group::registry::Registry;
+use super::group::relays::Relays;
 use super::group::{Group, Phase};
 use super::supervisor::Supervisor;
 use super::supervisor::standing::Standing;
-use crate::codec::CodecError;
 use crate::format::Format;
-use crate::sessions::{Answer, Freshness, Outcome, Sessions, stopwatch};
+use crate::sessions::{Answer, Clocks, Freshness, Outcome, Sessions, stopwatch};
 use crate::threshold::Threshold;
-use crate::values::digest::Rules;
-use crate::values::responses::ResponseSums;
+use crate::timers::TimerSummary;
 use bootstrap::{BootstrapChunks, InitialState};
 use execute::Executor;
+use kontiki_values::codec::CodecError;
 pub use offline::Executed;
 pub use overview::Overview;
 pub use poison::AbortNote;
 use runner::WeakView;
 pub use supervision::Supervision;
 
-/// The most due timers that the engine fires at once.
-const FIRED_MAX: Threshold = Threshold { usual: 256, shrunk: 64 };
 /// The size of responses at which a run of consecutive commands ends. They are freed together.
 const RUN_BYTES_MAX: Threshold = Threshold { usual: 64 << 10, shrunk: 256 };
 /// The largest batch that is applied on the engine's thread.
@@ -89,8 +91,8 @@ pub struct Replica<A: ?Sized> {
     founding: Option<BootstrapChunks>,
     /// A copy of the standing that the supervisor has found, which [`standing`](Self::standing) lends.
     standing: Standing,
-    /// The copies of the state whose digests are still to be computed, by check.
-    copies: VecDeque<(Index, Rules, Box<dyn AnyApp>)>,
+    /// The digests that are still to be computed, by check.
+    copies: VecDeque<(Index, digests::Unfinished)>,
     /// The index up to which a fetched state already has the effects of the entries.
     fetched: Index,
     /// The entry that has founded the group, if it was applied since the start.
@@ -102,7 +104,7 @@ pub struct Replica<A: ?Sized> {
     checked: Index,
     /// The durations of the last digests, the newest first.
     digest_times: [Duration; 3],
-    next_timers_ms: Vec<u64>,
+    timers: TimerSummary,
     starts: u64,
     repairs: u64,
     /// True if the [`Overview`] may have changed since the engine was last notified.
@@ -128,6 +130,16 @@ impl<A: ?Sized> Replica<A> {
     /// Returns the index of the last entry that may have changed the state.
     pub fn changed_at(&self) -> Index {
         self.app.changed_at
+    }
+
+    /// Returns both clocks at the last applied entry.
+    pub fn clocks(&self) -> Clocks {
+        self.sessions.clocks()
+    }
+
+    /// Returns the record of the nodes that have relayed an outbox.
+    pub fn relays(&self) -> &Relays {
+        &self.group.relays
     }
 
     /// Returns the stage of the group.
@@ -157,7 +169,7 @@ impl<A: ?Sized> Replica<A> {
 
     /// Returns the shapes with which the callers of this replica encode commands and decode responses.
     pub fn shape_lists(&self) -> &ShapeLists {
-        &self.app.responses.responder.lists
+        &self.app.responder.lists
     }
 
     fn publish_shapes(&self) {
@@ -200,12 +212,12 @@ impl<A: ?Sized> Replica<A> {
 impl<A: AnyApp> Replica<A> {
     pub(super) fn new(mut state: A) -> Result<Self, CodecError> {
         let rows = saving::adopt(&mut state)?;
-        let stability = Arc::default();
-        let first = InitialState::of(&mut state, &stability)?;
+        let findings = Arc::default();
+        let first = InitialState::of(&mut state, &findings)?;
         rows.iter().for_each(|rows| rows.set_savepoint());
         Ok(Self {
             app: Executor {
-                savepoint: Savepoint::new(&state, first.bytes, rows.clone(), &stability)?,
+                savepoint: Savepoint::new(&state, first.bytes, rows.clone(), &findings)?,
                 pauses: match rows {
                     Some(_) => Pauses::with_tables(state.app_type().has_standby),
                     None => Pauses::default(),
@@ -214,10 +226,7 @@ impl<A: AnyApp> Replica<A> {
                 rows,
                 state_bytes: first.bytes,
                 changed_at: Index::ZERO,
-                responses: Responses {
-                    sums: Some(ResponseSums::detailed(Rules::Format2)),
-                    ..Responses::default()
-                },
+                responder: Responder::default(),
                 executed_at: Index::ZERO,
                 to_skip: Vec::new(),
                 complete_usages: BTreeSet::new(),
@@ -241,7 +250,7 @@ impl<A: AnyApp> Replica<A> {
             storage: None,
             checked: Index::ZERO,
             digest_times: Default::default(),
-            next_timers_ms: Vec::new(),
+            timers: TimerSummary::default(),
             starts: 0,
             repairs: 0,
             is_news: true,
@@ -371,7 +380,7 @@ impl<A: AnyApp + ?Sized> Replica<A> {
         let outcome = match contents {
             Contents::Command(command) => {
                 self.found_in_format_1();
-                self.note_format(bytes);
+                self.note_format(entry.index, bytes);
                 return self.apply_run(command, entries, answers, weight_max);
             }
             Contents::Request(frame) => {
@@ -380,11 +389,18 @@ impl<A: AnyApp + ?Sized> Replica<A> {
             }
             Contents::Control(control) => {
                 self.is_news = true;
+                if let Control::Check { .. } = control {
+                    self.note_format(entry.index, bytes); // Its digest needs the sums of that format.
+                }
                 let outcome = self.control(entry, control)?;
-                self.note_format(bytes);
+                self.note_format(entry.index, bytes);
                 outcome
             }
             Contents::Opening(opening) => self.sessions.open_secret(entry.index, opening),
+            Contents::Correction(correction) => {
+                self.is_news = true;
+                self.sessions.correct(correction)
+            }
             Contents::Closing(closing) => {
                 let freed = self.sessions.close(closing);
                 self.response_bytes = self.response_bytes.saturating_sub(freed);
@@ -454,12 +470,26 @@ impl<A: AnyApp + ?Sized> Replica<A> {
         result.map(|()| count)
     }
 
-    fn note_format(&mut self, entry: &[u8]) {
-        if !self.format().is_newest()
-            && let Some(format) = format_begun_by(entry).filter(|format| *format > self.format())
+    fn note_format(&mut self, at: Index, entry: &[u8]) {
+        let earlier = self.format();
+        if !earlier.is_newest()
+            && let Some(format) = format_begun_by(entry).filter(|format| *format > earlier)
         {
             self.group.begin_format(format);
             self.is_news = true;
+            if self.format().has_data_sums() && !earlier.has_data_sums() && at != self.founded_at {
+                self.begin_data_sums();
+            }
+        }
+    }
+
+    /// Forgets the hashes of an earlier format, which replicas with the same data may have computed in other ways.
+    fn begin_data_sums(&mut self) {
+        self.group.keys.forget_fingerprints();
+        let Executor { state, savepoint, state_bytes, .. } = &mut self.app;
+        if let Some(tables) = state.tables() {
+            tables.restart_sum();
+            savepoint.restart(state.erased(), *state_bytes);
         }
     }
 
@@ -477,11 +507,5 @@ impl<A: AnyApp + ?Sized> Replica<A> {
             self.founding = None;
             self.is_news = true;
         }
-    }
-
-    /// Notes the time of the next timer, and of those that are due already.
-    fn note_timers(&mut self) {
-        let (now_ms, next) = (self.sessions.clock_ms(), &mut self.next_timers_ms);
-        self.is_news |= self.app.state.update_next_timers(now_ms, FIRED_MAX.get(), next);
     }
 }

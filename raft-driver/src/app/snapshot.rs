@@ -6,21 +6,28 @@
 //!   format 1:          the sessions, then the state, both in bincode
 //! ```
 //! The header is in MessagePack, and names the encoding of the state. From format 6 on, the state has
-//! [shapes](crate::codec::shapes), and a table with all of their names. No value in bincode begins
+//! [shapes](kontiki_values::codec::shapes), and a table with all of their names. No value in bincode begins
 //! with `ff`, so a release that knows only format 1 stops at a snapshot of a later format.
 //!
-//! A snapshot replaces the log, so its last byte is returned only after [`Image::read`] has read
-//! all of it, and has found all data of the state that was written. That takes the memory of the bytes and of a
-//! second state. The header names the fields that [differ](crate::values::stability) after a round trip.
+//! A snapshot replaces the log, so its first byte is returned only after the state was decoded
+//! from it, and was found to have all data of the state that was written. That takes the memory of the bytes and of a
+//! second state. The header names the ways in which that state [differs](Normalised) without a loss.
 //!
-//! A release refuses a snapshot if it is below the group's active version, or lacks a field that
-//! holds data there. It may drop such a field only if it is later than the writer, or if it is
+//! A release refuses a snapshot if it is below the group's active version, or does not [read](kontiki_values::reading)
+//! all of its data. It may drop data only if it is later than the writer, or if it is
 //! earlier and understands all commands so far. An earlier release also refuses a snapshot whose
 //! writer has removed one of its fields.
 
 mod capture;
 mod stream;
 
+use bytes::Bytes;
+use kontiki_values::codec::Codec;
+use kontiki_values::codec::Reason;
+use kontiki_values::digest::Digest;
+use kontiki_values::reading::{Loss, Reading};
+use kontiki_values::survey::{Findings, Normalised, Survey};
+use std::collections::BTreeMap;
 use std::io::Read;
 use std::marker::PhantomData;
 
@@ -30,19 +37,20 @@ use super::App;
 use super::any::{AnyApp, AppType};
 use super::command::NEW_FIELD_ADVICE;
 use super::group::Group;
-use crate::codec::shapes::Shapes;
-use crate::codec::{CodecError, Encoding, OWN_VALUE_ADVICE, decode_first};
 use crate::format::Format;
 use crate::sessions::Sessions;
 use crate::tables::Tables;
 use crate::tables::rows::Contents;
 use crate::tables::stream::{Destination, Incoming};
-use crate::values::digest::{Digest, Digester, Identity};
-use crate::values::stability::Places;
-pub(super) use capture::{Capture, Encoded};
+pub(super) use capture::{Capture, Encoded, Metadata};
+use kontiki_values::codec::shapes::Shapes;
+use kontiki_values::codec::{CodecError, Encoding, OWN_VALUE_ADVICE, decode_first};
 pub(super) use stream::later;
 
 const MAGIC: [u8; 2] = [0xff, b'K'];
+
+/// The bytes of a snapshot: those before the state, and the state.
+pub(super) type Parts = [Bytes; 2];
 
 /// A decoded snapshot.
 #[doc(alias = "snapshot")]
@@ -50,13 +58,12 @@ pub struct Image<A: ?Sized = dyn AnyApp> {
     pub(super) sessions: Sessions,
     pub(super) group: Group,
     pub(super) state: Box<dyn AnyApp>,
-    pub(super) digester: Digester,
+    pub(super) survey: Survey,
     pub(super) rows: Contents,
-    /// The fields that are not compared.
-    pub(super) unstable: Places,
-    /// The ids of the fields with data that the release of the writer does not know.
-    pub(super) added: Vec<u64>,
-    identity: Identity,
+    pub(super) normalised: Normalised,
+    /// The paths of the fields with data that the release of the writer does not know.
+    pub(super) added: Vec<String>,
+    rows_offset: u64,
     app: PhantomData<A>,
 }
 
@@ -67,14 +74,21 @@ struct Header {
     encoding: Encoding,
     sessions: Sessions,
     group: Group,
-    /// The id and the path of each field whose data differs from the writer's initial state.
-    fields: Vec<(u64, String)>,
-    /// The digest of the state, which names all fields that the writer has.
+    /// The path of each field, and whether its data differs from the writer's initial state. `None` up to format
+    /// 6, and for a recursive type with more fields than a digest has.
     #[serde(default)]
-    digest: Option<Digest>,
-    /// The fields that are not compared, from format 6 on.
-    #[serde(default, skip_serializing_if = "Places::is_empty")]
-    unstable: Places,
+    paths: Option<BTreeMap<String, bool>>,
+    /// The [hash](Survey::data_hash) of the state. A reader that gets the same one has lost nothing.
+    #[serde(default)]
+    data: u64,
+    #[serde(default)]
+    normalised: Normalised,
+    /// The paths of the fields that format 6 has not compared.
+    #[serde(default, skip_serializing)]
+    unstable: BTreeMap<u64, String>,
+    /// The [sum](Tables::sum) in the tables of the state, less the checksum of their rows.
+    #[serde(default)]
+    rows_offset: u64,
 }
 
 impl Header {
@@ -102,6 +116,10 @@ impl Header {
         let bytes = read_all(&mut from.take(u64::from_le_bytes(len)))?;
         let mut header: Self = Encoding::MessagePack.decode_all(&bytes)?;
         header.group.format = format;
+        if !header.unstable.is_empty() {
+            let rounded = std::mem::take(&mut header.unstable).into_values().collect();
+            header.normalised = Normalised { rounded: Some(rounded), is_reordered: true };
+        }
         Ok(Some(header))
     }
 }
@@ -163,8 +181,9 @@ impl<A: ?Sized> Image<A> {
     ///
     /// # Errors
     /// The rows do not belong to the state's tables.
-    pub fn with_rows(mut self, rows: Contents) -> Result<Self, CodecError> {
-        if self.state.tables().map_or(0, |tables| tables.sum()) != rows.size.sum {
+    pub fn with_rows(mut self, mut rows: Contents) -> Result<Self, CodecError> {
+        rows.size.compared = rows.size.sum.wrapping_add(self.rows_offset);
+        if self.state.tables().map_or(0, |tables| tables.sum()) != rows.size.compared {
             return Err(CodecError::new(
                 "the rows do not belong to the tables of the state; start the release that wrote \
                  them, and keep the name of the field with the `Tables`"
@@ -175,16 +194,17 @@ impl<A: ?Sized> Image<A> {
     }
 
     pub(super) fn cast<B: ?Sized>(self) -> Image<B> {
-        let Self { sessions, group, state, digester, rows, unstable, added, identity, .. } = self;
+        let Self { sessions, group, state, survey, rows, normalised, added, rows_offset, .. } =
+            self;
         Image {
             sessions,
             group,
             state,
-            digester,
+            survey,
             rows,
-            unstable,
+            normalised,
             added,
-            identity,
+            rows_offset,
             app: PhantomData,
         }
     }
@@ -232,20 +252,19 @@ impl AppType {
     }
 
     fn try_decode(&self, snapshot: &[u8]) -> Result<Image, Unreadable> {
-        let mut state = snapshot;
-        let Some(Header { version, encoding, sessions, group, fields, digest, unstable }) =
-            Header::read(&mut state)?
-        else {
+        let mut bytes = snapshot;
+        let Some(header) = Header::read(&mut bytes)? else {
             return self.decode_format_1(snapshot);
         };
+        let Header { version, encoding, sessions, group, paths, data, .. } = header;
         check_version(self.version, group.active_version)?;
         let refuse =
             |problem, advice| Unreadable::State { version: Some(version), problem, advice };
-        let state = (self.decode)(encoding, state).map_err(|error| {
+        let state = (self.decode)(encoding, bytes).map_err(|error| {
             let advice = match (encoding, self.encoding) {
                 (Encoding::MessagePack, _) => ", or give new fields a default",
                 (Encoding::Bincode, Encoding::Bincode) => "; bincode allows no new fields",
-                (Encoding::Bincode, _) => {
+                _ => {
                     "; this snapshot is in bincode, which allows no new fields, so first upgrade \
                      Kontiki without changing your types, and take a snapshot in MessagePack"
                 }
@@ -260,29 +279,31 @@ impl AppType {
             refuse(error.to_string(), advice)
         })?;
         let image = Image::of(sessions, group, state)?;
-        let digester = &image.digester;
+        let own_paths = image.survey.paths(&Digest::default()).into_iter();
+        let is_added = |path: &String| paths.as_ref().is_some_and(|paths| lacks(paths, path));
+        let added = Vec::from_iter(own_paths.filter(|(path, _)| is_added(path)));
         // Serde has given a default to a field that a later release has removed, with its data.
-        let written = digest.as_ref().filter(|_| version > self.version);
-        if let Some(id) = written.and_then(|it| digester.digest.ids().find(|id| it.lacks(*id))) {
-            let problem = format!("it has removed `{}`", digester.path(id));
+        if let Some((path, _)) = added.first().filter(|_| version > self.version) {
+            let problem = format!("it has removed `{path}`");
             return Err(refuse(problem, format!("start version {version} again")));
         }
         // A later release removes a field on purpose. An earlier one loses nothing that was
         // acknowledged if it understands all commands that have led to the state.
         let may_drop = version < self.version
             || (version > self.version && image.group.version_of_commands() <= self.version);
-        if let Some((_, path)) =
-            fields.iter().find(|(id, _)| !may_drop && digester.digest.lacks(*id))
-        {
-            let advice = format!(
-                "start the release that wrote it, or raise `App::VERSION` above {version} to \
-                 remove the field; {NEW_FIELD_ADVICE}, and take a snapshot before you roll back"
-            );
-            return Err(refuse(format!("the data in `{path}` would be lost"), advice));
+        if !may_drop && encoding == Encoding::MessagePack && data != image.survey.data_hash() {
+            let reading = Reading::of(&Shapes::default().named(bytes)?, image.state.value())?;
+            if let Some(problem) = loss_in(&reading, paths.as_ref(), image.group.format) {
+                let advice = format!(
+                    "start the release that wrote it, or raise `App::VERSION` above {version} to \
+                     remove the field; {NEW_FIELD_ADVICE}, and take a snapshot before you roll back"
+                );
+                return Err(refuse(problem, advice));
+            }
         }
-        let is_added = |id: &u64| digest.as_ref().is_some_and(|written| written.lacks(*id));
-        let added = digester.digest.used().filter(is_added).collect();
-        Ok(Image { unstable, added, ..image })
+        let added = added.into_iter().filter_map(|(path, has_data)| has_data.then_some(path));
+        let Header { normalised, rows_offset, .. } = header;
+        Ok(Image { normalised, added: added.collect(), rows_offset, ..image })
     }
 
     fn decode_format_1(&self, snapshot: &[u8]) -> Result<Image, Unreadable> {
@@ -304,20 +325,49 @@ impl Image {
         mut state: Box<dyn AnyApp>,
     ) -> Result<Self, CodecError> {
         state.tables().into_iter().for_each(Tables::detach);
-        let mut digester = Digester::new(group.format.fields()).outlining();
-        let identity = state.add_to(&mut digester)?.identity;
+        let survey = Survey::of(state.value(), state.app_type().version, &Findings::default())?;
         Ok(Self {
             sessions,
             group,
             state,
-            digester,
+            survey,
             rows: Contents::default(),
-            unstable: Places::new(),
+            normalised: Normalised::default(),
             added: Vec::new(),
-            identity,
+            rows_offset: 0,
             app: PhantomData,
         })
     }
+}
+
+/// Returns whether the writer with these paths has a struct in which it lacks this field.
+fn lacks(written: &BTreeMap<String, bool>, path: &str) -> bool {
+    let parent = path.rsplit_once('.').map_or("", |(parent, _)| parent);
+    !written.contains_key(path) && written.contains_key(parent) && !path.ends_with('*')
+}
+
+/// Describes a part of a snapshot that this release would lose. The writer has had these paths.
+fn loss_in(
+    reading: &Reading,
+    written: Option<&BTreeMap<String, bool>>,
+    format: Format,
+) -> Option<String> {
+    let holds_data = |path: &str, shows_data| match written {
+        Some(written) if written.contains_key(path) => {
+            let is_inside = |other: &str| {
+                other
+                    .strip_prefix(path)
+                    .is_some_and(|rest| rest.is_empty() || rest.starts_with('.'))
+            };
+            written.iter().any(|(other, is_changed)| *is_changed && is_inside(other))
+        }
+        _ => shows_data,
+    };
+    reading.losses(holds_data).find_map(|loss| match loss {
+        Loss::Field(path) => Some(format!("the data in `{path}` would be lost")),
+        // An earlier release of Kontiki has let a parser change a value, and its snapshot must still open.
+        Loss::Value(_) => format.has_strict_values().then(|| loss.to_string()),
+    })
 }
 
 /// The advice for data of format 1 that cannot be decoded.

@@ -70,9 +70,8 @@ use kontiki_core::Index;
 
 use super::entry::skip_vote::SkipVote;
 use super::entry::{Control, Digests, Roster};
-use crate::values::digest::Digester;
 use comparison::Comparison;
-pub(super) use comparison::OwnDigest;
+pub(super) use comparison::{Inquiry, OwnDigest, Tally};
 use confirmation::Confirming;
 use duties::{Joining, Lanes};
 use earlier_runs::EarlierRuns;
@@ -212,15 +211,9 @@ impl Supervisor {
         }
     }
 
-    pub(super) fn on_check(
-        &mut self,
-        index: Index,
-        roster: Roster,
-        responses: Digester,
-        state: OwnDigest,
-    ) {
+    pub(super) fn on_check(&mut self, index: Index, roster: Roster, state: OwnDigest) {
         self.owes_check = false;
-        self.comparison.on_check(index, roster, responses, state);
+        self.comparison.on_check(index, roster, state);
     }
 
     pub(super) fn on_digest(&mut self, check: Index, state: OwnDigest) {
@@ -232,7 +225,7 @@ impl Supervisor {
         self.comparison.skip_pending();
     }
 
-    pub(super) fn on_report(&mut self, node: u64, check: Index, digests: Digests) {
+    pub(super) fn on_report(&mut self, node: u64, check: Index, digests: Digests) -> Tally {
         if let Some(index) = self.rejections.on_report(check.0) {
             let reporter = self.comparison.naming.of(node);
             let divergence = match self.skips.get(index) {
@@ -245,7 +238,7 @@ impl Supervisor {
             self.review_undecided();
         }
         self.confirming.on_report(check);
-        self.comparison.on_report(check, node, digests);
+        self.comparison.on_report(check, node, digests)
     }
 
     /// Returns whether the command is rejected. Otherwise a report has decided before.
@@ -387,9 +380,17 @@ impl Supervisor {
         self.replay.last_report_ahead(node)
     }
 
-    /// Returns whether the state should be compared at this check.
-    pub(super) fn needs_digest(&self, check: Index) -> bool {
-        self.replay.needs_digest(check)
+    /// Returns the reasons to test the order of the state at a check, or `None` if it needs no digest.
+    pub(super) fn begin_digest(&mut self, check: Index) -> Option<Inquiry> {
+        self.replay.needs_digest(check).then(|| Inquiry {
+            doubts: self.comparison.take_doubts(),
+            known: self.replay.reports_on(check),
+        })
+    }
+
+    /// Returns the last check at which an order has differed, and a replica has not tested it.
+    pub(super) fn unsettled_check(&self) -> Option<Index> {
+        self.comparison.unsettled_check()
     }
 
     /// Returns whether a digest of the replay at the start is still being computed.

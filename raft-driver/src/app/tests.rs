@@ -1,17 +1,20 @@
 mod captures;
 mod crates;
 mod depth;
+mod digests;
 mod format;
 mod generated;
 mod group;
 mod laps;
-mod lean;
 mod normalised;
 mod order;
+mod ordering;
 mod origins;
 mod prefetch;
+mod reading;
 mod releases;
 mod replicas;
+mod responses;
 mod runs;
 mod shapes;
 mod skips;
@@ -32,12 +35,12 @@ use serde::{Deserialize, Serialize};
 
 use super::*;
 use crate::StateMachine;
-use crate::codec::Encoding;
-use crate::codec::{decode, encode};
 use crate::outcome::Rejected;
 use crate::sessions::{Answer, Context, Frame, Outcome, Request};
 use crate::tables::{Prefetch, Tables};
 use crate::timers::Timers;
+use kontiki_values::codec::{Codec, Encoding};
+use kontiki_values::codec::{decode, encode};
 
 /// A list of numbers, with commands that panic.
 #[derive(Debug, Default, Serialize, Deserialize)]
@@ -194,15 +197,15 @@ fn a_command_whose_panic_does_not_repeat_is_executed() {
 
 #[test]
 fn a_savepoint_is_bounded_by_the_size_of_the_state() {
-    use any::{ResponseHash, StateChange};
+    use any::StateChange;
+    use command::response::ResponseSum;
     use copies::savepoint::{BYTES_MIN, Savepoint};
     let mut state = Numbers::default();
     let mut savepoint = Savepoint::new(&state, 0, None, &Default::default()).expect("encodable");
     let (context, append) = (Context::default(), encoded(&Command::Append(1)));
     for sum in 1..=5000_u64 {
         state.numbers.push(1);
-        let response =
-            ResponseHash::of(&crate::values::lean::Hashes::of(&sum).expect("a number"), false);
+        let response = ResponseSum::of(&sum);
         savepoint.add(
             StateChange::Command(Encoding::Bincode, response),
             &context,

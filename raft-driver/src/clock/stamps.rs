@@ -11,11 +11,11 @@
 use bytes::Bytes;
 use kontiki_core::{Entries, Entry, Payload};
 
-use crate::app::protocol::Control;
-use crate::app::{fired_at, head_in};
+use crate::app::protocol::{Control, Firing};
+use crate::app::{firing_in, head_in};
 use crate::sessions::{Frame, Head, Request, SecretOpening};
 
-/// The largest entry that has a time, but no command.
+/// The largest request of a session without a command.
 const REQUEST_BYTES_MAX: usize = 32;
 
 /// The most by which a caller's estimate can be ahead. It is ahead by at most the time for which
@@ -28,7 +28,7 @@ enum Timed {
     Command(usize, Head),
     Request(Frame),
     Opening(SecretOpening),
-    Fire(u64),
+    Timer(Firing),
 }
 
 /// Makes `now_ms` the time at which the entries are executed.
@@ -64,11 +64,11 @@ pub(crate) fn is_tick(entry: &Entry) -> bool {
 impl Timed {
     #[inline]
     fn decode(bytes: &Bytes) -> Option<Self> {
+        if let Some(firing) = firing_in(bytes) {
+            return Some(Self::Timer(firing));
+        }
         if bytes.len() > REQUEST_BYTES_MAX {
             return head_in(bytes).map(|(start, head)| Self::Command(start, head));
-        }
-        if let Some(clock_ms) = fired_at(bytes) {
-            return Some(Self::Fire(clock_ms));
         }
         let opening = || SecretOpening::decode(bytes).map(Self::Opening);
         Frame::decode(bytes).map(Self::Request).or_else(opening)
@@ -80,7 +80,7 @@ impl Timed {
             Self::Command(_, Head { clock_ms, .. })
             | Self::Request(Frame { clock_ms, .. })
             | Self::Opening(SecretOpening { clock_ms, .. })
-            | Self::Fire(clock_ms) => clock_ms,
+            | Self::Timer(Firing { clock_ms, .. }) => clock_ms,
         }
     }
 
@@ -93,7 +93,7 @@ impl Timed {
             }
             Self::Request(frame) => Frame { clock_ms, ..frame }.encode(),
             Self::Opening(opening) => SecretOpening { clock_ms, ..opening }.encode(),
-            Self::Fire(_) => Control::Fire { clock_ms }.encode(),
+            Self::Timer(firing) => Control::Timer(Firing { clock_ms, ..firing }).encode(),
         }
     }
 }
@@ -116,7 +116,11 @@ mod tests {
             |clock_ms| command(clock_ms).encode_after(b"\xf5K\x01\x01versshap"),
             |clock_ms| Frame { clock_ms, request: Request::Open { lifetime_ms: 9 } }.encode(),
             |clock_ms| SecretOpening::new(clock_ms, 9, 60_000).encode(),
-            |clock_ms| Control::Fire { clock_ms }.encode(),
+            |clock_ms| {
+                let timer = crate::timers::Timers::default().schedule(Default::default(), ());
+                Control::Timer(Firing { clock_ms, timer, command: Some(vec![7; 50].into()) })
+                    .encode()
+            },
         ];
         for kind in kinds {
             let proposal = |times: [u64; 3]| {

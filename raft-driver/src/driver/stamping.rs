@@ -72,11 +72,27 @@ impl<W> Driver<W> {
         }
     }
 
+    /// Appends a correction of the time of day, if this replica leads and one is due. No caller waits for it.
+    pub(super) fn correct_time_of_day(&mut self, now: Instant, work: &mut Work<W>) {
+        let Some(correction) = self.clock.as_ref().and_then(|clock| clock.due_correction(now))
+        else {
+            return;
+        };
+        let last = self.raft.last();
+        let requests = self.waiters.skip_one();
+        let entries = Entries::proposal([correction.encode()]);
+        self.handle_event(now, Event::Propose { requests, entries }, work);
+        if let Some(clock) = self.clock.as_ref().filter(|_| self.raft.last() != last) {
+            clock.on_correction_appended(correction);
+        }
+    }
+
     /// Passes a message to the core, unless it must wait for the clock.
     pub(super) fn receive(&mut self, now: Instant, mut envelope: Envelope, work: &mut Work<W>) {
         let request_bytes = match &mut envelope.message {
             Message::Propose { entries, .. } => {
                 self.begin_clock_wait(now);
+                self.correct_time_of_day(now, work);
                 self.stamp(now, entries);
                 Some(entries.size_bytes())
             }

@@ -7,7 +7,7 @@
 use bytes::Bytes;
 
 use super::Sessions;
-use super::version::VERSION_SESSION;
+use super::settings::SETTINGS_SESSION;
 
 const CLOSE: &[u8] = b"\xf5Kclose";
 
@@ -30,7 +30,7 @@ impl Closing {
 impl Sessions {
     /// Removes a session, and returns the size of its responses.
     pub(crate) fn close(&mut self, Closing { session: id }: Closing) -> u64 {
-        let Some(session) = self.sessions.get(&id).filter(|_| id != VERSION_SESSION) else {
+        let Some(session) = self.sessions.get(&id).filter(|_| id != SETTINGS_SESSION) else {
             return 0;
         };
         let freed = session.responses.size_bytes();

@@ -13,7 +13,8 @@
 //! 2. **Admission.** The `window` limits the commands in flight to about 50 ms of work for `apply`. It begins
 //!    small, as in TCP's slow start, and is one command from a missed deadline to the next answer. The sources
 //!    take turns to fill a batch, and each is charged the time of its own commands (`budget`). The single calls
-//!    together are one source, and each list or stream is another (`sequences`).
+//!    together are one source, and each stream is another (`sequences`). A list begins among the single calls. If
+//!    only a part of it has room, its caller gets the rest back, and continues it as a source of its own.
 //! 3. **Attempts.** A `batch` takes a range of numbers from the `session`, which it opens if there is none.
 //!    It keeps them until that session expires, so the session table executes each command once. In a list or a
 //!    stream, each command names the one before it, and the table of an `App` enforces that order.
@@ -96,10 +97,21 @@ pub enum Frames {
     OfApp,
 }
 
-/// The owner's handle of a single call, or of a list or a stream.
+/// The owner's handle of a call, or of a list or a stream.
 pub trait Caller {
-    /// Returns true once a single call is cancelled. It is then not admitted.
+    type Failure;
+
+    /// Returns true once a call is cancelled. It is then not admitted.
     fn has_left(&self) -> bool;
+
+    /// Returns the number of its commands that have no outcome. Only the beginning of a list has several.
+    fn open(&self) -> usize;
+
+    /// Takes an outcome that is not the last. The last one is among the [effects](Effects::outcomes).
+    fn collect(&mut self, outcome: CommandResult<Self::Failure>);
+
+    /// Takes the last commands of a list back, because the window has no room for them.
+    fn take_back(&mut self, rest: Commands);
 }
 
 /// The effects of a [poll](Queue::poll).
@@ -155,7 +167,7 @@ struct Admitted<F, C> {
     id: u64,
     source: u64,
     batch: Batch<F>,
-    /// The single calls that have no outcome yet. Empty for a list or a stream.
+    /// The calls that have no outcome yet. Empty for a sequence.
     callers: VecDeque<C>,
     /// The number of its commands, and their size.
     size: (usize, usize),
@@ -195,7 +207,7 @@ impl<F, C> Default for Effects<F, C> {
     }
 }
 
-impl<F: Failure, C: Caller> Queue<F, C> {
+impl<F: Failure, C: Caller<Failure = F>> Queue<F, C> {
     pub fn new(linger: Linger, call_timeout: Duration) -> Self {
         Self {
             session: ClientSession::default(),
@@ -211,7 +223,7 @@ impl<F: Failure, C: Caller> Queue<F, C> {
         }
     }
 
-    /// Adds a call with one command. Returns whether the queue needs a poll now.
+    /// Adds a call with one command, or with the first commands of a list. Returns whether the queue needs a poll now.
     #[inline]
     pub fn submit(&mut self, submission: Submission, caller: C) -> bool {
         // The deadline tells when the call began, which saves a reading of the clock.
@@ -276,8 +288,14 @@ impl<F: Failure, C: Caller> Queue<F, C> {
         if let Some(caller) = self.sequences.get_mut(source).and_then(|list| list.caller.as_mut()) {
             visit(caller, 0..batch.commands.iter().filter(|command| command.is_open()).count());
         }
-        let open = callers.iter_mut().zip(&batch.commands).filter(|(_, command)| command.is_open());
-        open.enumerate().for_each(|(at, (caller, _))| visit(caller, at..at + 1));
+        let mut commands = batch.commands.iter();
+        let mut start = 0;
+        for caller in callers {
+            let len =
+                commands.by_ref().take(caller.open()).filter(|command| command.is_open()).count();
+            visit(caller, start..start + len);
+            start += len;
+        }
     }
 
     /// Handles the result of each entry of an attempt. The queue then needs a poll.
@@ -315,7 +333,9 @@ impl<F: Failure, C: Caller> Queue<F, C> {
         batch.on_results(&mut self.session, now, results, time_left);
 
         let source = *source;
-        let Some(sequence) = self.sequences.get(&source) else { return };
+        let Some(sequence) = self.sequences.get(&source) else {
+            return batch.interrupt(&NoAnswer::Overloaded.into());
+        };
         batch.interrupt(&sequence.interruption);
         if batch.has_open_commands() {
             // The table refuses the later batches as early, so no new one should follow them.
@@ -400,7 +420,12 @@ impl<F: Failure, C: Caller> Queue<F, C> {
             }
             let Some(sequence) = self.sequences.get_mut(source) else {
                 let piece = self.calls.take(now, &self.window, room)?;
-                return Some((CALLS, Sequence::Independent, piece));
+                let has_lists = piece.callers.len() < piece.submission.commands.len();
+                return Some((
+                    CALLS,
+                    if has_lists { Sequence::List } else { Sequence::Independent },
+                    piece,
+                ));
             };
             let submission = sequence.take(room, limit)?;
             Some((*source, sequence.kind, Piece { submission, callers: VecDeque::new() }))
@@ -448,10 +473,9 @@ impl<F: Failure, C: Caller> Queue<F, C> {
         while predecessor == Predecessor::None
             && let Some(outcome) = batch.take_outcome(&mut self.session)
         {
-            match (callers.pop_front(), &mut sequence) {
-                (Some(caller), _) => self.calls.deliver(caller, outcome, effects),
-                (None, Some(sequence)) => sequence.deliver(outcome, &mut effects.wakers),
-                (None, None) => {} // The caller has left.
+            match &mut sequence {
+                Some(sequence) => sequence.deliver(outcome, &mut effects.wakers),
+                None => self.calls.deliver(callers, outcome, effects),
             }
         }
         if !batch.commands.is_empty() {

@@ -151,7 +151,7 @@ impl<'de> Deserialize<'de> for Responses {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::codec::{decode, encode};
+    use kontiki_values::codec::{decode, encode};
 
     #[test]
     fn behaves_and_is_encoded_like_a_map() {

@@ -16,7 +16,7 @@ use kontiki_core::Entry;
 
 use super::frame::{Head, Order};
 use super::responses::RunResponses;
-use super::version::VERSION_SESSION;
+use super::settings::SETTINGS_SESSION;
 use super::{Answer, Context, Key, Outcome, Session, Sessions, stopwatch};
 
 /// The decision about a command.
@@ -48,7 +48,7 @@ impl Sessions {
             Freshness::Answered(Answer { clock_ms, outcome })
         };
         let id = head.session;
-        let session = self.sessions.get_mut(&id).filter(|_| id != VERSION_SESSION);
+        let session = self.sessions.get_mut(&id).filter(|_| id != SETTINGS_SESSION);
         let Some(session) = session.filter(|session| !session.is_expired(clock_ms)) else {
             return answered(Outcome::Expired);
         };

@@ -12,8 +12,11 @@
 //! ones. A command that writes too much panics, and is rejected. A failed read is instead recorded
 //! permanently and stops the replica, even if the application catches the unwinding.
 
+use kontiki_values::codec::Reason;
+use kontiki_values::digest;
 use std::collections::BTreeMap;
 use std::ops::Range;
+use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, OnceLock};
 use std::{mem, panic};
 
@@ -25,9 +28,8 @@ use super::COMMAND_BYTES_MAX;
 use super::database::{Pin, RowsView, Space};
 use super::scan::Scan;
 use super::vacant::Vacant;
-use crate::codec::CodecError;
 use crate::outcome::Rejected;
-use crate::values::stability::RowStability;
+use kontiki_values::codec::CodecError;
 
 pub(super) const HASH_BYTES: usize = 8;
 /// The weight of a write besides its bytes. Each takes memory, and changes a page of the store.
@@ -45,7 +47,8 @@ pub(crate) struct Rows {
     state: Mutex<State>,
     /// The reason why the replica must stop.
     failure: OnceLock<String>,
-    pub(crate) stability: RowStability,
+    /// True during the replay of an earlier format, which has accepted some rows that come back changed.
+    pub(crate) is_lenient: AtomicBool,
 }
 
 #[derive(Default)]
@@ -81,9 +84,12 @@ pub(super) enum Base {
 
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct Size {
-    /// The sum of the hashes.
+    /// The sum of the stored hashes, which is the checksum of the rows.
     pub(crate) sum: u64,
     pub(crate) bytes: u64,
+    /// The sum that replicas compare. It differs from the checksum only if a group has had rows before format 7,
+    /// whose stored hashes may differ between replicas. It then has the data sums of the changes since.
+    pub(crate) compared: u64,
 }
 
 /// The writes since the savepoint of the replica.
@@ -161,6 +167,10 @@ impl Rows {
 
     pub(crate) fn size(&self) -> Size {
         self.state().contents.size
+    }
+
+    pub(super) fn set_compared(&self, sum: u64) {
+        self.state().contents.size.compared = sum;
     }
 
     pub(super) fn copy(&self) -> Self {
@@ -320,15 +330,29 @@ impl Undo {
 }
 
 impl Size {
+    /// Returns the amount by which the compared sum exceeds the checksum.
+    pub(crate) fn offset(self) -> u64 {
+        self.compared.wrapping_sub(self.sum)
+    }
+
     pub(super) fn add(&mut self, key: &[u8], row: &[u8]) {
         self.sum = self.sum.wrapping_add(hash_of(row));
+        self.compared = self.compared.wrapping_add(hash_of(row));
         self.bytes += (key.len() + row.len()) as u64;
     }
 
     fn subtract(&mut self, key: &[u8], row: &[u8]) {
+        let compared = if self.offset() == 0 { hash_of(row) } else { data_sum(key, row) };
         self.sum = self.sum.wrapping_sub(hash_of(row));
+        self.compared = self.compared.wrapping_sub(compared);
         self.bytes -= (key.len() + row.len()) as u64;
     }
+}
+
+/// Returns the hash for a row, from its key and the bytes of its value.
+pub(super) fn data_sum(key: &[u8], row: &[u8]) -> u64 {
+    // Ignore the error: reading such a row stops the replica.
+    digest::of_row(xxh3_64(key), &row[HASH_BYTES..]).unwrap_or_default()
 }
 
 fn hash_of(row: &[u8]) -> u64 {

@@ -66,7 +66,9 @@ impl Outgoing {
                     self.found.add(&key, &row);
                     put_record(chunk, &key, &row);
                 }
-                None if self.found == self.expected => {
+                None if (self.found.sum, self.found.bytes)
+                    == (self.expected.sum, self.expected.bytes) =>
+                {
                     self.scan = None;
                     self.pin = None;
                     return Ok(());

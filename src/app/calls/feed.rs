@@ -84,7 +84,7 @@ pub(crate) fn execute_stream<A: App, S: Stream<Item = A::Command>>(
 impl<'a, S: Stream> Feed<'a, S> {
     fn new(to: &'a dyn Destination, input: S, list_deadline: Option<Instant>) -> Self {
         let sequence = if list_deadline.is_some() { Sequence::List } else { Sequence::Stream };
-        let ticket = to.sender().open_sequence(sequence);
+        let ticket = Ticket::new(to.sender(), sequence);
         let input = Some(Box::pin(input));
         Self { to, input, list_deadline, ticket, pieces: VecDeque::new(), ended: 0 }
     }
@@ -139,7 +139,7 @@ impl<'a, S: Stream> Feed<'a, S> {
     }
 
     /// Returns the number of commands that the next piece may have, while `len` ones have no outcome.
-    fn room(&self, len: usize) -> usize {
+    fn room(&mut self, len: usize) -> usize {
         let size_bytes: usize = self.pieces.iter().flatten().map(|piece| piece.size_bytes).sum();
         let commands_max = match self.list_deadline {
             _ if self.pieces.len() >= PIECES_MAX || size_bytes >= BYTES_MAX.get() => 0,
@@ -171,7 +171,7 @@ impl<'a, S: Stream> Feed<'a, S> {
         let mut next = Some(first);
         for taken in 1..=room {
             let Some(command) = next.take() else { break };
-            let checked = match encode::<A>(None, command, &mut prepared) {
+            let checked = match encode::<A>(None, command, &mut prepared, to.entry_bytes_max()) {
                 Ok(needed) => match to.check(needed, &prepared, group, deadline) {
                     Some(checking) => checking.await.map_err(Box::new),
                     None => Ok(()),

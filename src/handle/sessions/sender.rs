@@ -4,7 +4,8 @@
 //! outcomes, so no command waits for a caller to be polled. That task runs only while the queue has work,
 //! because a host has thousands of sessions.
 
-use std::future::poll_fn;
+mod ticket;
+
 use std::mem;
 use std::sync::Arc;
 use std::task::Waker;
@@ -17,7 +18,7 @@ use kontiki_driver::sessions::Outcome;
 use kontiki_driver::sessions::linger::Linger;
 use kontiki_driver::sessions::queue::{
     self, Attempt, CommandResult, Commands, Effects, Frames, NextPoll, Progress, Proposal, Queue,
-    RETRY_AFTER, Sequence, Submission,
+    RETRY_AFTER, Submission,
 };
 use kontiki_platform::Platform;
 use parking_lot::{Mutex, MutexGuard};
@@ -30,7 +31,9 @@ use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 use super::spans::Traced;
 use super::{Replies, Route, Unanswered};
 use crate::engine::link::deadline;
-use crate::error::{ExecuteError, NotExecuted};
+use crate::error::ExecuteError;
+use ticket::Beginning;
+pub(crate) use ticket::Ticket;
 
 /// The time after a deadline in which the task tells callers on other runtimes their outcomes.
 const REPORT_MAX: Duration = Duration::from_millis(50);
@@ -60,15 +63,16 @@ struct State {
 }
 
 struct Caller {
-    /// `None` for a list or a stream, which takes its outcomes from the queue.
-    reply: Option<oneshot::Sender<CommandResult<Unanswered>>>,
+    reply: Reply,
     traced: Option<Box<Traced>>,
 }
 
-/// The claim of a list or a stream to its outcomes. Dropping it cancels the commands that still wait.
-pub(crate) struct Ticket<'a> {
-    sender: &'a Arc<Sender>,
-    id: u64,
+enum Reply {
+    One(oneshot::Sender<CommandResult<Unanswered>>),
+    /// The first commands of a list.
+    Beginning(Box<Beginning>),
+    /// A sequence takes its outcomes from the queue.
+    Polled,
 }
 
 /// Tells the queue that the caller of a single call has given up, unless it is forgotten.
@@ -106,8 +110,33 @@ impl Home {
 }
 
 impl queue::Caller for Caller {
+    type Failure = Unanswered;
+
     fn has_left(&self) -> bool {
-        self.reply.as_ref().is_some_and(oneshot::Sender::is_closed)
+        match &self.reply {
+            Reply::One(reply) => reply.is_closed(),
+            Reply::Beginning(list) => list.reply.is_closed(),
+            Reply::Polled => false,
+        }
+    }
+
+    #[inline]
+    fn open(&self) -> usize {
+        if let Reply::Beginning(list) = &self.reply { list.open } else { 1 }
+    }
+
+    fn collect(&mut self, outcome: CommandResult<Unanswered>) {
+        if let Reply::Beginning(list) = &mut self.reply {
+            list.open -= 1;
+            list.begun.outcomes.push(outcome);
+        }
+    }
+
+    fn take_back(&mut self, rest: Commands) {
+        if let Reply::Beginning(list) = &mut self.reply {
+            list.open -= rest.len();
+            list.begun.rest = rest;
+        }
     }
 }
 
@@ -127,12 +156,7 @@ impl Sender {
         deadline: Instant,
     ) -> impl Future<Output = Result<Bytes, ExecuteError>> {
         let (reply, outcome) = oneshot::channel();
-        let caller = Caller { reply: Some(reply), traced: Traced::queued(1) };
-        let submission = Submission { commands, frames, deadline: self.time_of(deadline) };
-        let mut state = self.state.lock();
-        if state.queue.submit(submission, caller) {
-            self.request_poll(state);
-        }
+        self.submit(commands, frames, deadline, Reply::One(reply));
         async move {
             let leaving = Leaving { sender: self, deadline };
             // A task with many calls takes all outcomes of a batch, so that its next calls share a batch too.
@@ -149,6 +173,22 @@ impl Sender {
         }
     }
 
+    #[inline]
+    fn submit(
+        self: &Arc<Self>,
+        commands: Commands,
+        frames: Frames,
+        deadline: Instant,
+        reply: Reply,
+    ) {
+        let caller = Caller { reply, traced: Traced::queued(commands.len()) };
+        let submission = Submission { commands, frames, deadline: self.time_of(deadline) };
+        let mut state = self.state.lock();
+        if state.queue.submit(submission, caller) {
+            self.request_poll(state);
+        }
+    }
+
     /// Executes the command of a state machine with sessions, and returns its response.
     pub(crate) async fn execute_bytes(
         self: &Arc<Self>,
@@ -158,16 +198,6 @@ impl Sender {
         let commands = Commands::one(&[], &command);
         drop(command); // Do not keep both while the call waits.
         self.execute(commands, Frames::OfMachine, deadline).await
-    }
-
-    /// Begins a list or a stream.
-    pub(crate) fn open_sequence(self: &Arc<Self>, sequence: Sequence) -> Ticket<'_> {
-        // Only an unknown outcome breaks a list. Its usual cause is the deadline, which all commands share.
-        let interruption = match sequence {
-            Sequence::Stream => Unanswered::refused(NotExecuted::Interrupted),
-            _ => Unanswered::Waiting,
-        };
-        Ticket { sender: self, id: self.state.lock().queue.open_sequence(sequence, interruption) }
     }
 
     /// Proposes an entry until there is an answer. The state machine must tolerate duplicates. The
@@ -334,52 +364,17 @@ impl Drop for Sender {
     }
 }
 
-impl Ticket<'_> {
-    /// Adds commands to the list or the stream.
-    pub(crate) fn extend(&self, commands: Commands, deadline: Instant) {
-        let caller = Caller { reply: None, traced: Traced::queued(commands.len()) };
-        let deadline = self.sender.time_of(deadline);
-        let mut state = self.sender.state.lock();
-        state.queue.extend(
-            self.id,
-            Submission { commands, frames: Frames::OfApp, deadline },
-            caller,
-        );
-        self.sender.request_poll(state);
-    }
-
-    /// Returns the number of commands that a stream should have in the queue.
-    pub(crate) fn share(&self) -> usize {
-        self.sender.state.lock().queue.share(self.id)
-    }
-
-    /// Waits for further outcomes of `len` commands, the oldest of which has this deadline. If they are
-    /// overdue, all are unknown, and the list or the stream ends.
-    pub(crate) async fn receive(
-        &self,
-        len: usize,
-        deadline: Instant,
-    ) -> Vec<CommandResult<Unanswered>> {
-        let Sender { state, home, .. } = &**self.sender;
-        let outcomes =
-            poll_fn(|context| state.lock().queue.poll_outcomes(self.id, context.waker()));
-        home.in_time(outcomes, deadline).await.filter(|all| !all.is_empty()).unwrap_or_else(|| {
-            state.lock().queue.release(self.id);
-            vec![Err(Unanswered::Unknown); len]
-        })
-    }
-}
-
-impl Drop for Ticket<'_> {
-    fn drop(&mut self) {
-        self.sender.state.lock().queue.release(self.id);
-    }
-}
-
 fn wake_callers(effects: &mut Effects<Unanswered, Caller>) {
     effects.wakers.drain(..).for_each(Waker::wake);
     for (caller, outcome) in effects.outcomes.drain(..) {
         // Ignore the error: the caller has left.
-        _ = caller.reply.map(|reply| reply.send(outcome));
+        match caller.reply {
+            Reply::One(reply) => _ = reply.send(outcome),
+            Reply::Beginning(mut list) => {
+                list.begun.outcomes.push(outcome);
+                _ = list.reply.send(list.begun);
+            }
+            Reply::Polled => {}
+        }
     }
 }

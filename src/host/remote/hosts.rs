@@ -137,7 +137,8 @@ impl Journey<'_> {
         let Self { caller, proposal: Proposal { entries, .. }, .. } = self;
         let stopped = caller.origin.has_stopped().then_some(NoAnswer::Stopped);
         let at_once = |entry: &Bytes| {
-            let too_large = caller.origin.is_too_large(entry.len()).then_some(NoAnswer::TooLarge);
+            let too_large =
+                (entry.len() > caller.origin.entry_bytes_max()).then_some(NoAnswer::TooLarge);
             too_large.or(stopped).map(|failure| Err(failure.into()))
         };
         let mut results: Vec<_> = entries.iter().map(at_once).collect();

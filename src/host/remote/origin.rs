@@ -62,9 +62,9 @@ impl Origin {
         if let Place::Host(local) = &self.place { Some(&local.cluster) } else { None }
     }
 
-    /// Returns whether no replica would take an entry of this size. Only a host knows that.
-    pub(super) fn is_too_large(&self, bytes: usize) -> bool {
-        self.host().is_some_and(|host| bytes > host.root().link().entry_bytes_max)
+    /// Returns the size above which no replica would take an entry. Only a host knows it.
+    pub(super) fn entry_bytes_max(&self) -> usize {
+        self.host().map_or(usize::MAX, |host| host.root().link().entry_bytes_max)
     }
 
     pub(super) fn has_stopped(&self) -> bool {

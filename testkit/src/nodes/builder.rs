@@ -101,9 +101,10 @@ impl NodesBuilder {
         let records: Vec<_> =
             founders.voters().map(|id| Change::SetIncarnation(id, disk_id())).collect();
         let founders = founders.changed(&records, |_| false).expect("they are members");
-        let seeded = |seed| Platform::of(Arc::new(Seeded::new(seed)));
-        let platform = self.seed.map_or_else(Platform::current, seeded);
+        let seeded = self.seed.map(|seed| Arc::new(Seeded::new(seed)));
+        let platform = seeded.clone().map_or_else(Platform::current, |seeded| Platform::of(seeded));
         let mut nodes = Nodes {
+            seeded,
             platform,
             nodes: BTreeMap::new(),
             disks: BTreeMap::new(),

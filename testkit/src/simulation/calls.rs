@@ -3,13 +3,13 @@
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
 
 use bytes::Bytes;
 use kontiki_core::{Index, Instant, NodeId, Raft, Refusal};
-use kontiki_driver::protocol::{Control, is_active};
+use kontiki_driver::protocol::is_active;
 use kontiki_driver::sessions::queue::{ClientSession, Commands, NoAnswer};
-use kontiki_driver::sessions::{self, Answer, Frame};
+use kontiki_driver::sessions::{self, Answer, Correction, Frame};
 use kontiki_driver::{Applied, NoSnapshot, RequestResult};
 
 use super::finding::{Cause, Finding, FindingKind};
@@ -22,6 +22,8 @@ use crate::sim::{GroupKey, Reply, SessionCall, Simulator, Submission};
 
 /// The default call timeout of the engine.
 pub(super) const CALL_TIMEOUT: Duration = Duration::from_secs(7);
+/// The error of the time of day at which it is corrected.
+const DAY_ERROR_MAX: Duration = Duration::from_secs(1);
 
 #[derive(Default)]
 pub(super) struct Calls {
@@ -90,6 +92,8 @@ pub(super) struct Callers<'a> {
     pub(super) calls: &'a mut Calls,
     pub(super) model: &'a SharedModel,
     pub(super) releases: &'a RefCell<Releases>,
+    /// The present time of day, since 1970.
+    pub(super) unix_time: Duration,
 }
 
 impl Callers<'_> {
@@ -119,11 +123,29 @@ impl Callers<'_> {
         let clock_ms = session.clock_ms(now);
         if session.is_tick_due(now, leads) {
             self.propose(node, Frame { clock_ms, request: sessions::Request::Tick }.encode())?;
-        } else if leads {
-            let overview = self.look(node, |it| it.overview()).flatten();
-            for _ in 0..overview.map_or(0, |it| it.due_timers(clock_ms)) {
-                self.propose(node, Control::Fire { clock_ms }.encode())?;
+        } else if leads
+            && self.look(node, |it| it.overview()).flatten().is_some_and(|it| it.has_timers())
+        {
+            self.correct_time_of_day(node)?;
+            for entry in self.look(node, |it| it.due_timers(clock_ms)).unwrap_or_default() {
+                self.propose(node, entry)?;
             }
+        }
+        Ok(())
+    }
+
+    /// Proposes a correction if the time of day of a node is wrong. All simulated wall clocks are right.
+    pub(super) fn correct_time_of_day(&mut self, node: NodeId) -> Result<(), Finding> {
+        let Some((run, now)) = self.simulator.run(self.key, node) else { return Ok(()) };
+        let Some(overview) = self.look(node, |it| it.overview()).flatten() else { return Ok(()) };
+        let clock_ms = self.calls.sessions.entry((node, run)).or_default().clock_ms(now);
+        let shown = overview.clocks_at(clock_ms).time_of_day().duration_since(UNIX_EPOCH);
+        if shown.unwrap_or_default().abs_diff(self.unix_time) > DAY_ERROR_MAX {
+            let unix_ms = self.unix_time.as_millis() as u64;
+            self.propose(
+                node,
+                Correction { clock_ms, earliest_ms: unix_ms, latest_ms: unix_ms }.encode(),
+            )?;
         }
         Ok(())
     }
@@ -145,6 +167,7 @@ impl Callers<'_> {
             return Ok(self.calls.add(Outcome::NotExecuted(Refused::Unreadable(member.get()))));
         }
         let command = self.as_sent_by(node, command)?;
+        self.correct_time_of_day(node)?;
         let (label, bytes) =
             (&command.labelled[..command.label_len], command.labelled.slice(command.label_len..));
         let request = match self.releases.borrow().of(node).kind {

@@ -288,7 +288,7 @@ impl Model {
             && let Ok(seen) = instance.see(Detail::Fingerprint)
             && let Some(field) = seen.fingerprint.difference(expected)
         {
-            return Err(self.other_state(reference, subject, instance, *index, field));
+            return Err(self.other_state(reference, subject, instance, *index, &field));
         }
         let differ = subject.release().unwrap_or(&reference.release).differ;
         for (index, reply) in replies {

@@ -39,6 +39,7 @@ pub(super) trait Instance: StateMachine<Response = Reply, Error = String> + Any 
     fn uncompared(&self) -> Vec<String>;
     fn is_founded(&self) -> bool;
     fn overview(&self) -> Option<Overview>;
+    fn due_timers(&self, clock_ms: u64) -> Vec<Bytes>;
     fn founding(&self) -> Result<Vec<Bytes>, String>;
 }
 
@@ -125,6 +126,10 @@ impl<S: Service> Instance for Typed<S> {
 
     fn overview(&self) -> Option<Overview> {
         S::overview(&self.machine)
+    }
+
+    fn due_timers(&self, clock_ms: u64) -> Vec<Bytes> {
+        S::due_timers(&self.machine, clock_ms)
     }
 
     fn founding(&self) -> Result<Vec<Bytes>, String> {

@@ -79,6 +79,11 @@ pub trait Service: Sized + 'static {
         None
     }
 
+    /// Returns the entries of the timers that are due at this replicated time.
+    fn due_timers(_: &Self::Machine, _clock_ms: u64) -> Vec<Bytes> {
+        Vec::new()
+    }
+
     /// Returns the entries that found a group.
     fn founding(_: &Self::Machine) -> Result<Vec<Bytes>, String> {
         Ok(Vec::new())
@@ -207,12 +212,9 @@ impl<A: App> Service for A {
     }
 
     fn differ(one: &A::Response, other: &A::Response) -> Option<[String; 2]> {
-        let differs = |hash: fn(&A::Response) -> Result<Fingerprint, _>| {
-            let [own, others] = [one, other].map(|it| hash(it).unwrap_or_default());
-            own.difference(&others).is_some()
-        };
-        let has_difference = differs(|it| Fingerprint::of_response(it, A::VERSION))
-            && differs(|it| Fingerprint::of_tested_response(it, A::VERSION, A::ENCODING));
+        let [own, others] =
+            [one, other].map(|it| Fingerprint::of_response(it, A::VERSION).unwrap_or_default());
+        let has_difference = own.difference(&others).is_some();
         has_difference.then(|| [one, other].map(to_text))
     }
 
@@ -260,6 +262,13 @@ impl<A: App> Service for A {
 
     fn overview(runner: &Runner<A>) -> Option<Overview> {
         Some(runner.view().look(|replica| replica.overview()))
+    }
+
+    fn due_timers(runner: &Runner<A>, clock_ms: u64) -> Vec<Bytes> {
+        let bytes_max = Config::new(node(1)).entry_bytes_max;
+        runner.view().change(|replica| {
+            replica.due_timers(replica.overview().clocks_at(clock_ms), 64, bytes_max)
+        })
     }
 
     fn founding(runner: &Runner<A>) -> Result<Vec<Bytes>, String> {

@@ -100,6 +100,12 @@ macro_rules! common_steps {
             self.step(|world| world.assert_ignores_clock());
         }
 
+        /// Sets the time of day, in either direction. A simulation begins at the start of 2030.
+        #[track_caller]
+        pub fn set_time_of_day(&mut self, time: std::time::SystemTime) {
+            self.step(|world| world.set_time_of_day(time));
+        }
+
         /// Performs any [`Action`](crate::sim::Action) of the simulator, given as text: `"slow N2 50ms"`, `"fill N1 4096"`,
         /// `"network lost=100 repeated=30 latency=20ms"`.
         #[track_caller]

@@ -1,7 +1,7 @@
 //! The simulator with a model and the calls of each group. Scripts and searches both run on it.
 //!
 //! The world stands in for the task that a real replica runs beside its driver: it proposes the
-//! first state, ticks and timers. The model takes the place of the digests that real nodes exchange.
+//! first state, ticks, the time of day and timers. The model takes the place of the digests that real nodes exchange.
 
 mod hosts;
 mod root;
@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
 use std::mem;
 use std::rc::Rc;
-use std::time::Duration;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use kontiki_core::{GroupId, Instant, NodeId};
 
@@ -24,6 +24,7 @@ use super::release::{Checks, Release};
 use super::service::{Command, Kind, Service};
 use super::wall_clock::Stopwatch;
 use crate::panics;
+use crate::seeded::BEGINNING;
 use crate::sim::{
     Action, AnyMachine, GroupKey, Layout, ROOT, Reply, Setup, Simulator, Submission, subject,
 };
@@ -53,6 +54,8 @@ pub(super) struct World {
     /// The groups that may need their first state, ticks or timers.
     kept: BTreeSet<GroupKey>,
     keeper_at: Instant,
+    /// A time since 1970, and the virtual time at which it was the time of day.
+    day: (Duration, Duration),
     pub(super) diagram: Option<Diagram>,
     /// The fields that the checks of copies have left out.
     pub(super) uncompared: BTreeSet<String>,
@@ -106,6 +109,7 @@ impl World {
             wakes: BTreeSet::new(),
             kept: BTreeSet::new(),
             keeper_at: Instant(0),
+            day: (BEGINNING, Duration::ZERO),
             diagram,
             uncompared: BTreeSet::new(),
             finding: None,
@@ -179,6 +183,11 @@ impl World {
 
     pub(super) fn now(&self) -> Duration {
         Duration::from_nanos(self.simulator.now().0)
+    }
+
+    pub(super) fn set_time_of_day(&mut self, time: SystemTime) -> Result<(), Finding> {
+        self.day = (time.duration_since(UNIX_EPOCH).unwrap_or_default(), self.now());
+        self.run_for(KEEPER_INTERVAL)
     }
 
     pub(super) fn release_of(&self, id: NodeId) -> Release {
@@ -375,6 +384,7 @@ impl World {
             if is_founded || callers.calls.is_busy(id) {
                 return callers.keep_time(id, true);
             }
+            callers.correct_time_of_day(id)?;
             callers
                 .founding(id)?
                 .into_iter()
@@ -402,8 +412,10 @@ impl World {
             self.calls.resize_with(key + 1, Calls::default);
         }
         let model = &self.model(key);
+        let unix_time = self.day.0 + (self.now() - self.day.1);
         let Self { simulator, calls, releases, .. } = self;
-        let mut callers = Callers { simulator, key, calls: &mut calls[key], model, releases };
+        let mut callers =
+            Callers { simulator, key, calls: &mut calls[key], model, releases, unix_time };
         let result = step(&mut callers).and_then(|done| callers.continue_calls().map(|()| done));
         self.wakes.extend(self.calls[key].next_wake().map(|at| (at, key)));
         result.map_err(|finding| Finding {

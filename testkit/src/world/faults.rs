@@ -40,6 +40,8 @@ pub enum Fault {
     SlowLink,
     /// Each look-up of a name takes up to a second.
     SlowNames,
+    /// Among three or more machines, one has a wall clock that jumps by seconds or by days, in either direction.
+    WrongClock,
 }
 
 impl Fault {
@@ -59,6 +61,7 @@ impl Fault {
         Self::ClockDrift,
         Self::SlowLink,
         Self::SlowNames,
+        Self::WrongClock,
     ];
 }
 
@@ -140,6 +143,13 @@ impl World {
             Fault::FullDisk => {
                 machine.note("has a full disk");
                 machine.disk().limit_growth(Some(0));
+            }
+            Fault::WrongClock if count < 3 => {}
+            Fault::WrongClock => {
+                self.shared.wrong_clocks.lock().clear();
+                machine.shift_time_of_day(
+                    dice.pick(&[-1, 1]) * dice.pick(&[3_000, 600_000, 864_000_000]),
+                );
             }
             Fault::ClockDrift => {
                 machine.set_clock_error(dice.pick(&[-10_000, -100, 100, 10_000]));

@@ -229,8 +229,16 @@ impl Machine {
         self.state().clock_rate = 1.0 + f64::from(ppm) / 1e6;
     }
 
-    /// Ends a freeze, a slowdown, and the delays and the injected faults of the disk.
+    /// Lets the wall clock of this machine differ from the [time of day](super::World::time_of_day) by so many
+    /// milliseconds, at once and also after a restart.
+    pub fn shift_time_of_day(&self, error_ms: i64) {
+        self.note(format_args!("has a wall clock that is {error_ms} ms ahead"));
+        self.world.wrong_clocks.lock().insert(self.id, error_ms);
+    }
+
+    /// Ends a freeze, a slowdown, a wrong time of day, and the delays and the injected faults of the disk.
     pub fn heal(&self) {
+        self.world.wrong_clocks.lock().remove(&self.id);
         let State { disk, process, .. } = &*self.state();
         disk.forget_faults();
         disk.limit_growth(None);

@@ -1,5 +1,6 @@
 //! One run of a program on a simulated machine: the platform that the engine sees.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
@@ -27,7 +28,9 @@ pub(super) struct Shared {
     pub(super) timeline: Arc<Timeline>,
     pub(super) network: Network,
     pub(super) time_limit: Mutex<Duration>,
-    seeded: Seeded,
+    pub(super) seeded: Seeded,
+    /// The machines whose clocks are wrong, with their errors in milliseconds.
+    pub(super) wrong_clocks: Mutex<BTreeMap<u64, i64>>,
     failure: SetOnce<String>,
     /// The time of the last poll, and the number of polls at that time.
     polls: Mutex<(Duration, u64)>,
@@ -64,6 +67,7 @@ impl Shared {
             timeline,
             time_limit: Mutex::new(Duration::from_secs(3600)),
             seeded: Seeded::new(seed),
+            wrong_clocks: Mutex::default(),
             failure: SetOnce::new(),
             polls: Mutex::default(),
         }
@@ -178,7 +182,10 @@ impl Simulated for Process {
     }
 
     fn unix_time(&self) -> Duration {
-        self.world.seeded.unix_time()
+        let right = self.world.seeded.unix_time();
+        let error_ms = self.world.wrong_clocks.lock().get(&self.machine).copied().unwrap_or(0);
+        let error = Duration::from_millis(error_ms.unsigned_abs());
+        if error_ms < 0 { right.saturating_sub(error) } else { right + error }
     }
 
     fn log_options(&self) -> Options {

@@ -9,6 +9,7 @@ mod input;
 mod log;
 pub mod membership;
 mod mutate;
+pub mod values;
 pub mod wal_bytes;
 pub mod wal_mutated;
 
@@ -19,10 +20,11 @@ pub use mutate::mutated;
 pub type Target = fn(&[u8]);
 
 /// The targets of this crate by name. The crate `fuzz` contains further targets.
-pub const TARGETS: [(&str, Target); 5] = [
+pub const TARGETS: [(&str, Target); 6] = [
     ("core_events", core_events::run),
     ("decoders", decoders::run),
     ("membership", membership::run),
+    ("values", values::run),
     ("wal_bytes", wal_bytes::run),
     ("wal_mutated", wal_mutated::run),
 ];

@@ -1,4 +1,4 @@
-//! The [shapes](crate::codec::shapes) that a replica shares with the callers in its process.
+//! The [shapes](kontiki_values::codec::shapes) that a replica shares with the callers in its process.
 //!
 //! A process without a replica holds no shapes, so no restore can outdate them. It sends and receives names, and
 //! the replica that it calls converts both ways.
@@ -16,8 +16,8 @@ use parking_lot::{Mutex, MutexGuard};
 use super::Prepared;
 use super::response::{Response, Unchecked};
 use crate::app::App;
-use crate::codec::CodecError;
-use crate::codec::shapes::{Shape, Shapes};
+use kontiki_values::codec::CodecError;
+use kontiki_values::codec::shapes::{Shape, Shapes};
 
 /// The last stamp that any lists have got. Zero stands for empty ones.
 static LAST_STAMP: AtomicU64 = AtomicU64::new(0);

@@ -11,10 +11,14 @@
 //! to another process, or writes it into a snapshot. The form of a response is therefore a local choice, and must
 //! not decide whether a command has an effect.
 //!
-//! A response is unchecked only if a replica has proposed its command, and no key stores it. A replica also checks the
-//! responses that it compares [in detail](crate::values::responses), and all that may be [unstable](crate::values::stability), because it finds such
-//! fields by round trips.
+//! A response is unchecked if a replica has proposed its command, and no key stores it.
 
+use kontiki_values::codec::Codec;
+use kontiki_values::codec::Hashes;
+use kontiki_values::codec::Reason;
+use kontiki_values::digest;
+use kontiki_values::round_trip::{self, refusal};
+use serde::Serialize;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -22,24 +26,23 @@ use kontiki_core::Index;
 
 use super::lists::ShapeLists;
 use crate::app::App;
-use crate::codec::named::append_named;
-use crate::codec::packer::Packer;
-use crate::codec::shapes::{Shape, Table, decode_items};
-use crate::codec::{CodecError, Encoding};
 use crate::format::Format;
 use crate::panics::without_panic;
-use crate::values::fidelity::{Fidelity, Original, Seal};
-use crate::values::lean::Hashes;
+use kontiki_values::codec::Packer;
+use kontiki_values::codec::named::append_named;
+use kontiki_values::codec::shapes::{Shape, Table, decode_items};
+use kontiki_values::codec::{CodecError, Encoding};
 
 /// The first byte of the response to a command that panicked. Its index follows. Other responses
 /// begin with the tag of their encoding, or are a [`KeyRefusal`](crate::app::entry::key::KeyRefusal).
 const PANICKED: u8 = 0xff;
 /// The first byte of a response that fails the round-trip check. The reason follows.
 const UNREADABLE: u8 = 0xfe;
-/// The first byte of a response in format 1, where it is the tag of `Ok`.
-const EXECUTED_IN_FORMAT_1: u8 = 0;
 /// The first byte of a response that only its reader checks.
 const UNCHECKED: u8 = 0xfb;
+
+/// The largest response. The session of its caller keeps it, and so do snapshots.
+const BYTES_MAX: usize = 16 << 20;
 
 /// The response to a command.
 #[derive(Debug, PartialEq, Eq)]
@@ -88,123 +91,153 @@ pub fn decode_response<A: App>(bytes: &[u8]) -> Result<A::Response, CodecError> 
     encoding.ok_or_else(|| CodecError::decoding("its encoding is unknown"))?.decode(&bytes[1..])
 }
 
+/// The data sum of a response without its floats. A copy of the state that repeats the command must get the same.
+#[derive(Clone, Copy, Default, PartialEq)]
+pub(in crate::app) struct ResponseSum(u64);
+
 /// Encodes the responses of one replica.
 #[derive(Default)]
 pub(in crate::app) struct Responder {
     pub(in crate::app) lists: ShapeLists,
     /// The shapes of the unchecked responses. They stay for the life of the replica.
     table: Option<Box<Table>>,
-    /// The number of those shapes that the readers have.
-    published: u8,
+    /// The copy of the shapes that the readers have.
+    published: Arc<[Shape]>,
 }
 
 /// The reader of a response.
 #[derive(Clone, Copy)]
 pub(in crate::app) struct Addressee {
     pub(in crate::app) format: Format,
-    /// The format of the group.
-    pub(in crate::app) group: Format,
     /// True if the reader may check the response in place of the replica.
     pub(in crate::app) may_check: bool,
 }
 
+impl ResponseSum {
+    /// Returns the sum of a response that no caller gets.
+    pub(in crate::app) fn of<R: Serialize>(response: &R) -> Self {
+        let sum =
+            Encoding::MessagePack.encode(response).and_then(|bytes| Self::of_items(&bytes, &[]));
+        sum.unwrap_or_default()
+    }
+
+    #[inline]
+    fn of_items(items: &[u8], shapes: &[Shape]) -> Result<Self, CodecError> {
+        digest::of_response(items, shapes).map(Self)
+    }
+}
+
 impl Responder {
-    /// Appends a response to `buffer`, and returns its hashes. An unchecked response counts as exact.
+    /// Appends a response to `buffer`, or else the reason why its caller cannot have it.
     ///
     /// # Errors
-    /// Serde cannot serialize the response.
+    /// Serde cannot serialize a response in format 1, where that rejects the command.
     #[inline]
     pub(in crate::app) fn encode<A: App>(
         &mut self,
         value: &A::Response,
         to: Addressee,
         buffer: &mut Vec<u8>,
-    ) -> Result<(Hashes, Fidelity), CodecError> {
+    ) -> Result<ResponseSum, CodecError> {
         let tag_at = buffer.len();
-        if to.may_check && to.format.always_packs(A::ENCODING) {
-            buffer.push(UNCHECKED);
-            let packer = Packer::with_shapes(buffer, self.table.get_or_insert_default());
-            let hashes = Hashes::pack(value, Some(packer))?;
-            if !hashes.may_change {
-                buffer.extend_from_slice(&Seal::of(&hashes).to_bytes());
-                self.publish();
-                return Ok((hashes, Fidelity::Exact));
-            }
-            buffer.truncate(tag_at);
-        }
-        encode_checked::<A>(value, to, buffer)
+        let encoding = to.format.encoding(A::ENCODING);
+        let encoded = if to.may_check && encoding == Encoding::MessagePack {
+            self.encode_unchecked(value, buffer)
+        } else {
+            encode_checked::<A>(value, encoding, buffer)
+        };
+        let (sum, reason) = match encoded {
+            Ok((sum, None)) => return Ok(sum),
+            Ok((sum, Some(reason))) => (sum, reason),
+            Err(error) if to.format.has_labels() => (ResponseSum::default(), error),
+            Err(error) => return Err(error),
+        };
+        buffer.truncate(tag_at);
+        buffer.push(UNREADABLE);
+        buffer.extend(reason.to_string().as_bytes());
+        Ok(sum)
     }
 
     #[inline]
-    fn publish(&mut self) {
-        if let Some(table) = self.table.as_ref().filter(|table| table.len() > self.published.into())
-        {
-            self.lists.set_responses(table.to_shapes());
-            self.published = table.len() as u8;
+    fn encode_unchecked<R: Serialize>(&mut self, value: &R, buffer: &mut Vec<u8>) -> Encoded {
+        buffer.push(UNCHECKED);
+        let start = buffer.len();
+        let table = self.table.get_or_insert_default();
+        let hashes = Hashes::pack(value, Some(Packer::with_shapes(buffer, table)))?;
+        if table.len() > self.published.len() {
+            self.published = table.to_shapes();
+            self.lists.set_responses(Arc::clone(&self.published));
         }
+        let items = &buffer[start..];
+        let encoded = (ResponseSum::of_items(items, &self.published)?, check_size(items).err());
+        buffer.extend_from_slice(&hashes.to_bytes());
+        Ok(encoded)
     }
 }
 
+/// The sum of a response that was encoded, and the reason why its caller cannot have it.
+type Encoded = Result<(ResponseSum, Option<CodecError>), CodecError>;
+
 fn encode_checked<A: App>(
     value: &A::Response,
-    Addressee { format, group, .. }: Addressee,
+    encoding: Encoding,
     buffer: &mut Vec<u8>,
-) -> Result<(Hashes, Fidelity), CodecError> {
-    let tag_at = buffer.len();
-    buffer.push(0);
-    let is_packed = format.always_packs(A::ENCODING);
-    let hashes = Hashes::pack(value, is_packed.then(|| Packer::new(buffer)))?;
-    let mut encoding = format.encoding(A::ENCODING, hashes.has_some_nothing);
-    loop {
-        buffer[tag_at] = if format.has_labels() { encoding.tag() } else { EXECUTED_IN_FORMAT_1 };
-        let original = Original { value, encoding };
-        let appended = if is_packed { Ok(()) } else { encoding.append(value, buffer) };
-        let bytes = &buffer[tag_at + 1..];
-        let round_trip = || match encoding.decode(bytes) {
-            Ok(decoded) => original.check(&hashes, || Ok(bytes.into()), &decoded, A::ENCODING),
-            Err(error) => Err(original.refusal(error, A::ENCODING)),
-        };
-        // A replica that skips this check sees no panic, so a panic must not reject the command.
-        let checked = appended
-            .map(|()| if group.has_shapes() { without_panic(round_trip) } else { round_trip() });
-        if let Ok(Ok(fidelity)) = checked {
-            return Ok((hashes, fidelity));
-        }
-        buffer.truncate(tag_at + 1);
-        if format.is_detour(encoding, A::ENCODING) {
-            // Format 2 prefers this encoding to no response.
-            encoding = A::ENCODING;
-            continue;
-        }
-        if let Err(reason) = checked? {
-            buffer[tag_at] = UNREADABLE;
-            buffer.extend(reason.to_string().as_bytes());
-        }
-        return Ok((hashes, Fidelity::Refused));
+) -> Encoded {
+    buffer.push(encoding.tag());
+    let start = buffer.len();
+    let is_packed = encoding == Encoding::MessagePack;
+    let mut packed = Vec::new();
+    let packer = Packer::new(if is_packed { &mut *buffer } else { &mut packed });
+    let hashes = Hashes::pack(value, Some(packer))?;
+    if !is_packed {
+        encoding.append(value, buffer)?;
     }
+    let bytes = &buffer[start..];
+    let named = if is_packed { bytes } else { &packed };
+    // A replica that skips this check sees no panic, so a panic must not reject the command.
+    let checked = without_panic(|| {
+        check_size(bytes)?;
+        let decoded: A::Response =
+            encoding.decode(bytes).map_err(|error| refusal(encoding, &error))?;
+        round_trip::check(&hashes, &decoded, encoding, || Ok(named.into()))
+    });
+    Ok((ResponseSum::of_items(named, &[])?, checked.err()))
+}
+
+#[inline]
+fn check_size(response: &[u8]) -> Result<(), CodecError> {
+    if response.len() <= BYTES_MAX {
+        return Ok(());
+    }
+    Err(CodecError::new(format!("the response exceeds {BYTES_MAX} bytes; read such data in parts")))
 }
 
 /// An unchecked response.
 pub(super) struct Unchecked<'a> {
     items: &'a [u8],
-    seal: Seal,
+    hashes: Hashes,
 }
 
 impl<'a> Unchecked<'a> {
     #[inline]
     pub(super) fn in_response(response: &'a [u8]) -> Option<Self> {
-        let (items, seal) = response.strip_prefix(&[UNCHECKED])?.split_last_chunk()?;
-        Some(Self { items, seal: Seal::from_bytes(*seal) })
+        let (items, hashes) = response.strip_prefix(&[UNCHECKED])?.split_last_chunk()?;
+        Some(Self { items, hashes: Hashes::from_bytes(*hashes) })
     }
 
     /// Decodes the response. Fails if it has lost data.
     #[inline]
     pub(super) fn decode<A: App>(&self, table: &Arc<[Shape]>) -> Result<A::Response, CodecError> {
+        let encoding = Encoding::MessagePack;
         let named = || {
             let mut named = Vec::new();
-            append_named(table, self.items, &mut named).map(|()| named)
+            append_named(table, self.items, &mut named).map(|()| named.into())
         };
-        without_panic(|| self.seal.check(decode_items(table, self.items), named))
+        without_panic(|| {
+            let decoded =
+                decode_items(table, self.items).map_err(|error| refusal(encoding, &error))?;
+            round_trip::check(&self.hashes, &decoded, encoding, named).map(|_| decoded)
+        })
     }
 
     /// Returns the checked form of the response, from the result of [`decode`](Self::decode).

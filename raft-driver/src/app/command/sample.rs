@@ -5,6 +5,7 @@
 //!
 //! The sample is used only if it still decodes, and has every field that the command has.
 
+use kontiki_values::codec::Codec;
 use std::collections::BTreeSet;
 
 use rmpv::ValueRef;
@@ -12,7 +13,7 @@ use rmpv::decode::read_value_ref_with_max_depth;
 
 use crate::app::App;
 use crate::app::command::{Prepared, decode_command};
-use crate::codec::Encoding;
+use kontiki_values::codec::Encoding;
 
 /// The size up to which a command serves as its own sample.
 const COMMAND_BYTES_MAX: usize = 16 << 10;
@@ -38,8 +39,8 @@ impl Prepared {
         rmpv::encode::write_value_ref(&mut short, &value).ok()?;
         let command = Encoding::MessagePack.decode(&short).ok()?;
         let sample = Self::new::<A>(&command).ok()?.ok()?;
-        let fields: BTreeSet<_> = sample.fields().collect();
-        self.fields().all(|field| fields.contains(&field)).then_some(sample)
+        let facts: BTreeSet<_> = sample.facts().iter().collect();
+        self.facts().iter().all(|fact| facts.contains(fact)).then_some(sample)
     }
 }
 

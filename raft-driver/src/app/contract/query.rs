@@ -5,16 +5,18 @@
 //! An argument with a field that this release does not know is refused. So is an answer above
 //! 16 MiB, or one that would lose data. A panic fails only the query.
 
+use kontiki_values::codec::Codec;
+use kontiki_values::codec::Reason;
+use kontiki_values::reading::Reading;
+use kontiki_values::round_trip::append_checked;
 use std::fmt;
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use crate::codec::{CodecError, Encoding};
 use crate::panics::without_panic;
-use crate::values::completeness::check_kept;
-use crate::values::digest::{Digester, Rules};
-use crate::values::fidelity::check_row;
+use crate::sessions::Clocks;
+use kontiki_values::codec::{CodecError, Encoding};
 
 /// The size limit of an answer.
 const ANSWER_BYTES_MAX: usize = 16 << 20;
@@ -50,6 +52,7 @@ pub struct Query<A, Q, R> {
 
 enum Read<A, Q, R> {
     Now(fn(&A, Q) -> R),
+    Timed(fn(&A, Clocks, Q) -> R),
     Waiting(fn(&A, Q) -> Option<R>),
 }
 
@@ -60,6 +63,11 @@ impl<A, Q, R> Query<A, Q, R> {
     /// Creates a query that is answered at once. Later releases must keep its name.
     pub const fn new(name: &'static str, read: fn(&A, Q) -> R) -> Self {
         Self { name, read: Read::Now(read) }
+    }
+
+    /// Creates a query that also gets the present time of the group, as the answering replica estimates it.
+    pub const fn with_clocks(name: &'static str, read: fn(&A, Clocks, Q) -> R) -> Self {
+        Self { name, read: Read::Timed(read) }
     }
 
     /// Creates a query that waits until `read` returns a value. The function runs again after each
@@ -79,7 +87,12 @@ pub trait AnyQuery<A>: Sync {
     fn may_wait(&self) -> bool;
 
     /// Returns the encoded answer, or `None` if the query waits.
-    fn answer(&self, state: &A, argument: &[u8]) -> Result<Option<Vec<u8>>, CodecError>;
+    fn answer(
+        &self,
+        state: &A,
+        now: Clocks,
+        argument: &[u8],
+    ) -> Result<Option<Vec<u8>>, CodecError>;
 }
 
 impl<A, Q: Serialize + DeserializeOwned, R: Serialize + DeserializeOwned> AnyQuery<A>
@@ -93,12 +106,17 @@ impl<A, Q: Serialize + DeserializeOwned, R: Serialize + DeserializeOwned> AnyQue
         matches!(self.read, Read::Waiting(_))
     }
 
-    fn answer(&self, state: &A, bytes: &[u8]) -> Result<Option<Vec<u8>>, CodecError> {
+    fn answer(&self, state: &A, now: Clocks, bytes: &[u8]) -> Result<Option<Vec<u8>>, CodecError> {
         without_panic(|| {
             let argument: Q = decode_value(bytes)?;
-            check_kept(bytes, &Encoding::MessagePack.encode(&argument)?)?;
+            if let Some(loss) =
+                Reading::of(bytes, &argument)?.losses(|_, shows_data| shows_data).next()
+            {
+                return Err(CodecError::new(loss.to_string()));
+            }
             let answer = match self.read {
                 Read::Now(read) => Some(read(state, argument)),
+                Read::Timed(read) => Some(read(state, now, argument)),
                 Read::Waiting(read) => read(state, argument),
             };
             match answer.as_ref().map(encode_value).transpose()? {
@@ -113,7 +131,8 @@ impl<A, Q: Serialize + DeserializeOwned, R: Serialize + DeserializeOwned> AnyQue
 
 /// Encodes an argument or an answer. Fails if it would lose data.
 pub fn encode_value<T: Serialize + DeserializeOwned>(value: &T) -> Result<Vec<u8>, CodecError> {
-    check_row(value, 0, &mut Digester::for_total(Rules::Fields)).map(|(bytes, _)| bytes)
+    let mut bytes = Vec::with_capacity(64);
+    append_checked(value, &mut bytes).map(|()| bytes)
 }
 
 /// Decodes an argument or an answer.

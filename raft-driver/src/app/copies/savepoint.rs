@@ -16,6 +16,10 @@
 
 mod copy;
 
+use super::surveys;
+use kontiki_values::codec::Reason;
+use kontiki_values::digest::Digest;
+use kontiki_values::survey::Findings;
 use std::mem;
 use std::sync::Arc;
 use std::time::Duration;
@@ -29,14 +33,12 @@ use super::standby::{Batch, Standby};
 use super::steps::{self, Steps};
 use crate::app::any::{AnyApp, AppType, StateChange, attach};
 use crate::app::snapshot::{Capture, Encoded};
-use crate::codec::shapes::Shapes;
-use crate::codec::{CodecError, Encoding};
 use crate::sessions::Context;
 use crate::tables::rows::Rows;
 use crate::threshold::Threshold;
-use crate::values::digest::{Digester, Rules};
-use crate::values::stability::StateStability;
 use copy::CheapCopy;
+use kontiki_values::codec::shapes::Shapes;
+use kontiki_values::codec::{CodecError, Encoding};
 
 /// The least size of steps after which a new savepoint is made.
 pub(crate) const BYTES_MIN: usize = 64 << 10;
@@ -54,10 +56,10 @@ const SMALL_STATE_BYTES: Threshold = Threshold { usual: 256 << 10, shrunk: 256 }
 pub(crate) struct Savepoint {
     state: Saved,
     steps: Steps,
-    /// The last check with a digest, and the rules, the findings and the seal of that digest.
-    checked: (Index, Rules, u16, u64),
-    /// The unstable fields, in which a decoded state may differ.
-    pub(crate) stability: Arc<StateStability>,
+    /// The last check with a digest, and that digest.
+    checked: (Index, Digest),
+    /// The ways in which a decoded state may differ.
+    pub(crate) findings: Arc<Findings>,
     /// The size of steps after which a new savepoint is made. It grows with the state, so that the
     /// cost of saving the state stays proportional to the bytes of commands.
     bytes_max: usize,
@@ -98,7 +100,18 @@ impl Savepoint {
         state: &dyn AnyApp,
         state_bytes: u64,
         rows: Option<Arc<Rows>>,
-        stability: &Arc<StateStability>,
+        findings: &Arc<Findings>,
+    ) -> Result<Self, CodecError> {
+        let encode = || Ok(state.encode()?.into_boxed_slice().into());
+        Self::with(state, state_bytes, rows, findings, encode)
+    }
+
+    fn with(
+        state: &dyn AnyApp,
+        state_bytes: u64,
+        rows: Option<Arc<Rows>>,
+        findings: &Arc<Findings>,
+        encode: impl FnOnce() -> Result<Bytes, CodecError>,
     ) -> Result<Self, CodecError> {
         let app = state.app_type();
         let (state, bytes_max) = match state.copy_cheaply() {
@@ -107,19 +120,19 @@ impl Savepoint {
                 state_bytes as usize / COPY_FRACTION,
             ),
             None if app.has_standby && rows.is_none() => {
-                (Saved::Standby(Standby::new(app, state.encode()?, stability)), usize::MAX)
+                (Saved::Standby(Standby::new(app, encode()?, findings)), usize::MAX)
             }
             None => {
-                let bytes = state.encode()?;
+                let bytes = encode()?;
                 let bytes_max = steps_bytes_max(bytes.len());
-                (Saved::Encoded(app, app.encoding, bytes.into_boxed_slice().into()), bytes_max)
+                (Saved::Encoded(app, app.encoding, bytes), bytes_max)
             }
         };
         Ok(Self {
             state,
             steps: Steps::default(),
             checked: Default::default(),
-            stability: Arc::clone(stability),
+            findings: Arc::clone(findings),
             bytes_max: bytes_max.max(BYTES_MIN),
             steps_time: Duration::ZERO,
             time_max: steps_time_max(state_bytes),
@@ -157,8 +170,8 @@ impl Savepoint {
         self.steps.add(step, context, command, listed);
     }
 
-    pub(crate) fn on_digest(&mut self, check: Index, digest: &Digester) {
-        self.checked = (check, digest.rules, digest.findings, digest.seal());
+    pub(crate) fn on_digest(&mut self, check: Index, digest: &Digest) {
+        self.checked = (check, digest.clone());
     }
 
     /// Notes the time of a batch of entries, and passes its steps to the standby, if there is one.
@@ -251,12 +264,11 @@ impl Savepoint {
             rows.undo();
             attach(&mut *state, rows);
         }
-        let (check, rules, findings, seal) = self.checked;
-        let before = self.steps.iter().take_while(|(_, context, _)| context.index < check).count();
+        let (check, digest) = &self.checked;
+        let before = self.steps.iter().take_while(|(_, context, _)| context.index < *check).count();
         let rows = self.rows.as_ref();
         steps::repeat(self.steps.iter().take(before), &mut *state, rows).map_err(difference)?;
-        let digest = || (state.app_type().digest)(&*state, rules, &self.stability);
-        if before > 0 && digest().is_ok_and(|it| it.findings == findings && it.seal() != seal) {
+        if before > 0 && surveys::difference(&*state, digest, &self.findings).is_some() {
             return Err(difference(format!("its digest at entry {check}")));
         }
         steps::repeat(self.steps.iter().skip(before), &mut *state, rows).map_err(difference)?;
@@ -286,7 +298,7 @@ impl Savepoint {
         self.steps_time = Duration::ZERO;
         let (renewed, _) = pauses.measure(|| {
             if self.is_large(state_bytes, pauses) {
-                self.renew_later(state, Capture::bare(pauses.host.clone(), &self.stability))
+                self.renew_later(state, Capture::bare(pauses.host.clone(), &self.findings))
             } else {
                 self.renew_at_once(state, state_bytes)
             }
@@ -299,14 +311,11 @@ impl Savepoint {
     }
 
     fn renew_at_once(&mut self, state: &dyn AnyApp, state_bytes: u64) -> Result<(), CodecError> {
-        if let Saved::Encoded(AppType { encoding: Encoding::Bincode, .. }, ..) = self.state {
-            // That encoder has no limit of depth.
-            state.add_to(&mut Digester::without_paths(Rules::Fields))?;
-        }
-        let mut new = Self::new(state, state_bytes, self.rows.clone(), &self.stability)?;
-        if let Saved::Encoded(.., bytes) = &new.state {
-            self.stability.add((state.app_type().check)(state, bytes)?);
-        }
+        let encode = || {
+            let encoded = Capture::bare(None, &self.findings).encode(state)?;
+            encoded.check().map(|()| encoded.state().2)
+        };
+        let mut new = Self::with(state, state_bytes, self.rows.clone(), &self.findings, encode)?;
         new.rows.iter().for_each(|rows| rows.set_savepoint());
         // Use the memory of the steps again.
         self.steps.remove_first(self.steps.len(), new.bytes_max);

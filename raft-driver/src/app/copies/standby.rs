@@ -25,6 +25,10 @@
 mod copies;
 mod queue;
 
+use super::surveys::Surveyed;
+use crate::app::supervisor::Inquiry;
+use kontiki_values::codec::Reason;
+use kontiki_values::survey::Findings;
 use std::io::Read;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -36,11 +40,9 @@ use parking_lot::{Condvar, Mutex, MutexGuard};
 use super::steps::Steps;
 use crate::app::any::{AnyApp, AppType};
 use crate::app::contract::host::Host;
-use crate::app::snapshot::{Capture, later};
-use crate::codec::CodecError;
-use crate::values::digest::{Digester, Rules};
-use crate::values::stability::StateStability;
+use crate::app::snapshot::{Capture, Parts, later};
 use copies::Copies;
+use kontiki_values::codec::CodecError;
 use queue::Queue;
 
 pub(crate) struct Standby {
@@ -80,17 +82,17 @@ pub(crate) struct Batch {
 
 enum Job {
     Follow(Batch),
-    Digest(Index, Rules),
+    Digest(Index, Inquiry),
     Snapshot(Box<Capture>, Slot),
 }
 
 /// The bytes of a snapshot, once they may be saved.
-type Slot = Arc<OnceLock<Result<Bytes, CodecError>>>;
+type Slot = Arc<OnceLock<Result<Parts, CodecError>>>;
 
 /// A result for the replica.
 pub(crate) enum Finding {
-    /// The digest at a check, with the time that it has taken.
-    Digest(Index, Option<(Digester, Duration)>),
+    /// The digest at a check.
+    Digest(Index, Option<Box<Surveyed>>),
     /// The copies differ in this way.
     Difference(String),
 }
@@ -103,12 +105,12 @@ impl Standby {
     /// Creates the standby of an encoded state. The first job decodes it.
     pub(crate) fn new(
         app: &'static AppType,
-        state: Vec<u8>,
-        stability: &Arc<StateStability>,
+        state: Bytes,
+        round_trips: &Arc<Findings>,
     ) -> Arc<Self> {
         Arc::new(Self {
             turn: Mutex::default(),
-            copies: Mutex::new(Copies::new(app, state, Arc::clone(stability))),
+            copies: Mutex::new(Copies::new(app, state, Arc::clone(round_trips))),
             queue: Mutex::default(),
             has_progressed: Condvar::new(),
         })
@@ -120,10 +122,10 @@ impl Standby {
 
     /// Queues a digest after the last batch. Returns the check whose digest was dropped to keep the
     /// queue bounded, if any.
-    pub(crate) fn digest_later(&self, check: Index, rules: Rules) -> Option<Index> {
+    pub(crate) fn digest_later(&self, check: Index, inquiry: Inquiry) -> Option<Index> {
         let mut queue = self.queue();
         let dropped = queue.drop_excess_digest();
-        queue.push(Job::Digest(check, rules));
+        queue.push(Job::Digest(check, inquiry));
         dropped
     }
 

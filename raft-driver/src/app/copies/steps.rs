@@ -1,16 +1,16 @@
 //! An in-memory redo log: the changes of a state (*steps*), which a copy of that state can replay.
 //!
 //! Serde keeps data, not behaviour: a decoded arena hands out other slots, and a skipped index is
-//! empty. So each step has the hash of its original response, and a copy that responds differently
+//! empty. So each step has the data sum of its original response, and a copy that responds differently
 //! is never used.
 
 use std::panic::{self, AssertUnwindSafe};
 use std::sync::Arc;
 
 use crate::app::any::{AnyApp, StateChange, attach};
-use crate::codec::shapes::Shapes;
 use crate::sessions::Context;
 use crate::tables::rows::Rows;
+use kontiki_values::codec::shapes::Shapes;
 
 /// Consecutive steps.
 #[derive(Default)]

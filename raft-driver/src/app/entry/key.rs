@@ -5,13 +5,12 @@
 //! space. So all replicas decide alike, whatever their own settings are.
 
 use bytes::Buf;
+use kontiki_values::digest::CommandSums;
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::app::App;
-use crate::codec::CodecError;
-use crate::values::digest::{Digester, Rules};
-use crate::values::stability::StateStability;
+use kontiki_values::codec::CodecError;
 
 /// The longest key.
 const NAME_BYTES_MAX: usize = 128;
@@ -42,22 +41,28 @@ pub enum KeyRefusal {
     Full = 0xfc,
 }
 
-/// The [hashes](crate::values::digest) of a command: the sum of its fields, its structure, and the whole.
+/// The [sums](CommandSums) of a command: that of its data, the upper halves of those of its names and of its order,
+/// and the bits of its names with the upper half of the sum of the whole.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
-pub(crate) struct Fingerprint(pub(crate) u64, pub(crate) u64, pub(crate) u64);
+pub(crate) struct Fingerprint(u64, u64, u64);
 
 impl Fingerprint {
-    pub(crate) fn of_command<A: App>(command: &A::Command) -> Result<Self, CodecError> {
-        // A retry may come from a process that knows only format 4.
-        let rules = Rules::Comparison { version: 0, has_plain_numbers: false };
-        let digester = StateStability::default().digest(command, rules, A::ENCODING)?;
-        if digester.is_partial() {
-            // The command is written differently each time, or differently after a member has decoded it.
-            let mut outlined = Digester::for_total(rules).outlining();
-            outlined.add(0, command)?;
-            return Ok(Self(outlined.outline(), 1, outlined.outline()));
-        }
-        Ok(Self(digester.total, digester.structure, digester.whole))
+    /// Returns the fingerprint of a command with marks.
+    pub(crate) fn of_command(marked: &[u8]) -> Result<Self, CodecError> {
+        let CommandSums { data, order, whole, names, name_bits } = CommandSums::of(marked)?;
+        Ok(Self(data, names >> 32 << 32 | order >> 32, u64::from(name_bits) << 32 | whole >> 32))
+    }
+
+    /// Returns whether this is a retry of the `first` command. Another order makes another command only if
+    /// round trips keep it.
+    pub(crate) fn repeats(self, first: Self, keeps_order: impl FnOnce() -> bool) -> bool {
+        // With further names, a release has added an empty field. With other ones, an untagged variant differs.
+        let [own, others] = [self.2 >> 32, first.2 >> 32];
+        let has_new_field =
+            self.1 >> 32 != first.1 >> 32 && [own, others].contains(&(own | others));
+        self.0 == first.0
+            && (self.2 == first.2 || has_new_field)
+            && (self.1 as u32 == first.1 as u32 || !keeps_order())
     }
 
     /// Returns the fingerprint of any command that was built from this request. Bytes have no structure.
@@ -91,8 +96,8 @@ impl<'a> CommandKey<'a> {
     }
 
     pub(crate) fn encode(self) -> Vec<u8> {
-        let Fingerprint(total, structure, whole) = self.fingerprint;
-        let numbers = [total, structure, whole, self.retention_ms, self.memory_bytes];
+        let Fingerprint(data, halves, whole) = self.fingerprint;
+        let numbers = [data, halves, whole, self.retention_ms, self.memory_bytes];
         [&[self.name.len() as u8], self.name, numbers.map(u64::to_le_bytes).as_flattened()].concat()
     }
 

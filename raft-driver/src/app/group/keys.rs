@@ -28,11 +28,9 @@ pub(crate) struct Keys {
     size_bytes: u64,
 }
 
+/// A key without a fingerprint is of an earlier format, and matches by its name alone.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-struct Record(Expiry, Fingerprint, Bytes, #[serde(skip)] OwnHash);
-
-/// The hash of a command as this release decodes it. A snapshot has none, because another release may read it.
-type OwnHash = Option<u64>;
+struct Record(Expiry, Option<Fingerprint>, Bytes);
 
 /// The last millisecond in which a key is remembered.
 type Expiry = u64;
@@ -57,35 +55,37 @@ impl Keys {
         true
     }
 
-    /// Returns the stored response or a refusal, or `None` if the command must be executed.
+    /// Returns the stored response or a refusal, or `None` if the command must be executed. It is not executed
+    /// whatever `keeps_order` returns, so replicas that disagree on that keep the same state.
     pub(crate) fn response(
         &mut self,
         key: CommandKey<'_>,
         clock_ms: u64,
-        hash: impl FnOnce() -> OwnHash,
+        keeps_order: impl FnOnce() -> bool,
     ) -> Option<&[u8]> {
         self.expire(clock_ms);
         match self.records.get(key.name) {
-            Some(first @ Record(_, _, response, _)) if first.matches(key.fingerprint, hash) => {
-                Some(response)
+            Some(Record(_, Some(first), _)) if !key.fingerprint.repeats(*first, keeps_order) => {
+                Some(&[KeyRefusal::Reused as u8])
             }
-            Some(_) => Some(&[KeyRefusal::Reused as u8]),
+            Some(Record(.., response)) => Some(response),
             None if self.size_bytes >= key.memory_bytes => Some(&[KeyRefusal::Full as u8]),
             None => None,
         }
     }
 
     /// Stores the response to a command whose key is new.
-    pub(crate) fn insert(
-        &mut self,
-        key: CommandKey<'_>,
-        clock_ms: u64,
-        hash: OwnHash,
-        response: &[u8],
-    ) {
+    pub(crate) fn insert(&mut self, key: CommandKey<'_>, clock_ms: u64, response: &[u8]) {
         let expiry = clock_ms.saturating_add(key.retention_ms);
-        let record = Record(expiry, key.fingerprint, Bytes::copy_from_slice(response), hash);
+        let record = Record(expiry, Some(key.fingerprint), Bytes::copy_from_slice(response));
         self.add(Bytes::copy_from_slice(key.name), record);
+    }
+
+    /// Forgets the fingerprints of commands, which an earlier format has computed in another way.
+    pub(crate) fn forget_fingerprints(&mut self) {
+        for Record(_, fingerprint, _) in self.records.values_mut() {
+            fingerprint.take_if(|fingerprint| !fingerprint.is_of_request());
+        }
     }
 
     pub(crate) fn expire(&mut self, clock_ms: u64) {
@@ -104,23 +104,8 @@ impl Keys {
 }
 
 impl Record {
-    /// Returns whether a command is a retry of the recorded one. The command is not executed in
-    /// either case, so replicas that disagree keep the same state.
-    fn matches(
-        &self,
-        Fingerprint(total, structure, whole): Fingerprint,
-        hash: impl FnOnce() -> OwnHash,
-    ) -> bool {
-        let Self(_, first, _, first_hash) = *self;
-        if first.1 == structure {
-            return (first.0, first.2) == (total, whole);
-        }
-        // Either a release has added an empty field, or the commands differ in empty values.
-        first.0 == total && (first_hash.is_none() || first_hash == hash())
-    }
-
     fn size_bytes(&self, name: &[u8]) -> u64 {
-        let Self(_, _, response, _) = self;
+        let Self(.., response) = self;
         (OVERHEAD_BYTES + name.len() + response.len()) as u64
     }
 }

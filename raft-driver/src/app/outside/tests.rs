@@ -90,7 +90,8 @@ fn a_caller_can_neither_name_the_session_of_a_member_nor_choose_a_secret() {
 #[test]
 fn an_answer_above_16_mib_is_refused() {
     let query = Query::new("", |(), len: usize| "x".repeat(len));
-    let answer = |len: usize| query.answer(&(), &encode_value(&len).expect("encoded"));
+    let answer =
+        |len: usize| query.answer(&(), Default::default(), &encode_value(&len).expect("encoded"));
     // A long text has a header of five bytes.
     assert_eq!(answer((16 << 20) - 5).expect("answered").map(|it| it.len()), Some(16 << 20));
     assert!(
@@ -103,10 +104,8 @@ fn an_answer_above_16_mib_is_refused() {
 fn an_older_or_newer_caller_never_executes_another_command() {
     let guarded = || Guarded::Delete { key: 1, if_version: Some(3) };
     for sent in [entry::<Release<_, 1>>(guarded(), 0), entry::<Release<_, 3>>(guarded(), 0)] {
-        assert_eq!(
-            rewrite::<Release<Plain, 2>>(sent),
-            Err("the field `Delete.if_version` is unknown".into())
-        );
+        let error = rewrite::<Release<Plain, 2>>(sent).expect_err("the guard would be lost");
+        assert!(error.starts_with("the field `Delete.if_version` is unknown"), "{error}");
     }
     let touch = entry::<Release<_, 1, true>>(Other::Touch { key: 1 }, 0);
     assert!(rewrite::<Release<Other, 2, true>>(touch.clone()).is_ok());
@@ -116,7 +115,9 @@ fn an_older_or_newer_caller_never_executes_another_command() {
     );
 
     let query = Query::new("", |(), _: Plain| ());
-    assert!(query.answer(&(), &encode_value(&guarded()).expect("encoded")).is_err());
+    assert!(
+        query.answer(&(), Default::default(), &encode_value(&guarded()).expect("encoded")).is_err()
+    );
 }
 
 #[test]

@@ -6,6 +6,9 @@
 //!
 //! A replica that was started with the same state keeps its own, with the fields that serde skips.
 
+use crate::app::copies::surveys;
+use kontiki_values::digest::Digest;
+use kontiki_values::survey::{Findings, Survey};
 use std::io::Cursor;
 use std::sync::Arc;
 
@@ -17,61 +20,44 @@ use crate::app::any::AnyApp;
 use crate::app::entry::FirstPart;
 use crate::app::group::{Founding, Group};
 use crate::app::snapshot::{Capture, Image, check_version};
-use crate::codec::CodecError;
 use crate::format::Format;
 use crate::sessions::Outcome;
-use crate::timers::IDLE_TIMERS;
-use crate::values::digest::{Digest, Digester, Rules};
-use crate::values::responses::ResponseSums;
-use crate::values::stability::StateStability;
+use crate::timers::{self, IDLE_TIMERS};
+use kontiki_values::codec::CodecError;
 
-/// The digests and the size of the state with which this node was started.
+/// The digest and the size of the state with which this node was started.
 pub(super) struct InitialState {
-    pub(super) fields: Digest,
+    pub(super) digest: Digest,
     pub(super) bytes: u64,
-    /// The hashes by which formats 2 and 3 identify an initial state.
-    total: u64,
-    whole: u64,
+    /// The hash of its data, and the one by which a founding entry identifies it.
+    data: u64,
+    exact: u64,
     has_idle_timers: bool,
 }
 
 impl InitialState {
-    /// Computes the digests of an initial state. Fails unless it survives a round trip through a
-    /// snapshot.
-    pub(super) fn of(
-        state: &mut dyn AnyApp,
-        stability: &Arc<StateStability>,
-    ) -> Result<Self, CodecError> {
-        Capture::bare(None, stability).encode(state)?.check()?;
-        let digest = |rules| {
-            let mut digester = Digester::without_paths(rules);
-            state.add_to(&mut digester).map(|_| digester)
-        };
-        let digester = digest(Rules::Fields)?;
-        let total = digest(Rules::Format2)?.total;
-        let has_idle_timers = state.has_idle_timers(&digester);
-        let Digester { digest: fields, bytes, .. } = digester;
-        // The clone has no spare capacity, which every replica of a host would keep.
-        Ok(Self { fields: fields.clone(), bytes, total, whole: whole(state)?, has_idle_timers })
+    /// Computes the digest of an initial state. Fails unless it survives a round trip through a snapshot.
+    pub(super) fn of(state: &mut dyn AnyApp, findings: &Arc<Findings>) -> Result<Self, CodecError> {
+        Capture::bare(None, findings).encode(state)?.check()?;
+        let version = state.app_type().version;
+        let (survey, timers) =
+            timers::count_in(|| Survey::of(state.value(), version, &Findings::default()));
+        let survey = survey?;
+        Ok(Self {
+            data: survey.data_hash(),
+            exact: survey.exact_hash(),
+            bytes: survey.bytes,
+            digest: survey.digest,
+            has_idle_timers: state.has_idle_timers(timers),
+        })
     }
 
-    /// Returns whether `state`, whose digest is in `digester`, equals the initial state.
-    pub(super) fn equals(
-        &self,
-        state: &dyn AnyApp,
-        digester: &Digester,
-    ) -> Result<bool, CodecError> {
-        // The sizes spare a pass over a large state.
-        Ok(digester.bytes == self.bytes && whole(state)? == self.whole)
+    /// Returns whether `state`, which has this survey, equals the initial state.
+    pub(super) fn equals(&self, state: &dyn AnyApp, survey: &Survey) -> bool {
+        let has_other_order =
+            || surveys::difference(state, &self.digest, &Findings::default()).is_some();
+        survey.exact_hash() == self.exact || survey.data_hash() == self.data && !has_other_order()
     }
-
-    fn hash(&self, format: Format) -> u64 {
-        if format.compares_wholes() { self.whole } else { self.total }
-    }
-}
-
-fn whole(state: &dyn AnyApp) -> Result<u64, CodecError> {
-    Ok(state.survey(Format::Three.comparison(state.app_type().version))?.whole)
 }
 
 /// The chunks of an initial state that have arrived.
@@ -101,7 +87,7 @@ impl<A: AnyApp + ?Sized> Replica<A> {
     #[doc(alias = "bootstrap")]
     pub fn founding(&self, attempt: u64) -> Result<Founding, CodecError> {
         let image = self.capture(Format::NEWEST)?;
-        let state = self.first.whole;
+        let state = self.first.exact;
         Ok(Founding { image, attempt, version: self.version(), state, offset: 0 })
     }
 
@@ -119,7 +105,7 @@ impl<A: AnyApp + ?Sized> Replica<A> {
             |first: &&mut BootstrapChunks| (first.attempt, first.len_bytes) == (attempt, offset);
         let Some(first) = self.founding.as_mut().filter(continues) else { return Ok(IGNORED) };
         first.len_bytes += part.len() as u64;
-        let is_own = state == self.first.hash(format);
+        let is_own = state == self.first.exact;
         if !is_own {
             first.bytes.extend_from_slice(&part);
         }
@@ -128,15 +114,15 @@ impl<A: AnyApp + ?Sized> Replica<A> {
         }
         check_version(self.version(), version)?;
         if let Some(first) = self.founding.take().filter(|_| !is_own) {
-            let Image { state, digester, rows, .. } =
+            let Image { state, survey, rows, normalised, .. } =
                 self.app_type().read_with_rows(&mut Cursor::new(first.bytes), self.incoming())?;
-            self.replace_state(at, state, rows, &digester)?;
+            self.findings().restore(normalised, &survey);
+            self.replace_state(at, state, rows, &survey)?;
             if self.app.changed_at == at {
                 tracing::info!("the group was founded with another first state; using that one");
             }
         }
         self.found(Group::new(format, version, at.0));
-        self.app.responses.sums = Some(ResponseSums::detailed(self.comparison_rules()));
         self.founded_at = at;
         Ok(EFFECTIVE)
     }

@@ -10,17 +10,17 @@
 //! A *check* makes every replica compute its digests, and a *report* carries those of one member.
 //! The [supervisor](crate::app::supervisor) decides what follows from reports and rejections.
 
+use crate::app::supervisor::OwnDigest;
 use kontiki_core::{Entry, Index};
 
 use super::Replica;
-use crate::app::any::{AnyApp, Responses};
-use crate::app::entry::{Control, Roster};
+use crate::app::any::AnyApp;
+use crate::app::entry::{Control, Firing, Roster};
 use crate::app::group::{Group, Phase};
 use crate::app::snapshot::check_version;
-use crate::codec::CodecError;
 use crate::format::Format;
 use crate::sessions::Outcome;
-use crate::values::responses::ResponseSums;
+use kontiki_values::codec::CodecError;
 
 /// The outcomes of a control entry, which reuse those of the sessions.
 pub(super) const EFFECTIVE: Outcome = Outcome::Ticked;
@@ -46,7 +46,11 @@ impl<A: AnyApp + ?Sized> Replica<A> {
             }
             (_, Control::Report { node, version, check, digests }) => {
                 self.group.versions.insert(node, version);
-                self.tell(|supervisor| supervisor.on_report(node, Index(check), digests));
+                self.group.relays.on_repaired(at, node, digests.repaired_at());
+                let tally =
+                    self.tell(|supervisor| supervisor.on_report(node, Index(check), digests));
+                self.group.relays.on_tally(at, Index(check), &tally);
+                self.check_again_if_doubted();
             }
             (_, Control::Force { node }) => self.force(at, node),
             (Phase::Unconverted, Control::Convert) => {
@@ -65,9 +69,13 @@ impl<A: AnyApp + ?Sized> Replica<A> {
             }
             (Phase::Founded, Control::Reject { index }) => return Ok(self.reject(Index(index))),
             (Phase::Founded, Control::Fire { clock_ms }) => {
-                self.sessions.advance(clock_ms);
-                let panicked = self.app.timer(&self.group, &self.sessions.context(entry))?;
-                return Ok(panicked.map_or(EFFECTIVE, Outcome::Executed));
+                return self.fire(entry, clock_ms, None);
+            }
+            (Phase::Founded, Control::Timer(Firing { clock_ms, timer, .. })) => {
+                return self.fire(entry, clock_ms, Some(timer));
+            }
+            (Phase::Founded, Control::Relay(announcement)) => {
+                self.group.relays.on_relay(entry, announcement)
             }
             (Phase::Unconverted | Phase::Founded, _) => return Ok(IGNORED),
         }
@@ -77,23 +85,16 @@ impl<A: AnyApp + ?Sized> Replica<A> {
     fn check(&mut self, entry: &Entry, roster: Roster, unix_ms: u64) {
         if self.group.phase == Phase::Founded {
             let clock_ms = self.group.clock_at_check(entry, self.sessions.clock_ms(), unix_ms);
-            self.sessions.advance(clock_ms);
+            self.sessions.catch_up(clock_ms);
+            self.group.relays.on_check(entry, &roster);
             self.group.keys.expire(self.sessions.clock_ms());
         }
         self.group.versions.retain(|node, _| roster.members().any(|member| member == *node));
         self.checked = entry.index;
         self.response_bytes = self.sessions.response_bytes();
-        let rules = self.comparison_rules();
-        let Responses { sums, stability, .. } = &mut self.app.responses;
-        let next = if self.group.format.has_lean_sums() {
-            ResponseSums::lean(rules, entry.index.0)
-        } else {
-            ResponseSums::detailed(rules)
-        };
-        let responses = sums.replace(next).map(|sums| sums.completed(&stability.fields));
-        let responses = responses.unwrap_or_default();
-        let state = self.take_digest(entry.index, rules);
-        self.tell(|supervisor| supervisor.on_check(entry.index, roster, responses, state));
+        let is_earlier = self.group.phase == Phase::Founded && !self.format().has_data_sums();
+        let state = if is_earlier { OwnDigest::Skipped } else { self.take_digest(entry.index) };
+        self.tell(|supervisor| supervisor.on_check(entry.index, roster, state));
     }
 
     fn reject(&mut self, command: Index) -> Outcome {
@@ -107,7 +108,7 @@ impl<A: AnyApp + ?Sized> Replica<A> {
 
     fn force(&mut self, at: Index, node: u64) {
         self.copies.clear();
-        self.app.responses.sums = None;
+        self.group.relays.on_force(at, node);
         self.group.changed_at = at.0;
         self.app.savepoint.restart(self.app.state.erased(), self.app.state_bytes);
         self.tell(|supervisor| supervisor.on_force(at, node));

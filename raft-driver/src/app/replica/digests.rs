@@ -2,7 +2,8 @@
 //! states.
 //!
 //! The digest is computed in the background if there is a *standby* (a second copy of the state in
-//! this process) or a cheap clone. Otherwise it blocks commands. A replica skips a digest if too
+//! this process) or a cheap clone. Otherwise commands wait while the state is encoded, and for a small state or a
+//! doubted order also for the digest. A replica skips a digest if too
 //! many are waiting. It also skips an old check. If the standby turns out to differ from the serving
 //! copy, the replica has diverged.
 
@@ -18,11 +19,24 @@ use crate::app::any::AnyApp;
 use crate::app::contract::host::Host;
 use crate::app::copies::savepoint::Savepoint;
 use crate::app::copies::standby::{Finding, Owner, OwnerLock, Standby};
-use crate::app::copies::{DIGESTS_MAX, digest_state};
+use crate::app::copies::surveys::{DIGESTS_MAX, Surveyed, Transcribed};
 use crate::app::supervisor::standing::{Divergence, Remedy};
-use crate::app::supervisor::{OwnDigest, Supervisor};
+use crate::app::supervisor::{Inquiry, OwnDigest, Supervisor};
+use crate::threshold::Threshold;
 use crate::timers::IDLE_TIMERS;
-use crate::values::digest::{Digester, Rules};
+
+/// The size of a state from which its digest is worth a change of threads.
+const LARGE_BYTES: Threshold<u64> = Threshold { usual: 1 << 20, shrunk: 256 };
+
+/// The work on a digest that needs no lock.
+pub(super) enum Unfinished {
+    /// A cheap copy of the state waits for its pass.
+    Copy(Box<dyn AnyApp>, Inquiry),
+    /// The bytes of the state wait for their pass.
+    Transcribed(Transcribed),
+    /// The order of the state waits for its test.
+    Untested(Box<Surveyed>),
+}
 
 impl<A: AnyApp + ?Sized> Replica<A> {
     /// Returns whether the engine should call [`View::work_in_background`].
@@ -44,24 +58,25 @@ impl<A: AnyApp + ?Sized> Replica<A> {
     }
 
     /// Computes the digest of the state, or leaves that to a thread that has a copy.
-    pub(super) fn take_digest(&mut self, check: Index, rules: Rules) -> OwnDigest {
-        if !self.supervision().look(|supervisor| supervisor.needs_digest(check)) {
+    pub(super) fn take_digest(&mut self, check: Index) -> OwnDigest {
+        let Some(inquiry) = self.tell(|supervisor| supervisor.begin_digest(check)) else {
             return OwnDigest::Skipped;
-        }
+        };
         self.app.savepoint.end_batch(Duration::ZERO);
         let dropped = if let Some(standby) = self.app.savepoint.standby() {
-            standby.digest_later(check, rules)
+            standby.digest_later(check, inquiry)
         } else if let Some(copy) = self.host().and_then(|_| self.app.state.copy_cheaply()) {
-            let is_full = self.copies.len() == DIGESTS_MAX;
-            let dropped = self.copies.pop_back_if(|_| is_full);
-            self.copies.push_back((check, rules, copy));
-            dropped.map(|(check, ..)| check)
+            self.finish_later(check, Unfinished::Copy(copy, inquiry))
+        } else if let Some(transcribed) = self.transcribe(&inquiry) {
+            self.finish_later(check, Unfinished::Transcribed(transcribed))
         } else {
-            let (digester, time) = self
-                .app
-                .pauses
-                .measure(|| digest_state(self.app.state.erased(), rules, self.stability()));
-            return self.note_digest(check, digester, time);
+            let pass = || Surveyed::of(self.app.state.erased(), self.findings(), inquiry);
+            let (mut surveyed, time) = self.app.pauses.measure(pass);
+            surveyed.time = time;
+            if !surveyed.needs_test() || self.host().is_none() {
+                return self.note_digest(check, surveyed.tested(self.findings()));
+            }
+            self.finish_later(check, Unfinished::Untested(Box::new(surveyed)))
         };
         if let Some(dropped) = dropped {
             self.tell(|supervisor| supervisor.on_digest(dropped, OwnDigest::Skipped));
@@ -69,23 +84,52 @@ impl<A: AnyApp + ?Sized> Replica<A> {
         OwnDigest::Pending
     }
 
-    fn note_digest(&mut self, check: Index, digester: Digester, time: Duration) -> OwnDigest {
-        self.app.savepoint.on_digest(check, &digester);
+    /// Encodes a large state for another thread, unless a test of its order may need the state itself. Only one
+    /// such copy waits at a time, because it is as large as the state.
+    fn transcribe(&self, inquiry: &Inquiry) -> Option<Transcribed> {
+        let is_plain = inquiry.doubts.is_empty() && inquiry.known.is_empty();
+        let is_large = self.app.state_bytes >= LARGE_BYTES.get();
+        self.host().filter(|_| is_plain && is_large && self.copies.is_empty())?;
+        let (transcribed, time) =
+            self.app.pauses.measure(|| Transcribed::of(self.app.state.erased()));
+        let mut transcribed = transcribed?;
+        transcribed.time = time;
+        Some(transcribed)
+    }
+
+    /// Asks for another check if the order of the state is in doubt at the last one.
+    pub(super) fn check_again_if_doubted(&mut self) {
+        if self.supervision().look(Supervisor::unsettled_check) == Some(self.checked) {
+            self.checked = Index::ZERO;
+        }
+    }
+
+    /// Queues a digest. Returns the check whose digest was dropped to keep the queue bounded, if any.
+    fn finish_later(&mut self, check: Index, work: Unfinished) -> Option<Index> {
+        let is_full = self.copies.len() == DIGESTS_MAX;
+        let dropped = self.copies.pop_back_if(|_| is_full);
+        self.copies.push_back((check, work));
+        dropped.map(|(check, _)| check)
+    }
+
+    fn note_digest(&mut self, check: Index, surveyed: Surveyed) -> OwnDigest {
+        let Surveyed { survey, timers, time, .. } = surveyed;
+        self.app.savepoint.on_digest(check, &survey.digest);
         self.digest_times.rotate_right(1);
         self.digest_times[0] = time;
-        self.app.state_bytes = digester.bytes;
-        if self.app.state.has_idle_timers(&digester)
+        self.app.state_bytes = survey.bytes;
+        if self.app.state.has_idle_timers(timers)
             && !mem::replace(&mut self.has_warned_of_timers, true)
         {
             tracing::warn!("{IDLE_TIMERS}");
         }
-        OwnDigest::Taken(digester)
+        OwnDigest::Taken(survey)
     }
 
-    fn on_digest(&mut self, check: Index, digest: Option<(Digester, Duration)>) {
-        let own = digest
-            .map_or(OwnDigest::Skipped, |(digester, time)| self.note_digest(check, digester, time));
+    fn on_digest(&mut self, check: Index, surveyed: Option<Surveyed>) {
+        let own = surveyed.map_or(OwnDigest::Skipped, |surveyed| self.note_digest(check, surveyed));
         self.tell(|supervisor| supervisor.on_digest(check, own));
+        self.check_again_if_doubted();
         self.is_news = true;
     }
 }
@@ -113,7 +157,7 @@ impl Replica<dyn AnyApp> {
         self.is_news = true;
         // The replica still executes commands, and `force_state` may keep its state.
         if let Ok(savepoint) =
-            Savepoint::new(&self.app.state, self.app.state_bytes, None, self.stability())
+            Savepoint::new(&self.app.state, self.app.state_bytes, None, self.findings())
         {
             self.app.savepoint = savepoint;
             self.tell(Supervisor::on_digests_lost); // The old standby had them in its queue.
@@ -133,7 +177,7 @@ impl Owner for Replica<dyn AnyApp> {
                 return;
             }
             match finding {
-                Finding::Digest(check, digest) => self.on_digest(check, digest),
+                Finding::Digest(check, digest) => self.on_digest(check, digest.map(|boxed| *boxed)),
                 Finding::Difference(finding) => self.on_difference(finding),
             }
         }
@@ -156,13 +200,20 @@ impl<A: AnyApp + ?Sized> View<A> {
     /// Computes the digest of the first copy that waits for one. The replica is not locked meanwhile.
     pub fn digest_copy(&self) {
         let taken = self.change(|it| it.copies.pop_front().zip(it.host()));
-        let Some(((check, rules, copy), host)) = taken else { return };
-        let stability = self.look(|replica| Arc::clone(replica.stability()));
+        let Some(((check, work), host)) = taken else { return };
+        let findings = self.look(|replica| Arc::clone(replica.findings()));
         let start = host.now();
-        let digester = digest_state(&*copy, rules, &stability);
-        drop(copy);
-        let time = host.now().saturating_sub(start);
-        self.change(|replica| replica.on_digest(check, Some((digester, time))));
+        let timed = |mut surveyed: Surveyed| {
+            surveyed.time += host.now().saturating_sub(start);
+            surveyed
+        };
+        let surveyed = match work {
+            Unfinished::Copy(copy, inquiry) => timed(Surveyed::of(&*copy, &findings, inquiry)),
+            Unfinished::Transcribed(transcribed) => timed(transcribed.surveyed(&findings)),
+            Unfinished::Untested(surveyed) => *surveyed,
+        };
+        let surveyed = surveyed.tested(&findings);
+        self.change(|replica| replica.on_digest(check, Some(surveyed)));
     }
 }
 

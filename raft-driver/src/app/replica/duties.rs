@@ -11,6 +11,7 @@ use kontiki_core::NodeId;
 use crate::app::entry::Control;
 use crate::app::group::{Founding, Phase};
 use crate::app::replica::Overview;
+use crate::sessions::Clocks;
 use crate::threshold::Threshold;
 
 /// The largest chunk of an initial state in one entry, and the overhead of that entry.
@@ -69,14 +70,13 @@ impl Founding {
 }
 
 impl Overview {
-    /// Returns whether the leader must watch the clock for timers.
-    pub fn has_timers(&self) -> bool {
-        self.phase == Phase::Founded && !self.next_timers_ms.is_empty()
+    /// Returns both clocks at this replicated time, or at the last applied entry if that is later.
+    pub fn clocks_at(&self, clock_ms: u64) -> Clocks {
+        self.clocks.advanced_to(clock_ms)
     }
 
-    /// Returns the number of timers that the leader fires at this replicated time, one per entry.
-    pub fn due_timers(&self, clock_ms: u64) -> usize {
-        let due = self.next_timers_ms.iter().filter(|at_ms| **at_ms <= clock_ms);
-        if self.has_timers() { due.count() } else { 0 }
+    /// Returns whether the leader must watch the clock for timers.
+    pub fn has_timers(&self) -> bool {
+        self.phase == Phase::Founded && self.timers.is_waiting()
     }
 }

@@ -4,43 +4,43 @@
 //! A command with a known idempotency key gets its stored response. A command that the log rejects
 //! later, or that an operator skips, is not run. Any other gets two attempts, because a panic that
 //! does not repeat has a local cause. After the second panic, this replica rejects the command, or
-//! drops the timer; the group then decides through the log.
+//! keeps the timer as failed; the group then decides through the log.
 //!
 //! A local fault is never a rejection, because other replicas may execute the command. So the
 //! replica stops if its tables fail, if the rollback fails, or if it cannot decode a command that a
 //! member has proposed.
 
+use kontiki_values::codec::Reason;
 use std::collections::{BTreeMap, BTreeSet};
 use std::panic::{self, AssertUnwindSafe};
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 
 use bytes::Bytes;
 use kontiki_core::{GroupId, Index};
 
 use super::Supervision;
 use super::poison::PoisonWatch;
-use crate::app::any::{AnyApp, Call, Execution, ResponseHash, Responses, StateChange};
-use crate::app::command::response::{Addressee, panic_response};
+use crate::app::any::{AnyApp, Call, Execution, StateChange};
+use crate::app::command::response::{Addressee, Responder, ResponseSum, panic_response};
 use crate::app::copies::pauses::Pauses;
 use crate::app::copies::savepoint::Savepoint;
 use crate::app::entry::{Command, Label};
 use crate::app::group::{Group, Phase};
 use crate::app::snapshot::CONVERT_FIRST;
-use crate::codec::shapes::Shapes;
-use crate::codec::{CodecError, OWN_VALUE_ADVICE, encode};
 use crate::format::Format;
 use crate::outcome::Rejected;
 use crate::panics::describe;
 use crate::panics::without_panic;
 use crate::sessions::Context;
 use crate::tables::rows::Rows;
+use kontiki_values::codec::{CodecError, OWN_VALUE_ADVICE, encode};
 
 /// The most usages of commands that are remembered as complete. Others are checked each time.
 const USAGES_MAX: usize = 1024;
 /// The most rejected commands whose exceeded limit is remembered.
 const EXCEEDED_MAX: usize = 4096;
-const TIMER_PANICKED: &str =
-    "a command panicked; it belongs to a timer, which is dropped unless a second attempt succeeds";
+const TIMER_PANICKED: &str = "a command panicked; it belongs to a timer, which is kept as failed unless a second attempt succeeds";
 
 /// The state of the app, and the records of its execution.
 pub(super) struct Executor<A: ?Sized> {
@@ -53,7 +53,7 @@ pub(super) struct Executor<A: ?Sized> {
     pub(super) changed_at: Index,
     /// The last entry whose effect a read can see. A command that has panicked has none.
     pub(super) executed_at: Index,
-    pub(super) responses: Responses,
+    pub(super) responder: Responder,
     /// The commands of this batch that the supervisor forbids to run, in ascending order.
     pub(super) to_skip: Vec<Index>,
     /// The versions and usages of commands that this release decodes without a loss.
@@ -86,12 +86,11 @@ impl<A: AnyApp + ?Sized> Executor<A> {
         let clock_ms = || context.time.as_millis() as u64;
         let Command { key, label, bytes, .. } = command;
         let encoding = command.encoding();
-        let hash = |state: &A, listed: &Shapes| {
-            without_panic(|| (state.app_type().hash_command)(listed, encoding, bytes)).ok()
+        let keeps_order = || {
+            let test = self.state.app_type().keeps_order;
+            without_panic(|| test(&group.listed, encoding, bytes)) == Ok(true)
         };
-        if let Some(known) = key.and_then(|key| {
-            group.keys.response(key, clock_ms(), || hash(&self.state, &group.listed))
-        }) {
+        if let Some(known) = key.and_then(|key| group.keys.response(key, clock_ms(), keeps_order)) {
             responses.extend_from_slice(known);
             return Ok(());
         }
@@ -102,7 +101,7 @@ impl<A: AnyApp + ?Sized> Executor<A> {
         let format = label.map_or(Format::One, |_| group.format.max(Format::Two));
         let start = responses.len();
         let may_check = command.has_shapes() && key.is_none();
-        let addressee = Addressee { format, group: group.format, may_check };
+        let addressee = Addressee { format, may_check };
         let listed = &group.listed;
         let call = Call { encoding, command: bytes, listed, unchecked, addressee, responses };
         let reason = match self.execute_or_roll_back(context, Some(call))? {
@@ -117,8 +116,7 @@ impl<A: AnyApp + ?Sized> Executor<A> {
                     self.complete_usages.insert((label.version, label.usage));
                 }
                 if let Some(key) = key.filter(|_| uses_key) {
-                    let hash = hash(&self.state, &group.listed);
-                    group.keys.insert(key, clock_ms(), hash, &responses[start..]);
+                    group.keys.insert(key, clock_ms(), &responses[start..]);
                 }
                 self.record(StateChange::Command(encoding, response), context, bytes, group);
                 return Ok(());
@@ -152,26 +150,23 @@ impl<A: AnyApp + ?Sized> Executor<A> {
         self.rows.as_ref().is_some_and(|rows| rows.unreported() > weight_max)
     }
 
-    /// Executes the first timer if it is due. Returns the response if it has panicked.
+    /// Executes the first timer, which must be due. If it panics, makes that change, and returns a response.
     pub(super) fn timer(
         &mut self,
         group: &Group,
         context: &Context,
+        after_panic: StateChange,
     ) -> Result<Option<Bytes>, CodecError> {
         self.follow_format(group);
         let context = &context.with_version(group.active_version);
-        let first_ms = self.state.first_timer_ms();
-        if first_ms.is_none_or(|at_ms| u128::from(at_ms) > context.time.as_millis()) {
-            return Ok(None);
-        }
         if let ExecutionResult::Executed { response, .. } =
             self.execute_or_roll_back(context, None)?
         {
             self.record(StateChange::Timer(response), context, &[], group);
             return Ok(None);
         }
-        self.state.repeat((StateChange::DroppedTimer, &group.listed), context, &[])?;
-        self.record(StateChange::DroppedTimer, context, &[], group);
+        self.state.repeat((after_panic, &group.listed), context, &[])?;
+        self.record(after_panic, context, &[], group);
         self.reject(context.index);
         Ok(Some(panic_response(context.index)))
     }
@@ -196,9 +191,9 @@ impl<A: AnyApp + ?Sized> Executor<A> {
         for _ in 0..2 {
             let attempt = call.as_mut().map(|call| Call { responses: call.responses, ..*call });
             let mut execution =
-                Execution::new(context, attempt, self.rows.as_ref(), &mut self.responses);
+                Execution::new(context, attempt, self.rows.as_ref(), &mut self.responder);
             let run = panic::catch_unwind(AssertUnwindSafe(|| self.state.execute(&mut execution)));
-            let Execution { is_responding, response_hash: response, uses_key, .. } = execution;
+            let Execution { response_sum: response, uses_key, .. } = execution;
             if let Some(poison_watch) = &mut self.poison_watch {
                 poison_watch.on_returned();
             }
@@ -215,7 +210,6 @@ impl<A: AnyApp + ?Sized> Executor<A> {
                         tracing::error!(%index, kind, reason, "a command panicked; rebuilding the state");
                     }
                     self.note_exceeded(index);
-                    self.responses.sums.take_if(|_| is_responding);
                     if let Some(call) = &mut call {
                         call.responses.truncate(start); // The response may be written halfway.
                     }
@@ -224,7 +218,7 @@ impl<A: AnyApp + ?Sized> Executor<A> {
                         .rebuild()
                         .map_err(|error| not_undone(self.group, index, &error))?;
                     if call.is_none() {
-                        let kind = kind(|| (app.kind_of_timer)(&mut *rebuilt));
+                        let kind = kind(|| (app.kind_of_timer)(&mut *rebuilt, context.into()));
                         tracing::error!(%index, kind, reason, "{TIMER_PANICKED}");
                     }
                     self.state.replace(rebuilt);
@@ -234,15 +228,11 @@ impl<A: AnyApp + ?Sized> Executor<A> {
         Ok(ExecutionResult::Panicked)
     }
 
-    /// Lets the tables check and hash their rows by the rules of the group's format.
+    /// Lets the tables check their rows by the rules of the group's format.
     #[inline]
     fn follow_format(&mut self, group: &Group) {
-        if let Some(rows) = &self.rows
-            && rows.stability.set_format(group.format)
-            && self.savepoint.len_bytes() > 0
-        {
-            // An undo would repeat the earlier commands by the new rules.
-            self.savepoint.restart(self.state.erased(), self.state_bytes);
+        if let Some(rows) = &self.rows {
+            rows.is_lenient.store(!group.format.has_strict_values(), Relaxed);
         }
     }
 
@@ -272,7 +262,7 @@ impl<A: AnyApp + ?Sized> Executor<A> {
 
 /// The result of executing one command.
 enum ExecutionResult {
-    Executed { response: ResponseHash, uses_key: bool },
+    Executed { response: ResponseSum, uses_key: bool },
     Panicked,
     Undecodable(CodecError),
 }

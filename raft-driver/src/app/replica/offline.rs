@@ -4,6 +4,7 @@
 //! and compares it with those that the nodes have reported in the log. It cannot fetch a state, so
 //! it keeps its own even if an operator has forced that of a node.
 
+use kontiki_values::codec::Codec;
 use std::slice;
 use std::time::Duration;
 
@@ -12,11 +13,11 @@ use kontiki_core::{Entry, Index, Payload, Term};
 use super::Replica;
 use super::runner::Runner;
 use crate::app::App;
-use crate::app::entry::{Command, Control, control_in};
+use crate::app::entry::{Command, Control, Firing, control_in};
 use crate::app::supervisor::Supervisor;
 use crate::app::supervisor::standing::Standing;
-use crate::codec::CodecError;
 use crate::machine::StateMachine;
+use kontiki_values::codec::CodecError;
 
 /// A command that has taken effect.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -73,15 +74,20 @@ impl<A: App> Replica<A> {
         entry: &Entry,
     ) -> Result<Option<Executed<A::Command>>, CodecError> {
         let view = runner.view();
-        let is_timer = matches!(control_in(entry), Some((_, Control::Fire { .. })));
-        let (rejected, timer) = view.change(|replica| {
-            let timer = replica
-                .app
-                .state
-                .timers()
-                .filter(|_| is_timer)
-                .and_then(|timers| timers.for_replica().first());
-            (replica.app.rejected, timer.map(|command| A::ENCODING.encode(command)))
+        let fired_at = match control_in(entry) {
+            Some((_, Control::Fire { clock_ms } | Control::Timer(Firing { clock_ms, .. }))) => {
+                Some(clock_ms)
+            }
+            _ => None,
+        };
+        let is_timer = fired_at.is_some();
+        let (rejected, timer) = view.change(|Self { app, sessions, .. }| {
+            let timer = app.state.timers().zip(fired_at).and_then(|(timers, clock_ms)| {
+                let due =
+                    timers.for_replica().first_due(sessions.clocks().advanced_to(clock_ms), 1);
+                due.first().map(|(_, command)| A::ENCODING.encode(command))
+            });
+            (app.rejected, timer)
         });
         runner.apply(slice::from_ref(entry), &mut Vec::new())?;
         let (is_executed, time) = view.look(|Self { app, sessions, .. }| {

@@ -10,6 +10,8 @@ use crate::app::any::AnyApp;
 use crate::app::group::Phase;
 use crate::app::supervisor::standing::Standing;
 use crate::format::Format;
+use crate::sessions::Clocks;
+use crate::timers::TimerSummary;
 
 /// The facts from which the engine decides what to propose, and whether to serve.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -44,8 +46,10 @@ pub struct Overview {
     pub digest_time: Duration,
     /// The commands that have panicked here and wait for a decision.
     pub undecided: Vec<Index>,
-    /// The replicated times of the next timers, in milliseconds.
-    pub next_timers_ms: Vec<u64>,
+    /// The next timers, and the failed ones.
+    pub timers: TimerSummary,
+    /// Both clocks at a recent entry.
+    pub clocks: Clocks,
     /// The number of starts of any node that this replica has seen.
     pub starts: u64,
     /// The number of times that the state was replaced by that of another node.
@@ -80,7 +84,8 @@ impl<A: AnyApp + ?Sized> Replica<A> {
             is_replay_verified: !supervisor.awaits_replay_digest(),
             digest_time: self.digest_times[0],
             undecided: supervisor.undecided().collect(),
-            next_timers_ms: self.next_timers_ms.clone(),
+            timers: self.timers,
+            clocks: self.clocks(),
             starts: self.starts,
             repairs: self.repairs,
             rejected: self.app.rejected,

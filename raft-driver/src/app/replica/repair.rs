@@ -6,6 +6,7 @@
 //! fetches the state, so they wait in the log, however many there are.
 
 use kontiki_core::Index;
+use kontiki_values::codec::Reason;
 
 use super::Replica;
 use crate::app::any::AnyApp;
@@ -13,8 +14,8 @@ use crate::app::group::Group;
 use crate::app::snapshot::Image;
 use crate::app::supervisor::standing::{Divergence, Remedy, Standing};
 use crate::app::supervisor::{Replacement, Supervisor};
-use crate::codec::CodecError;
 use crate::format::Format;
+use kontiki_values::codec::CodecError;
 
 impl<A: AnyApp + ?Sized> Replica<A> {
     /// Continues after `applied` without a state, until a repair or a snapshot brings one.
@@ -55,7 +56,6 @@ impl<A: AnyApp + ?Sized> Replica<A> {
     pub fn keep_state(&mut self) -> bool {
         let Some(index) = self.tell(Supervisor::keep_state) else { return false };
         self.fetched = index; // A snapshot follows, as after a repair.
-        self.app.responses.sums = None;
         true
     }
 }

@@ -16,10 +16,10 @@ use parking_lot::{RwLock, RwLockWriteGuard};
 use crate::app::App;
 use crate::app::any::AnyApp;
 use crate::app::replica::Replica;
-use crate::codec::CodecError;
 use crate::machine::StateMachine;
 use crate::sessions::Answer;
 use crate::tables::database::URGENT_WEIGHT;
+use kontiki_values::codec::CodecError;
 
 /// A [`StateMachine`] that executes the commands of an [`App`], each once. The response to a frame
 /// of the [sessions](crate::sessions) is a `Result<A::Response, Rejected>` in bincode.

@@ -11,6 +11,7 @@
 //! weight is unsaved. At 1 GiB, the replica stops. After an error or a panic, the tables are
 //! neither read nor saved again.
 
+use kontiki_values::codec::Reason;
 use std::io::Read;
 use std::mem;
 use std::panic::{self, AssertUnwindSafe};
@@ -25,13 +26,13 @@ use crate::app::any::AnyApp;
 use crate::app::contract::host::Host;
 use crate::app::group::{Group, Phase};
 use crate::app::supervisor::gate::{Claim, Closed};
-use crate::codec::CodecError;
 use crate::format::Format;
 use crate::outcome::Rejected;
 use crate::tables::database::{Checkpoint, Database, Loaded, Saveable, Saving, Use};
 use crate::tables::rows::{Contents, Rows};
 use crate::tables::stream::{Destination, Incoming};
 use crate::threshold::Threshold;
+use kontiki_values::codec::CodecError;
 
 /// The weight of unsaved writes at which they are saved, however large the rest of the state is.
 const DEFERRED_WEIGHT_MAX: Threshold = Threshold { usual: 64 << 20, shrunk: 4 << 10 };

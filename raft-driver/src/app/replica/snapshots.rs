@@ -5,6 +5,8 @@
 //! state is incomplete, and until its replay after a restart is verified. An *image* is a snapshot
 //! without the rows of the tables.
 
+use kontiki_values::codec::Reason;
+use kontiki_values::survey::Survey;
 use std::io::Read;
 use std::mem;
 use std::sync::Arc;
@@ -18,14 +20,13 @@ use crate::app::command::NEW_FIELD_ADVICE;
 use crate::app::contract::host::Host;
 use crate::app::copies::savepoint::Savepoint;
 use crate::app::group::Phase;
-use crate::app::snapshot::{Capture, Image, later};
+use crate::app::snapshot::{Capture, Image, Metadata, later};
 use crate::app::supervisor::Replacement;
 use crate::app::supervisor::gate::{Claim, Closed};
-use crate::codec::CodecError;
 use crate::format::Format;
 use crate::tables::rows::Contents;
 use crate::tables::stream;
-use crate::values::digest::Digester;
+use kontiki_values::codec::CodecError;
 
 impl<A: AnyApp + ?Sized> Replica<A> {
     /// Returns a snapshot.
@@ -59,15 +60,17 @@ impl<A: AnyApp + ?Sized> Replica<A> {
         let mut group = self.group.clone();
         group.format = format;
         group.rejections = self.supervision().look(|supervisor| supervisor.rejections().clone());
-        let capture = Capture {
+        let metadata = Metadata {
             sessions: self.sessions.clone(),
-            lists: Some(self.shape_lists().clone()),
+            lists: self.shape_lists().clone(),
             group,
-            first: self.first.fields.clone(),
+            first: self.first.digest.clone(),
+            rows_offset: self.app.rows.as_ref().map_or(0, |rows| rows.size().offset()),
+        };
+        let capture = Capture {
+            metadata: Some(Box::new(metadata)),
             host: threads.cloned(),
-            stability: Arc::clone(self.stability()),
-            // Each replica finds the unstable fields of an initial state by itself.
-            may_change: format.names_unstable_fields() || self.group.phase == Phase::New,
+            findings: Arc::clone(self.findings()),
         };
         let Executor { savepoint, pauses, state, .. } = &self.app;
         if let Some(standby) = savepoint.standby() {
@@ -82,7 +85,7 @@ impl<A: AnyApp + ?Sized> Replica<A> {
         let (encoded, _) = pauses.measure(|| capture.encode(state.erased()));
         let encoded = Arc::new(encoded?);
         savepoint.offer(&encoded);
-        Ok(later(move || encoded.check().and_then(|()| encoded.bytes())))
+        Ok(later(move || encoded.checked()))
     }
 
     pub(in crate::app) fn restore(
@@ -103,10 +106,10 @@ impl<A: AnyApp + ?Sized> Replica<A> {
         image: Image,
         replacement: Replacement,
     ) -> Result<(), CodecError> {
-        let Image { sessions, mut group, state, digester, rows, unstable, added, .. } = image;
-        self.replace_state(index, state, rows, &digester)?;
-        self.stability().restore(unstable, &digester);
-        self.warn_of_added(&added, &digester);
+        let Image { sessions, mut group, state, survey, rows, normalised, added, .. } = image;
+        self.findings().restore(normalised, &survey);
+        self.replace_state(index, state, rows, &survey)?;
+        self.warn_of_added(&added, &survey);
         let rejections = mem::take(&mut group.rejections);
         let is_founded = group.phase == Phase::Founded;
         self.tell(|supervisor| supervisor.on_replaced(index, replacement, rejections, is_founded));
@@ -115,7 +118,6 @@ impl<A: AnyApp + ?Sized> Replica<A> {
         self.publish_shapes();
         self.founding = None;
         self.app.executed_at = index;
-        self.app.responses.sums = None; // It would lack the responses that the snapshot covers.
         self.copies.clear();
         self.is_news = true;
         self.note_timers();
@@ -123,11 +125,11 @@ impl<A: AnyApp + ?Sized> Replica<A> {
     }
 
     /// Warns if the next snapshot will have data in a field that the writer of the last one does not know.
-    fn warn_of_added(&self, added: &[u64], state: &Digester) {
-        let is_changed = |id: &&u64| self.first.fields.sum(**id) != state.digest.sum(**id);
-        if let Some(id) = added.iter().find(is_changed) {
+    fn warn_of_added(&self, added: &[String], state: &Survey) {
+        let paths = state.paths(&self.first.digest);
+        if let Some(field) = added.iter().find(|path| paths.get(*path) == Some(&true)) {
             tracing::warn!(
-                field = state.path(*id),
+                field,
                 remedy = NEW_FIELD_ADVICE,
                 "a new field has data, so the previous release may refuse the next snapshot"
             );
@@ -139,12 +141,11 @@ impl<A: AnyApp + ?Sized> Replica<A> {
         at: Index,
         mut state: Box<dyn AnyApp>,
         rows: Contents,
-        digester: &Digester,
+        survey: &Survey,
     ) -> Result<(), CodecError> {
         // An equal initial state is kept, with its fields that serde skips.
-        let is_kept = self.app.changed_at == Index::ZERO && self.first.equals(&*state, digester)?;
-        let new =
-            || Savepoint::new(&*state, digester.bytes, self.app.rows.clone(), self.stability());
+        let is_kept = self.app.changed_at == Index::ZERO && self.first.equals(&*state, survey);
+        let new = || Savepoint::new(&*state, survey.bytes, self.app.rows.clone(), self.findings());
         let savepoint = (!is_kept).then(new).transpose()?;
         if let Some(own) = &self.app.rows {
             own.replace(rows);
@@ -156,7 +157,7 @@ impl<A: AnyApp + ?Sized> Replica<A> {
             }
             self.app.savepoint = savepoint;
             self.app.state.replace(state);
-            self.app.state_bytes = digester.bytes;
+            self.app.state_bytes = survey.bytes;
             self.app.changed_at = at;
         }
         Ok(())

@@ -1,32 +1,24 @@
-//! Names the parts of a replica's values that are [not compared](crate::values::stability) with other replicas.
+//! Names the floats of a state that are [not compared](kontiki_values::survey) with other replicas.
 
 use std::sync::Arc;
 
-use super::Replica;
-use crate::app::any::AnyApp;
-use crate::codec::CodecError;
-use crate::values::digest::{Fingerprint, Rules};
-use crate::values::stability::StateStability;
+use kontiki_values::codec::CodecError;
+use kontiki_values::survey::Findings;
 
-const REMEDY: &str = "not compared, because it differs from its own round trip; normalise the value in \
-    `apply`, or write its map in the order of the keys";
+use super::Replica;
+use super::fingerprint::Fingerprint;
+use crate::app::any::{AnyApp, AppType};
+
+const REMEDY: &str = "not compared, because its parser rounds it; write it as a text or an integer";
 
 impl<A: AnyApp + ?Sized> Replica<A> {
-    /// Describes each part that differs from its own round trip, such as "`fees.*` of the state", with the remedy.
+    /// Describes each float that a round trip has rounded, such as "`fees.*` of the state", with the remedy.
     pub fn uncompared(&self) -> Vec<String> {
-        let describe = |path: &String, owner| match path.as_str() {
-            "" => format!("the outermost value of {owner}"),
-            path => format!("`{path}` of {owner}"),
+        let describe = |path: String| match path.as_str() {
+            "" => format!("the outermost value of the state: {REMEDY}"),
+            path => format!("`{path}` of the state: {REMEDY}"),
         };
-        let state = self.stability().fields();
-        let mut parts = Vec::from_iter(state.values().map(|path| describe(path, "the state")));
-        let responses = self.app.responses.stability.fields.values();
-        parts.extend(responses.map(|path| describe(path, "the responses")));
-        let tables = self.app.rows.iter().flat_map(|rows| rows.stability.unordered_tables());
-        parts.extend(tables.map(|table| format!("the text in some rows of the table `{table}`")));
-        parts.sort();
-        parts.dedup();
-        parts.iter().map(|part| format!("{part}: {REMEDY}")).collect()
+        self.findings().normalised().rounded.into_iter().flatten().map(describe).collect()
     }
 
     /// Returns the fingerprint of the state, without those parts.
@@ -34,15 +26,11 @@ impl<A: AnyApp + ?Sized> Replica<A> {
     /// # Errors
     /// Serde cannot serialize the state.
     pub fn fingerprint(&self) -> Result<Fingerprint, CodecError> {
-        let rules = Rules::newest(self.version());
-        (self.app_type().digest)(self.app.state.erased(), rules, self.stability()).map(Fingerprint)
+        let AppType { version, encoding, .. } = *self.app_type();
+        Fingerprint::with_findings(self.app.state.value(), version, encoding, self.findings())
     }
 
-    pub(super) fn stability(&self) -> &Arc<StateStability> {
-        &self.app.savepoint.stability
-    }
-
-    pub(super) fn comparison_rules(&self) -> Rules {
-        self.group.format.comparison(self.version())
+    pub(super) fn findings(&self) -> &Arc<Findings> {
+        &self.app.savepoint.findings
     }
 }

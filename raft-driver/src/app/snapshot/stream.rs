@@ -4,14 +4,16 @@
 //! producer has succeeded, so a truncated snapshot is always an error. `later` defers a producer in
 //! the same way, but runs it on the reader's thread.
 
+use super::Parts;
+use kontiki_values::codec::Reason;
 use std::io::{self, BufWriter, Cursor, Read, Write};
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 
-use bytes::Bytes;
+use bytes::Buf;
 
 use crate::app::contract::host::Host;
-use crate::codec::CodecError;
+use kontiki_values::codec::CodecError;
 
 /// The size of the chunks between the threads, and the number of them that may wait.
 const CHUNK_BYTES: usize = 256 << 10;
@@ -77,22 +79,23 @@ impl Read for Chunks {
 
 /// Returns the bytes that `produce` returns at the first read.
 pub(in crate::app) fn later(
-    produce: impl FnOnce() -> Result<Bytes, CodecError> + Send + 'static,
+    produce: impl FnOnce() -> Result<Parts, CodecError> + Send + 'static,
 ) -> Box<dyn Read + Send> {
-    Box::new(Later { produce: Some(produce), bytes: Ok(Cursor::default()) })
+    Box::new(Later { produce: Some(produce), bytes: Ok(Parts::default()) })
 }
 
 struct Later<F> {
     produce: Option<F>,
-    bytes: Result<Cursor<Bytes>, CodecError>,
+    bytes: Result<Parts, CodecError>,
 }
 
-impl<F: FnOnce() -> Result<Bytes, CodecError>> Read for Later<F> {
+impl<F: FnOnce() -> Result<Parts, CodecError>> Read for Later<F> {
     fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
         if let Some(produce) = self.produce.take() {
             self.bytes = Err(CodecError::encoding("it has panicked"));
-            self.bytes = produce().map(Cursor::new);
+            self.bytes = produce();
         }
-        self.bytes.as_mut().map_err(|error| io::Error::other(error.clone()))?.read(into)
+        let [head, state] = self.bytes.as_mut().map_err(|error| io::Error::other(error.clone()))?;
+        Buf::chain(head, state).reader().read(into)
     }
 }

@@ -22,11 +22,16 @@
 //!   replay at a later check, the mistake was in the previous run. If a majority has outvoted that run, the
 //!   replay may also be repaired.
 //!
+//! **A difference in order alone is only a doubt**, because a type may write a hash map as a list or a text. The replica
+//! then asks for another check, and [tests](kontiki_values::survey) that order at its next digests.
+//!
 //! Two things override the checks. After a `Force` entry, every replica except the named one has diverged. While the
 //! group has not decided on a skip or on a doubted panic, a sound replica counts as disputed.
 
 mod check;
 
+use kontiki_values::digest::Digest;
+use kontiki_values::survey::Doubts;
 use std::collections::VecDeque;
 
 use kontiki_core::Index;
@@ -35,12 +40,29 @@ use super::evidence::Dispute;
 use super::standing::{Cause, Divergence, Naming, Remedy, Standing};
 use crate::app::entry::{Digests, Roster};
 use crate::threshold::Threshold;
-use crate::values::digest::{Digest, Digester};
 pub(crate) use check::OwnDigest;
 use check::{Check, Verdict};
 
 /// The number of checks whose reports are still compared.
 const CHECKS_MAX: Threshold = Threshold { usual: 16, shrunk: 3 };
+/// The number of digests that test an order after a doubt. A member may begin its tests one check later.
+const TESTS: u8 = 3;
+
+/// The reasons to test the order of a state.
+#[derive(Debug, Default)]
+pub(crate) struct Inquiry {
+    /// The fields whose order has differed at a recent check.
+    pub(crate) doubts: Doubts,
+    /// The digests of the same state that are known already.
+    pub(crate) known: Vec<Digest>,
+}
+
+/// The members on which a report has completed the vote of a majority.
+#[derive(Debug, Default)]
+pub(crate) struct Tally {
+    pub(crate) outvoted: Vec<u64>,
+    pub(crate) confirmed: Vec<u64>,
+}
 
 /// The recent checks of one replica, and their result.
 #[derive(Debug, Default)]
@@ -67,6 +89,11 @@ pub(super) struct Comparison {
     was_repaired: bool,
     /// True if a majority has reported another state than this node, in any of its runs.
     was_outvoted: bool,
+    /// The fields whose order has differed, and the number of further digests that test them.
+    doubts: Doubts,
+    tests_due: u8,
+    /// The last check at which such a difference did not count, because a replica had not tested it.
+    unsettled: Option<Index>,
     pub(super) naming: Naming,
     /// True for a replay outside of a node, which can fetch no state.
     pub(super) is_offline_replay: bool,
@@ -82,13 +109,7 @@ impl Comparison {
         self.node
     }
 
-    pub(super) fn on_check(
-        &mut self,
-        index: Index,
-        roster: Roster,
-        responses: Digester,
-        state: OwnDigest,
-    ) {
+    pub(super) fn on_check(&mut self, index: Index, roster: Roster, state: OwnDigest) {
         // A check that waits for its digest is kept: it may be the only evidence of the past. So is the check of
         // a dispute, because the missing voter may be unable to report on a later one.
         let disputed = self.disputed_check().map(|check| check.index);
@@ -106,7 +127,7 @@ impl Comparison {
             base: self.base,
             excuses_differences: self.overruled.is_some(),
             roster,
-            responses,
+            contradicts_own_report: false,
             state,
             reports,
         });
@@ -116,6 +137,7 @@ impl Comparison {
     pub(super) fn on_digest(&mut self, index: Index, state: OwnDigest) {
         if let Some(check) = self.checks.iter_mut().find(|check| check.index == index) {
             check.state = state;
+            self.review_order(index);
             self.update();
         }
     }
@@ -128,18 +150,56 @@ impl Comparison {
         self.update();
     }
 
-    pub(super) fn on_report(&mut self, index: Index, node: u64, digests: Digests) {
+    pub(super) fn on_report(&mut self, index: Index, node: u64, digests: Digests) -> Tally {
+        let mut tally = Tally::default();
         let check = self.checks.iter_mut().find(|check| check.index == index);
         if let Some(check) = check.filter(|check| check.roster.members().any(|id| id == node)) {
-            let repaired_at = Index(digests.responses.named_repair());
+            let repaired_at = digests.repaired_at();
             self.was_repaired |= self.node == Some(node) && repaired_at > self.base;
+            let known = Vec::from_iter(check.reporters().filter(|id| check.outvotes(*id)));
             if let Err(at) = check.reports.binary_search_by_key(&node, |(id, _)| *id) {
                 check.reports.insert(at, (node, digests));
             }
+            tally
+                .outvoted
+                .extend(check.reporters().filter(|id| check.outvotes(*id) && !known.contains(id)));
+            tally.confirmed.extend(check.reporters().filter(|id| check.confirms(*id)));
             self.was_outvoted |= self.node.is_some_and(|own| check.outvotes(own));
+            self.review_order(index);
             self.forget_complete();
             self.update();
         }
+        tally
+    }
+
+    /// Looks for differences in order between the digest and the reports of a check.
+    fn review_order(&mut self, index: Index) {
+        let check = self.checks.iter_mut().find(|check| check.index == index);
+        let Some(check) = check.filter(|check| !check.excuses_differences) else { return };
+        let OwnDigest::Taken(own) = &check.state else { return };
+        for (node, report) in &check.reports {
+            let doubts = own.doubts(&report.state);
+            if doubts.is_empty() {
+                continue;
+            }
+            self.doubts.extend(doubts);
+            self.tests_due = TESTS;
+            if own.difference(&report.state).is_none() {
+                self.unsettled = self.unsettled.max(Some(index));
+            }
+            check.contradicts_own_report |=
+                Some(*node) == self.node && own.difference_from_earlier(&report.state).is_some();
+        }
+    }
+
+    /// Returns the fields whose order the next digest should test.
+    pub(super) fn take_doubts(&mut self) -> Doubts {
+        self.tests_due = self.tests_due.saturating_sub(1);
+        if self.tests_due == 0 { std::mem::take(&mut self.doubts) } else { self.doubts.clone() }
+    }
+
+    pub(super) fn unsettled_check(&self) -> Option<Index> {
+        self.unsettled
     }
 
     /// Notes that the log has just decided on this command, which only some members may have executed.
@@ -269,14 +329,16 @@ impl Comparison {
     }
 
     /// Returns whether this replica had other digests at a check that it still keeps.
-    pub(super) fn differs_from(&self, index: Index, report: &Digests) -> bool {
-        self.checks.iter().any(|check| check.index == index && check.difference(report).is_some())
+    pub(super) fn differs_from(&self, index: Index, node: u64, report: &Digests) -> bool {
+        let differs =
+            |check: &Check| check.difference_with(report, Some(node) == self.node).is_some();
+        self.checks.iter().any(|check| check.index == index && differs(check))
     }
 
-    /// Returns the newest check with a digest before the first command that this replica may have missed, and its
-    /// digests of the responses and the state. Returns `None` if the node has reported on that check, or was
+    /// Returns the newest check with a digest before the first command that this replica may have missed, and that
+    /// digest. Returns `None` if the node has reported on that check, or was
     /// known to have diverged before it.
-    pub(super) fn unreported(&self, undecided: Option<Index>) -> Option<(Index, &Digest, &Digest)> {
+    pub(super) fn unreported(&self, undecided: Option<Index>) -> Option<(Index, &Digest)> {
         let node = self.node?;
         let missed = self.overruled.as_ref().map(|overruled| overruled.0).or(undecided);
         let is_before = |check: &&Check| missed.is_none_or(|command| check.index < command);
@@ -285,7 +347,7 @@ impl Comparison {
         let is_due = check.roster.members().any(|id| id == node)
             && !check.has_report(node)
             && !matches!(self.result_before(check.index).0, Standing::Diverged(_));
-        is_due.then_some((check.index, &check.responses.digest, state))
+        is_due.then_some((check.index, state))
     }
 
     pub(super) fn is_overruled(&self) -> bool {

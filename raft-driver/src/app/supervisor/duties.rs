@@ -4,6 +4,7 @@
 //! computed when the engine asks for it, so none is outdated before it begins. A new effect of a duty ends the
 //! pause of that duty. No duty begins before the replica has caught up.
 
+use kontiki_values::digest::Digest;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -15,7 +16,6 @@ use super::standing::{Divergence, Standing};
 use super::veto::RejectReply;
 use crate::app::entry::skip_vote::SkipVote;
 use crate::app::entry::{Control, Digests, Roster};
-use crate::format::Format;
 
 /// The size of a report without its fields, and of each field, at most.
 const REPORT_BYTES: usize = 40;
@@ -243,22 +243,19 @@ impl Supervisor {
     /// A report says that every earlier command was executed, unless the log has rejected it. So it names a
     /// check before the first undecided panic.
     pub(in crate::app) fn report(&self, version: u32, bytes_max: usize) -> Option<Control> {
-        let (check, responses, state) = self.comparison.unreported(self.undecided().next())?;
-        let digests = Digests { responses: responses.clone(), state: state.clone() };
-        self.report_on(check.0, digests, version, bytes_max)
+        let (check, state) = self.comparison.unreported(self.undecided().next())?;
+        self.report_on(check.0, state.clone(), version, bytes_max)
     }
 
     pub(super) fn report_on(
         &self,
         check: u64,
-        mut digests: Digests,
+        mut state: Digest,
         version: u32,
         bytes_max: usize,
     ) -> Option<Control> {
-        let fields_max = bytes_max.saturating_sub(REPORT_BYTES) / FIELD_BYTES / 2;
-        digests.responses.name_format(Format::NEWEST as u8, self.fetched.0);
-        digests.state.truncate(fields_max);
-        digests.responses.truncate(fields_max);
+        state.truncate(bytes_max.saturating_sub(REPORT_BYTES) / FIELD_BYTES);
+        let digests = Digests::new(state, self.fetched);
         Some(Control::Report { node: self.comparison.node()?, version, check, digests })
     }
 

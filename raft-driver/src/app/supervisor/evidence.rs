@@ -9,18 +9,17 @@
 //!   1 has executed the command, and differs from 3 at A.   2 and 3 are overruled, and 2 has no digest of A.
 //! ```
 //! **A voter without a digest of a disputed check seconds the report of a member that has the same state now.**
-//! The comparison then ends that dispute as any other. A seconded report has no digest of the responses, because
-//! equal states say nothing about them. As in the comparison itself, a difference that a later command has
+//! The comparison then ends that dispute as any other.
+//! As in the comparison itself, a difference that a later command has
 //! overwritten is not seen.
 
 use bytes::Bytes;
+use kontiki_values::digest::Digest;
 use serde::{Deserialize, Serialize};
 
 use super::Supervisor;
 use super::duties::Surroundings;
 use super::standing::{Cause, Standing};
-use crate::app::entry::Digests;
-use crate::values::digest::Digest;
 
 /// The facts that a diverged or disputed replica adds to the refusal of its state.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -66,8 +65,7 @@ impl Supervisor {
         let has_same_state = |member: u64| {
             let evidence = refusals.iter().find(|(other, _)| *other == member);
             let theirs = evidence.and_then(|(_, evidence)| evidence.newest.as_ref());
-            theirs
-                .is_some_and(|(check, state)| *check == newest.0 && own.difference(state).is_none())
+            theirs.is_some_and(|(check, state)| *check == newest.0 && !own.differs_from(state))
         };
         let disputes = refusals.iter().filter_map(|(_, evidence)| evidence.dispute.as_ref());
         let mut open = disputes.filter(|dispute| dispute.votes.contains(&(node, None)));
@@ -75,7 +73,6 @@ impl Supervisor {
             let mut peers = votes.iter().filter(|(voter, _)| has_same_state(*voter));
             Some((*check, peers.find_map(|(_, state)| state.clone())?))
         })?;
-        let digests = Digests { state, ..Digests::default() };
-        Some(self.report_on(check, digests, around.version, around.entry_bytes_max)?.encode())
+        Some(self.report_on(check, state, around.version, around.entry_bytes_max)?.encode())
     }
 }

@@ -5,6 +5,7 @@
 //! The check of a report is committed, but the report itself need not be. Its commit may wait for a peer
 //! that needs a snapshot of this replica, so the reports count before they are applied.
 
+use kontiki_values::digest::Digest;
 use std::collections::BTreeMap;
 
 use kontiki_core::Index;
@@ -28,17 +29,18 @@ pub(super) struct Replay {
 #[cfg_attr(test, derive(Clone, Hash))]
 struct Report {
     index: Index,
+    node: u64,
     check: Index,
     digests: Digests,
 }
 
 impl Replay {
     pub(super) fn preview(&mut self, index: Index, control: &Control) {
-        if let Control::Report { check, digests, .. } = control {
+        if let Control::Report { node, check, digests, .. } = control {
             let check = Index(*check);
             self.end = self.end.max(check);
             self.reports.retain(|report| report.index > self.end);
-            self.reports.push(Report { index, check, digests: digests.clone() });
+            self.reports.push(Report { index, node: *node, check, digests: digests.clone() });
         }
     }
 
@@ -70,6 +72,12 @@ impl Replay {
         reported().all(|last| *last <= check) || reported().any(|last| *last == check)
     }
 
+    /// Returns the digests that the log ahead has for a check.
+    pub(super) fn reports_on(&self, check: Index) -> Vec<Digest> {
+        let reports = self.reports.iter().filter(|report| report.check == check);
+        reports.map(|report| report.digests.state.clone()).collect()
+    }
+
     pub(super) fn on_applied(&mut self, applied: Index) {
         if self.ahead.values().all(|check| *check <= applied) {
             self.forget_reports_ahead();
@@ -88,7 +96,8 @@ impl Replay {
     /// it is applied, so the replay waits for it.
     pub(super) fn is_verified(&self, applied: Index, comparison: &Comparison) -> bool {
         let is_settled = |report: &Report| {
-            report.index <= applied || !comparison.differs_from(report.check, &report.digests)
+            report.index <= applied
+                || !comparison.differs_from(report.check, report.node, &report.digests)
         };
         applied >= self.end
             && !self.awaits_digest(comparison)

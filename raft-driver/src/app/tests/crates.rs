@@ -48,7 +48,7 @@ fn assert_twins(twins: &[[Fingerprint; 2]]) {
         assert!(one.difference(other).is_some(), "twin {at} misses a difference");
         assert_eq!(
             [one.difference(&twins[0][0]), other.difference(&twins[0][1])],
-            [None; 2],
+            [None, None],
             "{at}"
         );
     }

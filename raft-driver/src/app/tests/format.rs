@@ -86,6 +86,10 @@ fn check_recording(recorded: &str, format: Format) {
         node.state(|state| assert_eq!(state.notes, notes.into()));
         let overview = node.overview();
         assert_eq!(overview.format, format);
-        assert_eq!((overview.active_version, overview.next_timers_ms), (2, vec![99]));
+        assert_eq!(overview.active_version, 2);
+        assert_eq!(
+            overview.timers.time_left(Default::default()),
+            Some(std::time::Duration::from_millis(99))
+        );
     }
 }

@@ -12,13 +12,11 @@ use rand_pcg::Pcg64;
 use super::group::{Log, Node};
 use super::*;
 use crate::app::command::response::{Addressee, Responder};
-use crate::codec::named::Named;
-use crate::codec::packer::Packer;
-use crate::codec::shapes::{Shapes, Table};
 use crate::protocol::{Fingerprint, Format, Prepared, Response};
-use crate::values::digest::{Digester, Rules};
-use crate::values::lean::Hashes;
-use crate::values::responses::ResponseSums;
+use kontiki_values::codec::named::Named;
+use kontiki_values::codec::shapes::{Shapes, Table};
+use kontiki_values::codec::{Hashes, Packer};
+use kontiki_values::digest::Usage;
 use types::{Any, Layer, TYPE};
 
 /// Keeps one value, and responds with it.
@@ -106,8 +104,8 @@ fn a_value_comes_back_equal_or_is_refused() {
 fn the_bytes_are_those_of_format_2_unless_an_option_holds_nothing() {
     for_each_type(|_, choices, _| {
         let value = Any::from_choices(choices);
-        let summary = Digester::default().summarize(&value);
-        if summary.is_ok_and(|it| !it.has_some_nothing) {
+        let has_nested_nil = |bytes: Vec<u8>| bytes.windows(2).any(|pair| pair == [0xd4, 0xb5]);
+        if Encoding::MessagePack.encode(&value).is_ok_and(|bytes| !has_nested_nil(bytes)) {
             let mut bytes = Vec::new();
             let writer = rmp_serde::Serializer::new(&mut bytes).with_struct_map();
             value.serialize(&mut writer.with_human_readable()).expect("serializable");
@@ -141,16 +139,8 @@ fn values_have_equal_digests_exactly_if_they_are_equal() {
                 1..4 => changed[at] = random.random_range(0..12),
                 _ => changed.swap(at, other),
             }
-            let both = [choices, &changed];
             let Some((theirs, changed)) = fingerprint(&changed) else { continue };
             let is_found = own.difference(&theirs).is_some();
-            // A small converted set may pass the test for lists by chance, but hardly twice in a row.
-            let is_same = own.is_same(&theirs)
-                || layers.contains(&Layer::Converted) && {
-                    let [one, other] = both.map(|it| fingerprint(it).expect("accepted").0);
-                    one.is_same(&other)
-                };
-            assert_eq!(is_same, value == changed, "{value:?} and {changed:?}");
             assert!(
                 is_found == (value != changed) || !is_found && layers.iter().any(Layer::may_hide),
                 "{value:?} and {changed:?}"
@@ -196,7 +186,7 @@ fn the_reader_of_a_response_accepts_the_same_values_as_a_replica() {
         let [checked, unchecked] = [false, true].map(|may_check| {
             let mut responder = Responder::default();
             let mut bytes = Vec::new();
-            let to = Addressee { format, group: Format::NEWEST, may_check };
+            let to = Addressee { format, may_check };
             responder.encode::<Keeper<false>>(&value, to, &mut bytes).ok()?;
             let read = responder.lists.response::<Keeper<false>>(&bytes).ok();
             let exported = responder.lists.export::<Keeper<false>>(&bytes).unwrap_or(bytes.into());
@@ -218,48 +208,16 @@ fn similar_values(choices: &[u8], random: &mut Pcg64) -> Vec<Any> {
 }
 
 #[test]
-fn lean_sums_find_each_difference_that_detailed_sums_find() {
-    let differ = |new: fn() -> ResponseSums, one: &Any, other: &Any| {
-        let [one, other] = [one, other].map(|value| {
-            let mut sums = new();
-            sums.add(1000, value, &Hashes::of(value).expect("hashed")).expect("hashed");
-            sums.completed(&Default::default()).digest
-        });
-        one.difference(&other).is_some()
-    };
-    for_each_type(|layers, choices, random| {
-        for pair in similar_values(choices, random).windows(2) {
-            let lean = differ(|| ResponseSums::lean(Rules::newest(1), 0), &pair[0], &pair[1]);
-            let detailed = differ(|| ResponseSums::detailed(Rules::newest(1)), &pair[0], &pair[1]);
-            assert!(lean == detailed || !lean && layers.iter().any(Layer::may_hide), "{pair:?}");
-        }
-    });
-}
-
-#[test]
-fn the_hash_of_the_whole_shows_which_element_has_a_unit_struct() {
-    #[derive(Serialize)]
-    struct Marker;
-
-    let whole = |value: [(u8, Option<Marker>); 2]| Hashes::of(&value).expect("hashed").whole;
-    assert_ne!(whole([(1, Some(Marker)), (2, None)]), whole([(1, None), (2, Some(Marker))]));
-}
-
-#[test]
-fn the_layout_of_a_value_determines_its_skeleton_and_its_usage() {
-    let structure = |value: &Any| {
-        let mut skeleton = Digester::for_responses(Rules::newest(1));
-        skeleton.add_skeleton(value, 1, false).expect("hashed");
-        let mut fields = Digester::without_paths(Rules::Fields);
-        fields.add(0, value).expect("hashed");
-        let usage = Vec::from_iter(fields.digest.used().chain(fields.digest.ids()));
-        (skeleton.structure, skeleton.digest, usage)
+fn the_hash_of_the_structure_determines_the_usage() {
+    let usage = |value: &Any| {
+        let usage = Usage::find(value).expect("encoded");
+        (usage.hash, std::collections::BTreeSet::from_iter(usage.facts.iter().copied()))
     };
     for_each_type(|_, choices, random| {
         for pair in similar_values(choices, random).windows(2) {
-            let [one, other] = [0, 1].map(|at| Hashes::of(&pair[at]).expect("hashed").layout());
-            if one.is_some() && one == other {
-                assert_eq!(structure(&pair[0]), structure(&pair[1]), "{pair:?}");
+            let [one, other] = [0, 1].map(|at| Hashes::of(&pair[at]).expect("hashed").structure());
+            if one == other {
+                assert_eq!(usage(&pair[0]), usage(&pair[1]), "{pair:?}");
             }
         }
     });

@@ -7,6 +7,7 @@ use crate::protocol::{
     Control, Overview, Prepared, Replica, Response, Roster, ShapeLists, Standing, Supervisor,
     Surroundings,
 };
+use crate::sessions::{Head, Order};
 
 /// A log in which the group is founded and a session is open.
 pub(super) struct Log {
@@ -46,13 +47,13 @@ impl Log {
         log
     }
 
-    /// Gives each control entry the head that 0.1.5 wrote, so that the group stays in format 5.
-    pub(super) fn in_format_5(mut self) -> Self {
+    /// Gives each control entry the head that 0.1.6 wrote, so that the group stays in format 6.
+    pub(super) fn in_format_6(mut self) -> Self {
         for entry in &mut self.entries {
             if let Payload::Command(bytes) = &mut entry.payload
-                && let Some(control) = bytes.strip_prefix(b"\xf5K\x07")
+                && let Some(control) = bytes.strip_prefix(b"\xf5K\x09")
             {
-                *bytes = [b"\xf5K\x05", control].concat().into();
+                *bytes = [b"\xf5K\x07", control].concat().into();
             }
         }
         self
@@ -81,6 +82,15 @@ impl Log {
         self.propose(prepared).1
     }
 
+    /// Appends a command with a key.
+    pub(super) fn keyed<A: App>(&mut self, key: &[u8], command: &A::Command) {
+        let mut prepared = Prepared::new::<A>(command).flatten().expect("accepted");
+        prepared.set_key::<A>(key, command).expect("encodable");
+        let (session, number) = (self.session, self.entries.len() as u64);
+        let head = Head { clock_ms: 0, session, number, answered: number, order: Order::Any };
+        self.push(prepared.entry(head));
+    }
+
     fn propose(&mut self, prepared: Prepared) -> (u64, Prepared) {
         let (session, number) = (self.session, self.entries.len() as u64);
         let command = prepared.command().to_vec().into();
@@ -93,17 +103,22 @@ impl Log {
         self.control(&Control::Check { roster, unix_ms: self.unix_ms, is_start: false });
     }
 
-    /// Appends a check, and so many entries that the next responses are no longer compared in detail.
-    pub(super) fn begin_heavy_load(&mut self) {
-        self.check();
-        (0..256).for_each(|_| _ = self.push(Bytes::new()));
-    }
-
     /// Lets a node apply the log, and appends its report if it has one.
     pub(super) fn report<A: App>(&mut self, node: &mut Node<A>) -> bool {
         node.follow(self);
         let report = node.0.view().look(|replica| replica.report(usize::MAX));
         report.map(|report| self.control(&report)).is_some()
+    }
+
+    /// Compares the nodes until none of them asks for another check.
+    pub(super) fn settle<A: App>(&mut self, nodes: &mut [Node<A>]) {
+        for _ in 0..4 {
+            self.compare(nodes);
+            if !nodes.iter().any(|node| node.overview().needs_check && node.standing() == "sound") {
+                return;
+            }
+        }
+        panic!("the group is checked for ever");
     }
 
     /// Appends a check, and the reports of these nodes.

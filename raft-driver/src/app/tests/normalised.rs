@@ -8,9 +8,10 @@ use serde::{Deserializer, Serializer};
 use super::group::{Log, Node, assert_says};
 use super::releases::{Data, Last, node};
 use super::*;
-use crate::codec::json::NUMBER_NAME;
-use crate::protocol::{Fingerprint, Prepared, decode_command};
+use crate::protocol::{Prepared, decode_command};
 use crate::tables::Table;
+
+const NUMBER_NAME: &str = "$serde_json::private::Number";
 
 pub(super) fn negative_zero() -> Decimal {
     -Decimal::new(0, 2)
@@ -40,17 +41,44 @@ fn lower_case<'de, D: Deserializer<'de>>(deserializer: D) -> Result<String, D::E
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-struct Rounded(#[serde(deserialize_with = "next_float")] f64);
+struct Rounded(#[serde(deserialize_with = "rounded")] f64);
 
-fn next_float<'de, D: Deserializer<'de>>(deserializer: D) -> Result<f64, D::Error> {
-    f64::deserialize(deserializer).map(f64::next_up)
+fn rounded<'de, D: Deserializer<'de>>(deserializer: D) -> Result<f64, D::Error> {
+    f64::deserialize(deserializer).map(|float| (float * 1e12).round() / 1e12)
 }
 
 #[test]
 fn a_normalised_value_passes() {
-    let value = (negative_zero(), Rounded(0.1), BTreeMap::from([(negative_zero(), 1)]));
+    let value = (negative_zero(), Rounded(0.1 + 0.2), BTreeMap::from([(negative_zero(), 1)]));
     assert_eq!(verdict(value.clone()), Ok(()));
     assert_eq!(verdict(Tagged::Only { value }), Ok(()));
+}
+
+#[test]
+fn a_hash_map_in_a_text_excuses_no_swap_beside_it() {
+    #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+    #[serde(into = "String", from = "String")]
+    struct Payment<const SWAPS: bool>([char; 2], std::collections::HashSet<char>);
+
+    impl<const SWAPS: bool> From<Payment<SWAPS>> for String {
+        fn from(Payment(names, notes): Payment<SWAPS>) -> Self {
+            names.into_iter().chain(notes).collect()
+        }
+    }
+
+    impl<const SWAPS: bool> From<String> for Payment<SWAPS> {
+        fn from(text: String) -> Self {
+            let letters = Vec::from_iter(text.chars());
+            let names = [letters[usize::from(SWAPS)], letters[usize::from(!SWAPS)]];
+            Self(names, letters[2..].iter().copied().collect())
+        }
+    }
+
+    for notes in ["xy", "xyz", "stuvwxyz"].repeat(10) {
+        assert_eq!(verdict(Payment::<false>(['A', 'B'], notes.chars().collect())), Ok(()));
+        let swapped = verdict(Payment::<true>(['A', 'B'], notes.chars().collect()));
+        assert_says(&swapped.expect_err("refused"), &["it would come back changed"]);
+    }
 }
 
 #[test]
@@ -107,6 +135,12 @@ fn a_parser_may_not_change_an_amount_or_drop_a_part() {
         String = String::from("-0.01"), |_| "0.01".into();
         Bytes = Bytes::from_static(b"abcd"), |bytes| bytes.slice(..2);
         f64 = 5000.0_f64, |amount| amount.min(100.0);
+        f64 = 0.1_f64, f64::next_up;
+        [f64; 2] = [59.9, 10.7], |[latitude, longitude]| [longitude, latitude];
+        (String, String) = (String::from("anna"), String::from("ben")), |(from, to)| (to, from);
+        [String; 2] = ["ben", "anna"].map(String::from), |mut pair| { pair.sort(); pair };
+        Vec<String> = ["anna", "ben"].map(String::from).to_vec(), |list| Vec::from_iter(list.into_iter().rev());
+        Bytes = Bytes::from_static(&[0, 0, 0, 7]), |bytes| Bytes::from_iter(bytes.iter().rev().copied());
         Vec<u8> = vec![1, 1], |list| list[1..].to_vec();
         Result<u8, u8> = Ok::<u8, u8>(1), |result| Err(result.unwrap_or_default());
     }
@@ -126,32 +160,6 @@ fn a_parser_may_not_change_an_amount_or_drop_a_part() {
             self.0.0.cmp(&other.0.0)
         }
     }
-}
-
-#[test]
-fn only_the_order_of_bytes_may_change_in_bincode() {
-    let keeps = |one: &str, other: &str| {
-        let [one, other] =
-            [one, other].map(|text| Encoding::Bincode.encode(&text).expect("encodable"));
-        Encoding::Bincode.keeps_data(&one, &other)
-    };
-    assert_eq!([keeps("a=1,b=2", "b=2,a=1"), keeps("JPY", "USD")], [true, false]);
-}
-
-#[test]
-fn the_audit_finds_a_text_after_any_other_part() {
-    let numbers =
-        (1_u8, 200_u8, 60_000_u16, -100_i8, -30_000_i16, u32::MAX, i64::MIN, u128::MAX, 0.5_f32);
-    let before = (
-        numbers,
-        Some(None::<u8>),
-        vec![0xa1_u8; 70_000],
-        "x".repeat(300),
-        Bytes::from(vec![0xd9; 70_000]),
-    );
-    let encode = |text: &str| Encoding::MessagePack.encode(&(&before, text)).expect("encodable");
-    let keeps = |text| Encoding::MessagePack.keeps_data(&encode("-0.0"), &encode(text));
-    assert_eq!([keeps("0.0"), keeps("0.00")], [true, false]);
 }
 
 /// Does not copy its text.
@@ -182,7 +190,8 @@ fn a_parser_gets_only_what_its_type_has_written() {
             Ok(Self(bytes))
         }
     }
-    Fingerprint::of_state(&PublicKey((0..48).collect()), 1).expect("serializable");
+    let key = PublicKey((0..48).collect());
+    assert_eq!(kontiki_values::survey::keeps_order(&key, Encoding::MessagePack), Ok(true));
     assert_eq!(FORGERIES.load(Ordering::Relaxed), 0);
 }
 
@@ -237,19 +246,8 @@ fn a_number_that_needs_arbitrary_precision_is_refused_by_a_build_without_it() {
 }
 
 #[test]
-fn earlier_formats_keep_their_hash_of_a_precise_number() {
-    #[derive(Serialize)]
-    struct Earlier {
-        #[serde(rename = "$serde_json::private::Number")]
-        text: &'static str,
-    }
-    let five = protocol::Format::Five;
-    for rules in [five.comparison(1), five.fields()] {
-        let [mut earlier, mut own] = [rules; 2].map(crate::values::digest::Digester::new);
-        earlier.add(0, &Earlier { text: "4" }).expect("serializable");
-        own.add(0, &Precise("4".into())).expect("serializable");
-        assert_eq!(own.completed().digest, earlier.completed().digest);
-    }
+fn a_precise_negative_zero_keeps_its_text() {
+    releases::assert_survives(Precise("-0".into()));
 }
 
 #[test]

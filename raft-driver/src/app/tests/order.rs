@@ -77,6 +77,7 @@ fn the_recorded_entries_and_their_snapshot_give_the_recorded_state() {
     replayed.follow(&log);
     let mut restored = Node::new(1, Numbers::default());
     restored.0.restore(replayed.0.applied(), &mut &snapshot[..]).expect("readable");
+    log.check(); // No call is proposed before the newest format has begun.
     append_with_key(&mut log, Some("key"), 7, 6, Order::Any, 6);
     for mut node in [replayed, restored] {
         assert_eq!(node.0.view().look(Replica::format), Format::Four);

@@ -42,16 +42,16 @@ fn the_clock_of_a_recorded_group_jumps_with_its_origin_and_not_with_its_term() {
 }
 
 #[test]
-fn a_check_in_format_6_begins_that_format_and_names_its_origin() {
+fn a_check_in_format_7_begins_that_format_and_names_its_origin() {
     let mut log = Log::founded(Watch);
     let mut node = Node::new(1, Watch);
     log.push(format::unhex(CHECKS).remove(0));
     // The origin 8, and a check without members at the time zero.
-    log.push(Bytes::from_static(b"\xf5K\x08\x08\0\0\0\0\0\0\0\x03\0\0\0\0"));
+    log.push(Bytes::from_static(b"\xf5K\x0a\x08\0\0\0\0\0\0\0\x03\0\0\0\0"));
     let roster = Roster { voters: Vec::new(), learners: Vec::new() };
     let check = Control::Check { roster, unix_ms: 0, is_start: false };
     let written = Payload::Command(check.encode_with_origin(8));
     assert_eq!(log.entries.last().map(|entry| &entry.payload), Some(&written));
     assert_eq!(node.execute(&mut log, ()), Response::Executed(30));
-    assert_eq!(node.0.view().look(|replica| replica.format()), Format::Six);
+    assert_eq!(node.0.view().look(|replica| replica.format()), Format::Seven);
 }

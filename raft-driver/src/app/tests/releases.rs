@@ -189,7 +189,7 @@ fn entries_and_snapshots_of_a_later_format_stop_a_node() {
     log.push(Bytes::from_static(b"\xf5K\x03"));
     assert_says(&node::<Last<Old>>().try_follow(&log).expect_err("unknown"), &["upgrade it"]);
     let error =
-        node::<Last<Old>>().0.restore(Index(1), &mut &b"\xffK\x08"[..]).expect_err("unknown");
+        node::<Last<Old>>().0.restore(Index(1), &mut &b"\xffK\x09"[..]).expect_err("unknown");
     assert_says(&error.to_string(), &["upgrade it"]);
 }
 

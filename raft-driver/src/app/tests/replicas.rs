@@ -6,7 +6,7 @@ use std::time::Duration;
 use super::group::{Log, Node, around, assert_says};
 use super::*;
 use crate::protocol::EffectResult::Done;
-use crate::protocol::{Closed, Control, Duty, Image, Response};
+use crate::protocol::{Closed, Control, Duty, Firing, Image, Response};
 
 /// A sum. Its code differs from node to node.
 #[derive(Default, Serialize, Deserialize)]
@@ -66,25 +66,31 @@ pub(super) fn group(codes: [Code; 3]) -> (Log, [Node<Sum>; 3]) {
 
 #[test]
 fn a_replica_that_differs_from_the_majority_has_diverged() {
-    for (code, what) in
-        [(Code::Adds(1), "`sum` of its state"), (Code::WrongResponse, "its responses")]
-    {
-        let (mut log, mut nodes) = group([code, Code::Usual, Code::Usual]);
-        log.compare(&mut nodes);
-        let (index, _) = log.command::<Sum>(Op::Add(5));
-        log.compare(&mut nodes);
-        let range = format!("entries {} to {}", index - 3, index + 1);
-        assert_says(&nodes[0].standing(), &["diverged", &range, what, "node 2 and node 3"]);
-        assert_eq!([nodes[1].standing(), nodes[2].standing()], ["sound", "sound"]);
-        assert_says(&nodes[0].snapshot().expect_err("it must keep its log"), &[what]);
-        log.check();
-        assert!(!log.report(&mut nodes[0]), "it has no vote any more");
-    }
+    let (mut log, mut nodes) = group([Code::Adds(1), Code::Usual, Code::Usual]);
+    log.compare(&mut nodes);
+    let (index, _) = log.command::<Sum>(Op::Add(5));
+    log.compare(&mut nodes);
+    let range = format!("entries {} to {}", index - 3, index + 1);
+    let what = "`sum` of its state";
+    assert_says(&nodes[0].standing(), &["diverged", &range, what, "node 2 and node 3"]);
+    assert_eq!([nodes[1].standing(), nodes[2].standing()], ["sound", "sound"]);
+    assert_says(&nodes[0].snapshot().expect_err("it must keep its log"), &[what]);
+    log.check();
+    assert!(!log.report(&mut nodes[0]), "it has no vote any more");
+}
+
+#[test]
+fn a_difference_in_responses_alone_stops_no_replica() {
+    let (mut log, mut nodes) = group([Code::WrongResponse, Code::Usual, Code::Usual]);
+    log.compare(&mut nodes);
+    log.command::<Sum>(Op::Add(5));
+    log.compare(&mut nodes);
+    assert_eq!(nodes.each_ref().map(Node::standing), ["sound"; 3]);
 }
 
 #[test]
 fn a_check_is_kept_until_each_member_has_reported_on_it_or_a_later_one() {
-    let (mut log, mut nodes) = group([Code::WrongResponse, Code::Usual, Code::Usual]);
+    let (mut log, mut nodes) = group([Code::Adds(1), Code::Usual, Code::Usual]);
     log.command::<Sum>(Op::Add(5));
     log.check();
     log.report(&mut nodes[1]);
@@ -93,7 +99,7 @@ fn a_check_is_kept_until_each_member_has_reported_on_it_or_a_later_one() {
     log.compare(&mut nodes[..2]);
     log.control(&late);
     nodes[0].follow(&log);
-    assert_says(&nodes[0].standing(), &["diverged", "its responses", "node 2 and node 3"]);
+    assert_says(&nodes[0].standing(), &["diverged", "`sum`", "node 2 and node 3"]);
 }
 
 #[test]
@@ -159,27 +165,25 @@ fn a_release_that_changes_the_past_on_all_nodes_is_noticed() {
 
 #[test]
 fn a_release_that_changes_the_past_is_noticed_after_a_check_that_the_node_has_passed_over() {
-    for code in [Code::Adds(1), Code::WrongResponse] {
-        let (mut log, mut nodes) = group([Code::Usual; 3]);
-        log.command::<Sum>(Op::Add(5));
-        log.compare(&mut nodes[1..]);
-        log.command::<Sum>(Op::Add(5));
-        log.compare(&mut nodes[..1]);
-        let mut changed = Node::restarted(1, sum(code), &log);
-        changed.follow(&log);
-        assert_says(&changed.standing(), &["diverged", "its previous run"]);
-    }
+    let (mut log, mut nodes) = group([Code::Usual; 3]);
+    log.command::<Sum>(Op::Add(5));
+    log.compare(&mut nodes[1..]);
+    log.command::<Sum>(Op::Add(5));
+    log.compare(&mut nodes[..1]);
+    let mut changed = Node::restarted(1, sum(Code::Adds(1)), &log);
+    changed.follow(&log);
+    assert_says(&changed.standing(), &["diverged", "its previous run"]);
 }
 
 #[test]
 fn a_divergence_that_the_previous_run_had_too_is_repaired_again() {
-    let (mut log, mut nodes) = group([Code::WrongResponse, Code::Usual, Code::Usual]);
+    let (mut log, mut nodes) = group([Code::Adds(1), Code::Usual, Code::Usual]);
     log.command::<Sum>(Op::Add(5));
     log.compare(&mut nodes);
     let mut repaired = [Node::new(1, sum(Code::Usual))];
     log.command::<Sum>(Op::Add(5));
     log.compare(&mut repaired);
-    let mut restarted = Node::restarted(1, sum(Code::WrongResponse), &log);
+    let mut restarted = Node::restarted(1, sum(Code::Adds(1)), &log);
     restarted.follow(&log);
     assert_says(&restarted.standing(), &["diverged", "node 2 and node 3"]);
 }
@@ -271,7 +275,10 @@ fn timers_fire_once_and_never_early_also_around_a_panic() {
     for (amount, at_ms) in [(100, 30), (1, 10), (13, 20)] {
         node.execute(&mut log, Op::AddAt(amount, at_ms));
     }
-    assert_eq!(node.overview().next_timers_ms, [10]);
+    assert_eq!(
+        node.overview().timers.time_left(Default::default()),
+        Some(Duration::from_millis(10))
+    );
     for (clock_ms, expected) in [(9, 0), (10, 1), (10, 1), (40, 1), (40, 101), (40, 101)] {
         log.control(&Control::Fire { clock_ms });
         node.follow(&log);
@@ -279,6 +286,27 @@ fn timers_fire_once_and_never_early_also_around_a_panic() {
     }
     node.execute(&mut log, Op::Add(13));
     assert_eq!(node.state(|it| (it.sum, it.timers.is_empty())), (101, true), "after a rebuild");
+}
+
+#[test]
+fn an_entry_fires_only_the_timer_that_it_names_and_a_panic_keeps_that_timer() {
+    let (mut log, [mut node, ..]) = group([Code::Usual; 3]);
+    for (amount, at_ms) in [(100, 30), (1, 10), (13, 20)] {
+        node.execute(&mut log, Op::AddAt(amount, at_ms));
+    }
+    let timers = node.state(|it| Vec::from_iter(it.timers.iter().map(|(timer, _)| timer)));
+    for (position, expected) in [(2, 0), (0, 1), (0, 1), (1, 1), (2, 101)] {
+        log.control(&Control::Timer(Firing {
+            clock_ms: 40,
+            timer: timers[position],
+            command: None,
+        }));
+        node.follow(&log);
+        assert_eq!(node.state(|it| it.sum), expected, "after timer {position}");
+    }
+    node.execute(&mut log, Op::Add(13));
+    let failed = node.state(|it| Vec::from_iter(it.timers.failed().map(|(timer, _)| timer)));
+    assert_eq!(failed, [timers[1]], "after a rebuild");
 }
 
 #[test]

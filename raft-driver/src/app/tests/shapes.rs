@@ -158,7 +158,7 @@ fn run(random: &mut Pcg64) {
                 // A node that replays the whole log must not wait for that state again.
                 log.entries.last_mut().expect("forced").payload = Payload::Empty;
             }
-            4 => log.begin_heavy_load(),
+            4 => log.check(),
             _ => {
                 let mut amounts: Amounts =
                     [1, 2, 3, 4].map(|amount| amount * random.random_range(0..2));
@@ -394,14 +394,14 @@ fn a_deserialize_that_accepts_only_a_map_gets_one() {
 }
 
 #[test]
-fn the_recorded_shapes_and_sums_of_format_6_give_the_recorded_state() {
+fn the_recorded_shapes_of_format_6_give_the_recorded_state() {
     let (entries, snapshot) = format::read(RECORDED);
     let mut log = Log::founded(First::default());
     log.entries.clear();
     entries.into_iter().for_each(|entry| _ = log.push(entry));
     let mut replayed = Node::restarted(1, First::default(), &log);
     replayed.follow(&log);
-    assert!(replayed.overview().confirmed > Index(256), "the recorded sums agree");
+    assert_eq!(replayed.standing(), "sound");
     let mut restored = Node::new(2, Second::default());
     restored.0.restore(replayed.0.applied(), &mut &snapshot[..]).expect("readable");
     log.command_of(&replayed, &[9, 8, 7, 6].into());
@@ -416,9 +416,33 @@ fn the_recorded_shapes_and_sums_of_format_6_give_the_recorded_state() {
 fn a_command_has_the_ids_of_its_empty_and_skipped_fields_for_a_decode_test() {
     let fields = |amounts: Amounts| {
         let prepared = Prepared::new::<First>(&amounts.into()).flatten();
-        BTreeSet::from_iter(prepared.expect("accepted").fields())
+        BTreeSet::from_iter(prepared.expect("accepted").facts().iter().copied())
     };
     assert!(!fields([1, 2, 3, 0]).is_subset(&fields([1, 2, 3, 4])));
-    let empty = Prepared::new::<Last<Point>>(&Point { x: 0, y: 0 }).flatten();
-    assert_eq!(empty.expect("accepted").fields().count(), 2);
+}
+
+#[test]
+fn optional_fields_leave_room_in_the_list_for_other_commands() {
+    macro_rules! update {
+        ($($name:ident)*) => {
+            #[derive(Serialize, Deserialize)]
+            struct Update { $(#[serde(default, skip_serializing_if = "is_zero")] $name: u8,)* }
+
+            fn update(mut bits: u16) -> Update {
+                Update { $($name: { bits = bits.rotate_right(1); (bits >> 15) as u8 },)* }
+            }
+        };
+    }
+    update!(a b c d e f g h i j k l);
+    type Either = Last<Result<Update, Point>>;
+    let mut log = Log::founded::<Either>(Last(None));
+    let mut node = Node::<Either>::new(1, Last(None));
+    node.follow(&log);
+    for bits in 0..1500 {
+        assert_eq!(node.call(&mut log, &Ok(update(bits))), Ok(()));
+    }
+    let point = Err(Point { x: 1, y: 2 });
+    node.call(&mut log, &point).expect("executed");
+    assert!(!log.command_of(&node, &point).command().contains(&b'y'), "its names are listed");
+    assert!(node.snapshot().expect("sound").1.len() < 4000);
 }

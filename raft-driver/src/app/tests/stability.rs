@@ -1,4 +1,4 @@
-//! A field that differs from its own round trip is left out of the comparison, and all others are compared.
+//! A part that differs from its own round trip raises no alarm, and hides no other difference.
 
 use std::collections::HashMap;
 
@@ -8,7 +8,7 @@ use serde::{Deserializer, Serializer};
 use super::group::{Log, Node, assert_says};
 use super::normalised::negative_zero;
 use super::*;
-use crate::protocol::{Format, Prepared, Replica, Response};
+use crate::protocol::{Format, Replica, Response};
 use crate::tables::Table;
 
 /// The entries of a ledger that has booked a negative zero, and its snapshot. See [`super::format`].
@@ -109,7 +109,7 @@ fn uncompared<A: App>(node: &Node<A>) -> Vec<String> {
 
 #[track_caller]
 fn assert_sound<A: App>(log: &mut Log, nodes: &mut [Node<A>]) {
-    log.compare(nodes);
+    log.settle(nodes);
     nodes.iter().for_each(|node| assert_eq!(node.standing(), "sound"));
 }
 
@@ -123,16 +123,14 @@ fn nodes_that_begin_with_a_normalised_snapshot_agree_with_one_that_has_never_tak
     let mut nodes = [1, 2, 3].map(|id| Node::new(id, with_tables()));
     let mut writer = Node::new(4, with_tables());
     assert!(matches!(writer.execute(&mut log, Step::Charge), Response::Executed((Some(_), _))));
-    // The second snapshot comes back exactly, and must still name the field.
     let [first, second, _] = &mut nodes;
     first.restore(&writer).expect("restored");
     second.restore(first).expect("restored");
-    assert_eq!(uncompared(second), ["`fees.*` of the state"]);
     for _ in 0..2 {
         log.command::<Ledger>(Step::Pad(String::new()));
         assert_sound(&mut log, &mut nodes);
     }
-    assert_eq!(uncompared(&nodes[2]), ["`_` of the responses"]);
+    assert!(nodes.iter().all(|node| uncompared(node).is_empty()));
 }
 
 /// A time that is written as a float, and comes back rounded.
@@ -153,23 +151,58 @@ impl From<Seconds> for f64 {
 }
 
 #[derive(Default, Serialize, Deserialize)]
-struct Orders {
+struct Orders<const HAS_STANDBY: bool = false> {
     open: Vec<(Decimal, Seconds)>,
     closed: Vec<(Decimal, Seconds)>,
+    balance: f64,
+    #[serde(skip)]
+    fee: f64,
 }
 
-impl App for Orders {
-    /// True to open an order, and false to close one.
-    type Command = bool;
-    type Response = ();
+impl<const HAS_STANDBY: bool> App for Orders<HAS_STANDBY> {
+    const STANDBY: bool = HAS_STANDBY;
+    /// True to open an order, and false to close one. `None` panics.
+    type Command = Option<bool>;
+    type Response = Vec<(Decimal, Seconds)>;
 
-    fn apply(&mut self, _: &Context, opens: bool) {
-        if opens {
+    fn apply(&mut self, _: &Context, opens: Option<bool>) -> Self::Response {
+        if opens.expect("on purpose") {
             self.open.push((negative_zero(), Seconds(0.1 + 0.2)));
         } else {
             self.closed.extend(self.open.pop());
+            self.balance += 1.5 + self.fee;
         }
+        self.open.clone()
     }
+}
+
+#[test]
+fn a_standby_and_a_rounded_float_survive_an_unrelated_panic() {
+    let mut log = Log::founded(Orders::<true>::default());
+    let mut nodes = [1, 2, 3].map(|id| Node::new(id, Orders::<true>::default()));
+    for opens in [Some(true), Some(true), None, Some(false), None, Some(true)] {
+        let (index, _) = log.command::<Orders>(opens);
+        nodes.iter_mut().for_each(|node| node.follow(&log));
+        if opens.is_none() {
+            log.control(&protocol::Control::Reject { index });
+        }
+        assert_sound(&mut log, &mut nodes);
+    }
+    assert_eq!(nodes[0].state(|orders| (orders.open.len(), orders.closed.len())), (2, 1));
+}
+
+#[test]
+fn a_rounded_float_hides_no_difference_in_another_float() {
+    let orders = |fee| Orders::<false> { fee, ..Orders::default() };
+    let mut log = Log::founded(orders(0.0));
+    let mut nodes = [1, 2, 3].map(|id| Node::new(id, orders(if id == 1 { 0.25 } else { 0.0 })));
+    log.command::<Orders>(Some(true));
+    assert_sound(&mut log, &mut nodes);
+    nodes.iter().for_each(|node| _ = node.snapshot().expect("taken"));
+    assert_eq!(uncompared(&nodes[0]), ["`open.*.*` of the state"]);
+    log.command::<Orders>(Some(false));
+    log.settle(&mut nodes);
+    assert_says(&nodes[0].standing(), &["diverged", "`balance`"]);
 }
 
 #[test]
@@ -197,17 +230,20 @@ fn a_state_in_bincode_may_be_rounded_too() {
 
 #[test]
 fn a_normalised_value_may_move_to_another_field_after_a_snapshot() {
-    let mut log = Log::founded(Orders::default());
-    let mut nodes = [1, 2, 3].map(|id| Node::new(id, Orders::default()));
-    log.command::<Orders>(true);
+    let mut log = Log::founded(Orders::<false>::default());
+    let mut nodes = [1, 2, 3].map(|id| Node::new(id, Orders::<false>::default()));
+    log.command::<Orders>(Some(true));
     assert_sound(&mut log, &mut nodes);
-    let mut restarted = [1, 2, 3].map(|id| Node::new(id, Orders::default()));
+    let mut restarted = [1, 2, 3].map(|id| Node::new(id, Orders::<false>::default()));
     for node in &mut restarted {
         node.restore(&nodes[0]).expect("restored");
     }
-    log.command::<Orders>(false);
+    log.command::<Orders>(Some(false));
     assert_sound(&mut log, &mut nodes);
     assert_sound(&mut log, &mut restarted);
+    // A snapshot of the restarted node comes back exactly, and must still excuse the moved float.
+    nodes[2].restore(&restarted[0]).expect("restored");
+    assert_sound(&mut log, &mut nodes);
 }
 
 #[test]
@@ -223,15 +259,6 @@ fn a_map_behind_a_conversion_raises_no_alarm_at_any_size() {
             let [first, second, _] = &mut nodes;
             first.restore(second).expect("restored");
         }
-        assert_eq!(
-            uncompared(&nodes[2]),
-            [
-                "`_` of the responses",
-                "`listed.entries.*._` of the state",
-                "`packed` of the state",
-                "the text in some rows of the table `last`"
-            ]
-        );
     }
 }
 
@@ -262,7 +289,6 @@ fn undoes_a_panic<const HAS_STANDBY: bool>() {
     nodes.iter_mut().for_each(|node| node.follow(&log));
     log.control(&protocol::Control::Reject { index });
     assert_sound(&mut log, &mut nodes);
-    assert!(uncompared(&nodes[0]).contains(&"`fees.*` of the state".to_owned()));
     nodes[0].snapshot().expect("taken");
 }
 
@@ -273,45 +299,49 @@ fn the_savepoint_and_the_standby_may_differ_in_unstable_fields() {
 }
 
 #[test]
-fn a_group_before_format_6_takes_no_snapshot_that_a_member_would_misjudge() {
-    let mut log = Log::founded(Ledger::<false>::default()).in_format_5();
+fn a_key_tells_commands_apart_by_their_data_and_by_an_order_that_they_keep() {
+    let mut log = Log::founded(Ledger::<false>::default());
     let mut node = Node::new(1, Ledger::<false>::default());
-    node.execute(&mut log, Step::Charge);
-    assert_says(&node.snapshot().expect_err("too early"), &["`fees.*`", "upgrade Kontiki"]);
-}
-
-#[test]
-fn a_group_before_format_6_refuses_a_row_that_a_member_would_refuse() {
-    let mut log = Log::founded(with_tables()).in_format_5();
-    assert!(matches!(
-        Node::new(1, with_tables()).execute(&mut log, Step::Charge),
-        Response::Panicked(_)
-    ));
-}
-
-#[test]
-fn the_retry_of_an_unordered_command_has_its_fingerprint() {
-    let entry = |len| {
+    let unordered = |len| {
         let map = HashMap::from_iter((0..len).map(|key| (key, key)));
-        let command = Step::Ignore(Packed(map.clone()), Listed(map));
-        let mut prepared = Prepared::default();
-        prepared.set_key::<Ledger>(b"key", &command).expect("serializable");
-        format!("{prepared:?}")
+        Step::Ignore(Packed(map.clone()), Listed(map))
     };
-    assert_eq!(entry(8), entry(8));
-    assert_ne!(entry(8), entry(9));
+    let mut is_reused = |key: &[u8], command| {
+        log.keyed::<Ledger>(key, &command);
+        protocol::KeyRefusal::in_response(&node.last_response(&log)).is_some()
+    };
+    assert_eq!(
+        [8, 8, 8, 9].map(|len| is_reused(b"map", unordered(len))),
+        [false, false, false, true]
+    );
+    let texts = ["12.50", "12.50", "21.50"].map(|text| is_reused(b"text", Step::Pad(text.into())));
+    assert_eq!(texts, [false, false, true]);
+    assert_eq!(node.state(|ledger| ledger.count), 2);
 }
 
 #[test]
-fn the_recorded_snapshot_of_format_6_names_its_unstable_field() {
+fn a_key_of_an_earlier_format_matches_by_its_name() {
+    let mut log = Log::founded(Ledger::<false>::default()).in_format_6();
+    let mut node = Node::new(1, Ledger::<false>::default());
+    log.keyed::<Ledger>(b"key", &Step::Pad("first".into()));
+    let first = node.last_response(&log);
+    log.check();
+    node.follow(&log);
+    let mut restored = Node::new(2, Ledger::<false>::default());
+    restored.restore(&node).expect("restored");
+    log.keyed::<Ledger>(b"key", &Step::Pad("its fingerprint is another one now".into()));
+    assert_eq!([node.last_response(&log), restored.last_response(&log)], [first.clone(), first]);
+}
+
+#[test]
+fn the_recorded_snapshot_of_format_6_agrees_with_a_replay_of_its_log() {
     let (entries, snapshot) = format::read(FORMAT_6);
     let mut log = Log::recorded(entries);
     let mut nodes = [1, 2, 3].map(|id| Node::new(id, Ledger::<false>::default()));
     nodes[0].0.restore(Index(log.entries.len() as u64), &mut &snapshot[..]).expect("readable");
     assert_sound(&mut log, &mut nodes);
-    assert_eq!(uncompared(&nodes[0]), ["`fees.*` of the state"]);
     for node in &nodes {
-        assert_eq!(node.0.view().look(|replica| replica.format()), Format::Six);
+        assert_eq!(node.0.view().look(|replica| replica.format()), Format::NEWEST);
         node.state(|ledger| assert_eq!(ledger.fees, [Decimal::ZERO]));
     }
 }

@@ -137,9 +137,10 @@ fn all_of_a_snapshot_is_checked() {
     };
     assert_eq!(restored(written(Step::Note)), Ok((1 << 20, vec![Some(json!(null))])));
     // The same two commands in format 2.
-    let error = restored(recorded(include_str!("format-2-shop.txt")))
-        .expect_err("bincode cannot read JSON");
-    assert_says(&error, &["could not be restored", "upgrade Kontiki on all members"]);
+    assert_eq!(
+        restored(recorded(include_str!("format-2-shop.txt"))),
+        restored(written(Step::Note))
+    );
     let error = restored(written(Step::Pay)).expect_err("the receipt would be lost");
     assert_says(&error, &["could not be restored", "`orders.*.receipt`", "`untagged`"]);
     assert!(Runner::new(Shop { orders: vec![PAID], ..Shop::default() }).is_err());
@@ -181,9 +182,6 @@ fn a_group_of_format_2_compares_as_a_whole_once_it_has_begun_the_newest_format()
         [1, 2, 3].map(|id| Node::new(id, Jobs { is_reversed: id == 1, ..Jobs::default() }));
     nodes[1].follow(&log);
     assert_eq!(nodes[1].snapshot().expect("sound").1[..3], *b"\xffK\x02");
-    // A check begins the newest format only after its own digests.
-    log.compare(&mut nodes);
-    assert_eq!(nodes[0].standing(), "sound", "by the rules of format 2");
     log.compare(&mut nodes);
     assert_says(&nodes[0].standing(), &["diverged", "differs in its state"]);
     let mut restored = node::<Jobs>();

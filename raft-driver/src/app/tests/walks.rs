@@ -1,4 +1,4 @@
-//! The walk that hashes a value writes the bytes of a plain encoding, and changes no hash.
+//! The typed walk writes the bytes of other writers, and its hashes do not depend on what it writes.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -6,13 +6,9 @@ use serde::Serializer;
 use serde::ser::{SerializeSeq, SerializeTuple};
 
 use super::*;
-use crate::codec::packer::Packer;
-use crate::values::digest::{Digester, Rules};
-use crate::values::lean::Hashes;
-use crate::values::responses::ResponseSums;
-use crate::values::stability::RowStability;
-
-const RULES: [Rules; 3] = [Rules::Format2, Rules::Fields, Rules::newest(2)];
+use kontiki_values::codec::{Hashes, Packer, Walk};
+use kontiki_values::digest::{CommandSums, of_row};
+use kontiki_values::survey::{Findings, Survey};
 
 #[derive(Serialize)]
 #[serde(rename = "_ExtStruct")]
@@ -39,7 +35,7 @@ struct Flat {
     rest: BTreeMap<String, u8>,
 }
 
-/// Returns a value with all parts of serde's data model, and more fields than a digest keeps.
+/// Returns a value with all parts of serde's data model.
 fn everything() -> impl Serialize {
     let notes = [None, Some(true)].map(|note| Variant::Struct { note });
     let rest = (0..600).map(|key| (format!("key {key}"), key as u8)).collect();
@@ -57,24 +53,14 @@ fn everything() -> impl Serialize {
 }
 
 pub(super) fn assert_same_in_one_walk(value: &impl Serialize) {
-    for rules in RULES.into_iter().chain([Rules::Format3]) {
-        let mut one = Digester::new(rules);
-        let mut bytes = vec![7];
-        let packed = one.add_and_pack(1, value, Some(Packer::new(&mut bytes)));
-        assert_eq!(
-            packed.clone().map(|_| bytes[1..].to_vec()),
-            Encoding::MessagePack.encode(value)
-        );
-        assert_eq!(bytes[0], 7);
-        let Ok(summary) = packed else { continue };
-        let mut two = Digester::new(rules);
-        let mut total = Digester::for_total(rules);
-        for other in [two.add(1, value), two.summarize(value), total.add(1, value)] {
-            assert_eq!(other.expect("hashed").identity, summary.identity);
-        }
-        assert_eq!(total.total, one.total);
-        assert_eq!(one.completed().digest, two.completed().digest);
-    }
+    let mut bytes = vec![7];
+    let packed = Hashes::pack(value, Some(Packer::new(&mut bytes)));
+    assert_eq!(packed.clone().map(|_| bytes[1..].to_vec()), Encoding::MessagePack.encode(value));
+    assert_eq!(bytes[0], 7);
+    let Ok(hashes) = packed else { return };
+    let (marked_hashes, marked) = value.marked().expect("encoded");
+    assert_eq!([Hashes::of(value).expect("hashed"), marked_hashes], [hashes; 2]);
+    assert_eq!(kontiki_values::diff::diff(&bytes[1..], &marked), Ok(Default::default()));
 }
 
 #[test]
@@ -87,33 +73,16 @@ fn all_parts_have_the_bytes_of_another_writer() {
 
 #[test]
 fn the_digests_are_the_recorded_ones() {
-    let hashes = RULES.map(|rules| {
-        let mut digester = Digester::new(rules);
-        for number in 0..3 {
-            digester
-                .add_and_pack(number, &everything(), Some(Packer::new(&mut Vec::new())))
-                .expect("encodable");
-        }
-        let facts =
-            (digester.total, digester.whole, digester.structure, digester.bytes, &digester.digest);
-        xxhash_rust::xxh3::xxh3_64(&encode(&facts).expect("encodable"))
-    });
-    assert_eq!(hashes, [14539768179493677386, 2934889382872875181, 15619621485502918399]);
-}
-
-#[test]
-fn the_lean_sums_are_the_recorded_ones() {
-    let mut sums = ResponseSums::lean(Rules::newest(2), 0);
     let value = everything();
-    for index in [1, 1000, 1001] {
-        let mut hashes = Hashes::of(&value).expect("hashed");
-        // The value has floats, but its hash as a whole must be recorded too.
-        hashes.may_change = index == 1000;
-        sums.add(index, &value, &hashes).expect("hashed");
-    }
-    let digester = sums.completed(&Default::default());
-    let facts = encode(&digester.digest).expect("encodable");
-    assert_eq!(xxhash_rust::xxh3::xxh3_64(&facts), 5651388446507477607);
+    let survey = Survey::of(&value, 2, &Findings::default()).expect("encodable");
+    let report = xxhash_rust::xxh3::xxh3_64(&encode(&survey.digest).expect("encodable"));
+    let row = of_row(1, &Encoding::MessagePack.encode(&value).expect("encodable")).expect("read");
+    let CommandSums { data, order, whole, names, .. } =
+        CommandSums::of(&value.marked().expect("encodable").1).expect("read");
+    assert_eq!(
+        [report, row, data ^ order.rotate_left(1) ^ whole.rotate_left(2) ^ names],
+        [15864342606157723829, 3774816428608455544, 9380076645691557147]
+    );
 }
 
 #[test]
@@ -157,7 +126,6 @@ fn a_value_and_its_decoded_copy_are_each_walked_once() {
     let walks = || WALKS.swap(0, Ordering::Relaxed);
     let mut log = group::Log::founded(Counted);
     let mut node = group::Node::new(1, Counted);
-    log.begin_heavy_load();
     node.execute(&mut log, Counted);
     walks();
     log.command::<Counted>(Counted);
@@ -170,7 +138,7 @@ fn a_value_and_its_decoded_copy_are_each_walked_once() {
     assert_eq!(walks(), 1, "a response that its reader checks");
     node.execute(&mut log, Counted);
     walks();
-    RowStability::default().encode("t", &Counted, 0).expect("encodable");
+    Tables::default().insert(crate::tables::Table::new("t"), 0_u8, &Counted);
     assert_eq!(walks(), 2, "a row");
     node.snapshot().expect("encodable");
     assert_eq!(walks(), 2, "a state");

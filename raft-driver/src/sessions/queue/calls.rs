@@ -1,4 +1,5 @@
-//! The calls with one command each, which may be executed in any order. They wait in an adaptive LIFO queue.
+//! The calls that may be executed in any order: single commands, and the beginnings of lists. They wait in an
+//! adaptive LIFO queue.
 //!
 //! Calls that begin at about the same time wait together, as a *piece*. Only the newest piece lingers. Pieces
 //! are admitted in the order of their deadlines, so none starves while all can end in time. Under a lasting
@@ -8,6 +9,7 @@
 //! *fresh* call, the newest, go first.
 
 use std::collections::VecDeque;
+use std::mem;
 use std::time::Duration;
 
 use kontiki_core::Instant;
@@ -37,7 +39,7 @@ pub(super) struct Calls<C> {
 
 pub(super) struct Piece<C> {
     pub(super) submission: Submission,
-    /// The caller of each command. Empty for a list or a stream.
+    /// The callers, in the order of their commands. Empty for a sequence.
     pub(super) callers: VecDeque<C>,
 }
 
@@ -55,6 +57,7 @@ impl<C: Caller> Calls<C> {
     /// Adds a call that has begun at this time. Returns whether the queue needs a poll.
     #[inline]
     pub(super) fn submit(&mut self, mut call: Submission, began: Instant, caller: C) -> bool {
+        let len = call.commands.len();
         let size_bytes = call.commands.size_bytes();
         self.sweep_in_bytes = self.sweep_in_bytes.saturating_sub(size_bytes);
         let latest = call.deadline + OVERTAKING_MAX;
@@ -77,7 +80,7 @@ impl<C: Caller> Calls<C> {
             }
         }
         let is_first = self.linger.is_empty();
-        self.linger.on_arrived(began + LINGER_MAX, 1, size_bytes);
+        self.linger.on_arrived(began + LINGER_MAX, len, size_bytes);
         is_first || self.linger.is_released() || self.linger.is_full()
     }
 
@@ -87,7 +90,7 @@ impl<C: Caller> Calls<C> {
         self.waiting.front().map(|piece| piece.submission.deadline)
     }
 
-    /// Admits up to `room` calls that no longer linger, and that still have their callers.
+    /// Admits up to `room` commands of calls that no longer linger, and that still have their callers.
     pub(super) fn take(&mut self, now: Instant, window: &Window, room: usize) -> Option<Piece<C>> {
         let at = loop {
             let oldest_age = window.age(now, self.first_deadline()?);
@@ -100,11 +103,9 @@ impl<C: Caller> Calls<C> {
             }
             self.waiting.remove(at);
         };
-        let Piece { submission, callers } = &mut self.waiting[at];
-        let len = callers.len().min(room);
-        let taken =
-            Piece { submission: submission.split_to(len), callers: callers.drain(..len).collect() };
-        if callers.is_empty() {
+        let taken = self.waiting[at].split_to(room);
+        let len = taken.submission.commands.len();
+        if self.waiting[at].callers.is_empty() {
             self.waiting.remove(at);
         }
         let fresh_max = if self.waiting.is_empty() { 0 } else { self.linger.in_flight + len };
@@ -113,14 +114,20 @@ impl<C: Caller> Calls<C> {
         Some(taken)
     }
 
-    /// Ends an admitted call.
+    /// Passes the next outcome of a batch to the first of its callers, if it has any.
     #[inline]
     pub(super) fn deliver<F: Failure>(
         &mut self,
-        caller: C,
+        callers: &mut VecDeque<C>,
         outcome: CommandResult<F>,
         effects: &mut Effects<F, C>,
-    ) {
+    ) where
+        C: Caller<Failure = F>,
+    {
+        if let Some(list) = callers.front_mut().filter(|caller| caller.open() > 1) {
+            return list.collect(outcome);
+        }
+        let Some(caller) = callers.pop_front() else { return };
         let is_unknown = outcome.as_ref().is_err_and(|failure| failure.retry() == Retry::Needed);
         self.fresh += usize::from(is_unknown);
         self.haste.on_ended(self.linger.in_flight);
@@ -133,13 +140,16 @@ impl<C: Caller> Calls<C> {
         limit: Instant,
         failure: &F,
         effects: &mut Effects<F, C>,
-    ) {
+    ) where
+        C: Caller<Failure = F>,
+    {
         while let Some(piece) =
             self.waiting.pop_front_if(|piece| piece.submission.deadline <= limit)
         {
-            for caller in piece.callers.into_iter().filter(|caller| !caller.has_left()) {
+            for mut caller in piece.callers.into_iter().filter(|caller| !caller.has_left()) {
+                self.fresh += caller.open();
+                (1..caller.open()).for_each(|_| caller.collect(Err(failure.clone())));
                 effects.outcomes.push((caller, Err(failure.clone())));
-                self.fresh += 1;
             }
         }
     }
@@ -152,17 +162,44 @@ impl<C: Caller> Piece<C> {
         let Submission { commands, frames, deadline } = &self.submission;
         let is_large = commands.size_bytes().max(call.commands.size_bytes()) >= FULL_BYTES;
         let is_near = call.deadline < *deadline + LOSS_MAX;
-        !is_large && is_near && commands.len() < FULL_REQUESTS && *frames == call.frames
+        !is_large
+            && is_near
+            && commands.len() + call.commands.len() <= FULL_REQUESTS
+            && *frames == call.frames
+    }
+
+    /// Removes up to `room` of the first commands. A list that is cut gets its other commands back.
+    fn split_to(&mut self, room: usize) -> Self {
+        if room >= self.submission.commands.len() {
+            return Self {
+                submission: self.submission.split_to(room),
+                callers: mem::take(&mut self.callers),
+            };
+        }
+        let submission = self.submission.split_to(room);
+        let mut callers = VecDeque::new();
+        let mut left = room;
+        while let Some(mut caller) = self.callers.pop_front_if(|_| left > 0) {
+            if caller.open() > left {
+                caller.take_back(self.submission.commands.split_to(caller.open() - left));
+            }
+            left -= caller.open();
+            callers.push_back(caller);
+        }
+        Self { submission, callers }
     }
 
     /// Removes the calls whose callers have left. Returns whether any call remains.
     fn remove_cancelled(&mut self) -> bool {
         if self.callers.iter().any(Caller::has_left) {
-            let mut all = std::mem::take(&mut self.callers).into_iter();
-            self.submission.commands.retain(|| {
-                let present = all.next().filter(|caller| !caller.has_left());
-                present.map(|caller| self.callers.push_back(caller)).is_some()
+            let mut stays = Vec::new();
+            self.callers.retain(|caller| {
+                let is_present = !caller.has_left();
+                stays.resize(stays.len() + caller.open(), is_present);
+                is_present
             });
+            let mut stays = stays.into_iter();
+            self.submission.commands.retain(|| stays.next() == Some(true));
         }
         !self.callers.is_empty()
     }

@@ -25,6 +25,20 @@ type Queue = super::Queue<NoAnswer, Mailbox>;
 struct Mailbox(Rc<RefCell<Option<CommandResult<NoAnswer>>>>);
 
 impl Caller for Mailbox {
+    type Failure = NoAnswer;
+
+    fn open(&self) -> usize {
+        1
+    }
+
+    fn collect(&mut self, _: CommandResult<NoAnswer>) {
+        unreachable!("it has one command");
+    }
+
+    fn take_back(&mut self, _: Commands) {
+        unreachable!("it has one command");
+    }
+
     fn has_left(&self) -> bool {
         Rc::strong_count(&self.0) == 1
     }

@@ -39,7 +39,7 @@ impl Head {
     pub(super) fn decode(row: &[u8]) -> Result<(Self, &[u8]), String> {
         let (mut numbers, image) = row.split_at_checked(32).ok_or(MALFORMED)?;
         let [index, space, sum, bytes] = [(); 4].map(|()| numbers.get_u64());
-        Ok((Self { index: Index(index), space, size: Size { sum, bytes } }, image))
+        Ok((Self { index: Index(index), space, size: Size { sum, bytes, compared: sum } }, image))
     }
 }
 

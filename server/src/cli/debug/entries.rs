@@ -6,11 +6,13 @@ use std::fmt::Display;
 use std::io::{self, Write};
 use std::path::Path;
 use std::sync::Arc;
+use std::time::UNIX_EPOCH;
 
 use bytes::Bytes;
 use clap::Args;
+use kontiki::Deadline;
 use kontiki::codec::Encoding;
-use kontiki::internal::{Aborts, CommandNames, Control, Files, Listed, SkipVote};
+use kontiki::internal::{Aborts, CommandNames, Control, Files, Firing, Listed, SkipVote};
 use kontiki::kontiki_storage::RealDisk;
 use kontiki::kontiki_storage::internal::{Retained, RetainedError};
 use kontiki::machine::{Entry, Payload};
@@ -263,6 +265,11 @@ impl Fields {
                 self.add("call", format_args!(r#""{call:016x}""#));
             }
             Listed::Session => self.kind("session"),
+            Listed::TimeOfDay(correction) => {
+                self.kind("time_of_day");
+                self.add("earliest", json!(date(correction.earliest_ms)));
+                self.add("latest", json!(date(correction.latest_ms)));
+            }
             Listed::Control(control) => self.control(&control),
             Listed::Other => match SkipVote::decode(entry) {
                 Some(SkipVote { index, member }) => {
@@ -278,6 +285,23 @@ impl Fields {
     fn control(&mut self, control: &Control) {
         match control {
             Control::Fire { .. } => self.kind("timer"),
+            Control::Timer(Firing { timer, command, .. }) => {
+                self.kind("timer");
+                match timer.deadline() {
+                    Deadline::Time(time) => self.add("due", json::of_time(time.as_millis() as u64)),
+                    Deadline::TimeOfDay(time) => {
+                        let since_1970 = time.duration_since(UNIX_EPOCH).unwrap_or_default();
+                        self.add("due", json!(date(since_1970.as_millis() as u64)));
+                    }
+                }
+                let mut text = Vec::new();
+                if command
+                    .as_ref()
+                    .is_some_and(|bytes| json::transcode(&mut &bytes[..], &mut text).is_ok())
+                {
+                    self.add("command", String::from_utf8_lossy(&text));
+                }
+            }
             Control::Reject { index } => {
                 self.kind("rejection");
                 self.add("rejected", index);

@@ -106,5 +106,8 @@ fn check_entry(args: &SkipArgs, files: &Files) -> Result<(), Failure> {
 
 fn is_executable(payload: &Payload) -> bool {
     let Payload::Command(bytes) = payload else { return false };
-    matches!(Listed::of(bytes).0, Listed::Command { .. } | Listed::Control(Control::Fire { .. }))
+    matches!(
+        Listed::of(bytes).0,
+        Listed::Command { .. } | Listed::Control(Control::Fire { .. } | Control::Timer(_))
+    )
 }

@@ -223,3 +223,38 @@ async fn prints_the_requests_of_the_store_without_credentials() {
     assert_eq!((&versions[0]["key"], &versions[0]["value"]), (&json!("colour"), &json!("blue")));
     assert_eq!(versions[1], json!({"revision": 3, "key": "colour", "deleted": true}));
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn prints_the_command_and_the_deadline_of_a_timer() {
+    /// Schedules each text for a day in 2001.
+    #[derive(Default, Serialize, Deserialize)]
+    struct Bell(kontiki::Timers<Result<String, String>>);
+
+    impl App for Bell {
+        type Command = Result<String, String>;
+        type Response = ();
+
+        fn apply(&mut self, _: &Context, command: Self::Command) {
+            let time = std::time::UNIX_EPOCH + std::time::Duration::from_secs(1_000_000_000);
+            if let Ok(text) = command {
+                self.0.schedule_at(time, Err(text));
+            }
+        }
+
+        fn timers(&mut self) -> Option<&mut kontiki::Timers<Self::Command>> {
+            Some(&mut self.0)
+        }
+    }
+
+    let group = Group::planned(1);
+    let node = group.founder(1).start(Bell::default()).await.expect("starts");
+    node.execute(Ok("ring".into())).await.expect("executed");
+    node.wait_for(|bell| bell.0.is_empty()).await.expect("serves");
+    node.shutdown().await;
+    let all = lines(&debug("entries", &group.data_dir(1), &[]).await.succeeded());
+    let timer = all.iter().find(|line| line["kind"] == "timer").expect("it has fired");
+    assert_eq!(
+        [&timer["due"], &timer["command"]],
+        [&json!("2001-09-09T01:46:40Z"), &json!({"Err": "ring"})]
+    );
+}

@@ -49,11 +49,12 @@ impl App for Directory {
 }
 
 #[test]
-fn unstable_fields_are_named_with_their_remedy_and_fail_no_search() {
+fn a_rounded_float_is_named_with_its_remedy_and_an_unordered_text_fails_no_search() {
     let directory = || Simulation::new(Directory::default);
     let search = Search::new(directory, |dice| dice.pick(&["Annabel", "Bernard"]).into());
     let summary = search.seeds(1..=2).run().to_string();
-    assert_contains(&summary, &["`last` of the state", "`letters` of the state", "normalise"]);
+    assert_contains(&summary, &["`last` of the state", "rounds it"]);
+    assert!(!summary.contains("letters"), "{summary}");
 }
 
 #[derive(Serialize, Deserialize)]

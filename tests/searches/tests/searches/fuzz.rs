@@ -5,7 +5,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use kontiki_searches::fuzz::{TARGETS, Target, mutated};
-use rand::SeedableRng;
+use rand::{RngExt, SeedableRng};
 use rand_pcg::Pcg64Mcg;
 
 /// The number of mutations of each input.
@@ -54,6 +54,15 @@ fn decoders() {
 #[test]
 fn membership() {
     run("membership");
+}
+
+#[test]
+fn values() {
+    run("values");
+    for seed in 0..1500 {
+        eprintln!("seed {seed}");
+        kontiki_searches::fuzz::values::run(&Pcg64Mcg::seed_from_u64(seed).random::<[u8; 64]>());
+    }
 }
 
 #[test]

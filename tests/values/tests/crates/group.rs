@@ -5,7 +5,7 @@ use std::fmt::Debug;
 use bytes::Bytes;
 use fastrand::Rng;
 use kontiki_core::{Entry, Index, Payload, Term};
-use kontiki_driver::protocol::{Control, Format, Response, Roster, Standing};
+use kontiki_driver::protocol::{Control, Response, Roster, Standing};
 use kontiki_driver::sessions::{Context, Frame, Outcome, Request};
 use kontiki_driver::tables::{Table, Tables};
 use kontiki_driver::{App, Runner, StateMachine};

@@ -4,11 +4,12 @@
 //! The clone is useless if it shares mutable data with the state, as the clone of an
 //! `Arc<Mutex<_>>` does. So its hash must stay the same.
 
+use kontiki_values::codec::Reason;
+use kontiki_values::survey::{Findings, Survey};
 use std::sync::OnceLock;
 
 use crate::app::any::AnyApp;
-use crate::codec::CodecError;
-use crate::values::digest::{Digester, Identity, Rules};
+use kontiki_values::codec::CodecError;
 
 /// The largest copy that is hashed at once. A larger one is hashed at its first use, so only the
 /// changes from then on are noticed. Those include the replay of its steps.
@@ -17,7 +18,7 @@ const SMALL_BYTES: u64 = 16 << 10;
 pub(super) struct CheapCopy {
     state: Box<dyn AnyApp>,
     /// `None` inside if the state cannot be serialized.
-    hash: OnceLock<Option<Identity>>,
+    hash: OnceLock<Option<u64>>,
 }
 
 impl CheapCopy {
@@ -46,6 +47,6 @@ impl CheapCopy {
     }
 }
 
-fn hash(state: &dyn AnyApp) -> Option<Identity> {
-    Some(state.add_to(&mut Digester::without_paths(Rules::Fields)).ok()?.identity)
+fn hash(state: &dyn AnyApp) -> Option<u64> {
+    Some(Survey::of(state.value(), 0, &Findings::default()).ok()?.data_hash())
 }

@@ -10,6 +10,9 @@
 //! A snapshot that differs is only refused. If the standby itself panics in a job, or responds
 //! differently to a command, the copies count as different permanently.
 
+use kontiki_values::codec::Reason;
+use kontiki_values::digest::Digest;
+use kontiki_values::survey::Findings;
 use std::panic::{self, AssertUnwindSafe};
 use std::sync::Arc;
 
@@ -18,26 +21,25 @@ use bytes::Bytes;
 use super::{Batch, Finding, Job, Slot};
 use crate::app::any::{AnyApp, AppType};
 use crate::app::contract::host::Host;
-use crate::app::copies::digest_state;
 use crate::app::copies::steps;
-use crate::app::snapshot::Capture;
-use crate::codec::CodecError;
+use crate::app::copies::surveys::{self, Surveyed};
+use crate::app::snapshot::{Capture, Parts};
+use crate::app::supervisor::Inquiry;
 use crate::panics::describe;
-use crate::values::digest::{Digester, Rules};
-use crate::values::stability::StateStability;
+use kontiki_values::codec::CodecError;
 
 pub(super) struct Copies {
     app: &'static AppType,
     own: StandbyState,
     /// The last digest, until a command follows.
-    digest: Option<(Rules, Digester)>,
+    digest: Option<Digest>,
     unsaved: Vec<Unsaved>,
     has_captured: bool,
-    stability: Arc<StateStability>,
+    round_trips: Arc<Findings>,
 }
 
 enum StandbyState {
-    Encoded(Vec<u8>),
+    Encoded(Bytes),
     Decoded(Box<dyn AnyApp>),
     /// The description of a difference from the serving copy.
     Differing(String),
@@ -46,19 +48,15 @@ enum StandbyState {
 /// A snapshot that is not verified yet, and the state decoded from it. That state replays the later
 /// commands too.
 struct Unsaved {
-    bytes: Bytes,
+    bytes: Parts,
     decoded: Box<dyn AnyApp>,
     slot: Slot,
 }
 
 impl Copies {
-    pub(super) fn new(
-        app: &'static AppType,
-        state: Vec<u8>,
-        stability: Arc<StateStability>,
-    ) -> Self {
+    pub(super) fn new(app: &'static AppType, state: Bytes, round_trips: Arc<Findings>) -> Self {
         let own = StandbyState::Encoded(state);
-        Self { app, own, digest: None, unsaved: Vec::new(), has_captured: false, stability }
+        Self { app, own, digest: None, unsaved: Vec::new(), has_captured: false, round_trips }
     }
 
     /// Returns whether the copies should exchange their roles.
@@ -74,15 +72,18 @@ impl Copies {
         let mut findings = Vec::new();
         let done = match job {
             Job::Follow(batch) => self.attempt(|copies| copies.follow(&batch)),
-            Job::Digest(check, rules) => {
+            Job::Digest(check, inquiry) => {
                 let now = || host.map(Host::now).unwrap_or_default();
                 let mut digest = None;
                 let done = self.attempt(|copies| {
-                    copies.state()?;
+                    let round_trips = Arc::clone(&copies.round_trips);
+                    let state = copies.state()?;
                     let start = now();
-                    let taken = copies.own_digest(rules)?;
-                    digest = Some((taken.clone(), now().saturating_sub(start)));
-                    copies.digest = Some((rules, taken));
+                    let mut taken = Surveyed::of(state, &round_trips, inquiry);
+                    taken.time = now().saturating_sub(start);
+                    let taken = taken.tested(&round_trips);
+                    copies.digest = Some(taken.survey.digest.clone());
+                    digest = Some(Box::new(taken));
                     copies.has_captured = true;
                     Ok(())
                 });
@@ -100,9 +101,10 @@ impl Copies {
 
     /// Returns a copy that has passed through its encoding unchanged.
     pub(super) fn duplicate(&mut self) -> Result<Box<dyn AnyApp>, CodecError> {
-        Capture::bare(None, &self.stability)
+        Capture::bare(None, &self.round_trips)
             .encode(self.state().map_err(CodecError::new)?)?
             .decode()
+            .map(|(state, _)| state)
     }
 
     /// Exchanges the standby with the serving copy, which has made the same steps.
@@ -116,9 +118,8 @@ impl Copies {
     /// equal it. Returns whether all captures do.
     pub(super) fn compare(&mut self) -> bool {
         self.has_captured = false;
-        let compared = self.digest.take().map_or(Ok(()), |(rules, digest)| {
-            guarded(|| check_equal(&self.own_digest(rules)?, &digest).map_err(of_standby))
-        });
+        let compared =
+            self.digest.take().map_or(Ok(()), |digest| self.check_digest(&digest, of_standby));
         let mut are_equal = compared.is_ok();
         for Unsaved { bytes, decoded, slot } in std::mem::take(&mut self.unsaved) {
             let compared =
@@ -139,18 +140,22 @@ impl Copies {
         other: &dyn AnyApp,
         describe: fn(String) -> String,
     ) -> Result<(), String> {
-        guarded(|| {
-            check_equal(
-                &self.own_digest(Rules::Fields)?,
-                &digest_state(other, Rules::Fields, &self.stability),
-            )
-            .map_err(describe)
-        })
+        let digest = guarded(|| Ok(Surveyed::of(other, &self.round_trips, Inquiry::default())))?;
+        self.check_digest(&digest.survey.digest, describe)
     }
 
-    fn own_digest(&mut self, rules: Rules) -> Result<Digester, String> {
-        let stability = Arc::clone(&self.stability);
-        Ok(digest_state(self.state()?, rules, &stability))
+    /// Fails with the place in which the standby differs from the digest of another copy.
+    fn check_digest(
+        &mut self,
+        other: &Digest,
+        describe: fn(String) -> String,
+    ) -> Result<(), String> {
+        let round_trips = Arc::clone(&self.round_trips);
+        guarded(|| match surveys::difference(self.state()?, other, &round_trips).as_deref() {
+            None => Ok(()),
+            Some("") => Err(describe("its state".into())),
+            Some(path) => Err(describe(format!("`{path}` of its state"))),
+        })
     }
 
     fn follow(&mut self, batch: &Batch) -> Result<(), String> {
@@ -170,7 +175,7 @@ impl Copies {
             return Ok(()); // Its reader was dropped.
         }
         let encoded = capture.encode(self.state()?);
-        match encoded.and_then(|encoded| Ok((encoded.decode()?, encoded.bytes()?))) {
+        match encoded.and_then(|encoded| encoded.decode()) {
             Ok((decoded, bytes)) => {
                 self.unsaved.push(Unsaved { bytes, decoded, slot: Slot::clone(slot) });
                 self.has_captured = true;
@@ -204,23 +209,9 @@ impl Copies {
     }
 }
 
-fn guarded(work: impl FnOnce() -> Result<(), String>) -> Result<(), String> {
+fn guarded<T>(work: impl FnOnce() -> Result<T, String>) -> Result<T, String> {
     let failed = |panic: Box<_>| Err(format!("the standby has failed: {}", describe(&*panic)));
     panic::catch_unwind(AssertUnwindSafe(work)).unwrap_or_else(failed)
-}
-
-/// Fails with the path of a difference.
-fn check_equal(served: &Digester, other: &Digester) -> Result<(), String> {
-    let difference = served.digest.difference(&other.digest);
-    let is_comparable = served.findings == other.findings;
-    let is_equal = if is_comparable { served.seal() == other.seal() } else { difference.is_none() };
-    if is_equal {
-        return Ok(());
-    }
-    Err(match difference.map(|id| served.path(id)) {
-        None | Some("") => "its state".to_owned(),
-        Some(path) => format!("`{path}` of its state"),
-    })
 }
 
 fn of_snapshot(place: String) -> String {

@@ -12,7 +12,7 @@ use std::time::Duration;
 use kontiki_core::Index;
 
 use super::{Finding, Job};
-use crate::app::copies::DIGESTS_MAX;
+use crate::app::copies::surveys::DIGESTS_MAX;
 use crate::threshold::Threshold;
 
 /// The lag that a small state may have.
@@ -125,7 +125,6 @@ mod tests {
     use super::super::Batch;
     use super::*;
     use crate::app::copies::steps::Steps;
-    use crate::values::digest::Rules;
 
     fn batch(time_ms: u64) -> Job {
         let time = Duration::from_millis(time_ms);
@@ -135,7 +134,7 @@ mod tests {
     #[test]
     fn a_batch_waits_for_two_unless_the_standby_stands_still() {
         let mut queue = Queue { has_worker: true, ..Queue::default() };
-        queue.push(Job::Digest(Index(1), Rules::Fields));
+        queue.push(Job::Digest(Index(1), Default::default()));
         (0..10).for_each(|_| queue.push(batch(10)));
         let time_max = queue.time_for_next_batch();
         let waits = [(); 4].map(|()| {
@@ -150,7 +149,7 @@ mod tests {
         let mut queue = Queue::default();
         let dropped = Vec::from_iter((1..=10).filter_map(|check| {
             let dropped = queue.drop_excess_digest();
-            queue.push(Job::Digest(Index(check), Rules::Fields));
+            queue.push(Job::Digest(Index(check), Default::default()));
             dropped
         }));
         assert_eq!(dropped, [Index(8), Index(9)]);

@@ -12,10 +12,11 @@
 //! A voter that has not reported yet counts itself as agreeing.
 
 use kontiki_core::Index;
+use kontiki_values::digest::Digest;
+use kontiki_values::survey::Survey;
 
 use crate::app::entry::{Digests, Roster};
 use crate::app::supervisor::standing::{Cause, Divergence, Naming, Remedy, Standing};
-use crate::values::digest::{Digest, Digester};
 
 /// A standing, and the last check at which a majority agreed with this replica.
 pub(super) type Verdict = (Standing, Index);
@@ -30,7 +31,8 @@ pub(super) struct Check {
     /// True if replicas may differ here by a command on which the log has decided.
     pub(super) excuses_differences: bool,
     pub(super) roster: Roster,
-    pub(super) responses: Digester,
+    /// True if this replica has had another order in its previous run, for which no member can vouch any more.
+    pub(super) contradicts_own_report: bool,
     pub(super) state: OwnDigest,
     /// The first report of each node, in the order of their ids. A map would take several times the
     /// memory, in every replica of a host.
@@ -41,11 +43,11 @@ pub(super) struct Check {
 #[derive(Debug)]
 #[cfg_attr(test, derive(Clone, Hash))]
 pub(crate) enum OwnDigest {
-    /// The check is old, so only its responses are compared.
+    /// The check is old.
     Skipped,
     /// Another thread computes it.
     Pending,
-    Taken(Digester),
+    Taken(Survey),
 }
 
 impl Check {
@@ -81,8 +83,17 @@ impl Check {
         let Some(own) = self.report(node).filter(|_| !self.excuses_differences) else {
             return false;
         };
-        let differs = |report: &Digests| own.state.difference(&report.state).is_some();
+        let differs = |report: &Digests| own.state.differs_from(&report.state);
         self.roster.is_majority(|id| self.report(id).is_some_and(differs))
+    }
+
+    /// Returns whether a majority has reported the state of this node.
+    pub(super) fn confirms(&self, node: u64) -> bool {
+        let state = |id| {
+            self.report(id).map(|report| &report.state).filter(|state| **state != Digest::default())
+        };
+        let Some(own) = state(node) else { return false };
+        self.roster.is_majority(|id| state(id).is_some_and(|other| !own.differs_from(other)))
     }
 
     pub(super) fn has_opponent(&self) -> bool {
@@ -169,16 +180,24 @@ impl Check {
 
     /// Describes how a report differs from this replica.
     pub(super) fn difference(&self, report: &Digests) -> Option<String> {
-        let describe = |what: &str, own: &Digester, other| {
-            Some(match own.path(own.digest.difference(other)?) {
-                "" => format!("this node differs in its {what}"),
-                path => format!("this node differs in `{path}` of its {what}"),
-            })
+        self.difference_with(report, self.contradicts_own_report)
+    }
+
+    /// Works like [`difference`](Self::difference). A report of an earlier run need not vouch for its order.
+    pub(super) fn difference_with(
+        &self,
+        report: &Digests,
+        is_of_earlier_run: bool,
+    ) -> Option<String> {
+        let OwnDigest::Taken(own) = &self.state else { return None };
+        let path = if is_of_earlier_run {
+            own.difference_from_earlier(&report.state)?
+        } else {
+            own.difference(&report.state)?
         };
-        let state = match &self.state {
-            OwnDigest::Taken(state) => describe("state", state, &report.state),
-            OwnDigest::Skipped | OwnDigest::Pending => None,
-        };
-        state.or_else(|| describe("responses", &self.responses, &report.responses))
+        Some(match path {
+            "" => "this node differs in its state".into(),
+            path => format!("this node differs in `{path}` of its state"),
+        })
     }
 }

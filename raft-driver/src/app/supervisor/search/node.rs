@@ -1,7 +1,8 @@
 //! One replica of the search: a real supervisor, around a state that only records the fate of each command.
 
+use kontiki_values::survey::Survey;
 use std::collections::BTreeSet;
-use std::hash::{Hash, Hasher};
+use std::hash::Hash;
 
 use bytes::Bytes;
 use kontiki_core::Index;
@@ -11,7 +12,6 @@ use crate::app::supervisor::duties::{Duty, Effect, EffectResult, Pause, Surround
 use crate::app::supervisor::gate::{Claim, Closed};
 use crate::app::supervisor::standing::{Cause, Remedy, Standing};
 use crate::app::supervisor::{OwnDigest, Replacement, Supervisor};
-use crate::values::digest::{Digester, Rules};
 
 pub(super) const MEMBERS: [u64; 3] = [1, 2, 3];
 pub(super) const COMMANDS_MAX: usize = 2;
@@ -84,12 +84,6 @@ pub(super) struct Node {
 }
 
 /// The sums decide every comparison. The other fields only serve messages.
-impl Hash for Digester {
-    fn hash<H: Hasher>(&self, hasher: &mut H) {
-        self.digest.hash(hasher);
-    }
-}
-
 fn surroundings() -> Surroundings {
     let roster = Roster { voters: MEMBERS.into(), learners: Vec::new() };
     Surroundings { roster, version: 1, entry_bytes_max: usize::MAX }
@@ -297,10 +291,12 @@ impl Node {
         let effects = self.state.map(|fate| if fate == Fate::NotExecuted { 0 } else { fate as u8 });
         let number = effects.iter().fold(1, |number, effect| 4 * number + u64::from(*effect));
         let mut state = OwnDigest::Skipped;
-        if self.supervisor.needs_digest(index) {
-            state = OwnDigest::Taken(Digester::of(&number, Rules::Fields).expect("it is a number"));
+        if self.supervisor.begin_digest(index).is_some() {
+            state = OwnDigest::Taken(
+                Survey::of(&number, 1, &Default::default()).expect("it is a number"),
+            );
         }
-        self.supervisor.on_check(index, surroundings().roster, Digester::default(), state);
+        self.supervisor.on_check(index, surroundings().roster, state);
     }
 
     fn control(&mut self, index: Index, bytes: &Bytes) {

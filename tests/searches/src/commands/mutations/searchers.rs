@@ -64,8 +64,10 @@ const HOSTS: Paths = &[
 const CORE: Code = Code { within: &["raft-core/"], except: HOSTS };
 const STORAGE: Code = Code { within: &["raft-storage/"], except: HOSTS };
 /// The simulator also runs state machines of the kit, which use the session table.
-const ALL: Code =
-    Code { within: &["raft-core/", "raft-storage/", "raft-driver/", "testkit/"], except: HOSTS };
+const ALL: Code = Code {
+    within: &["raft-core/", "raft-storage/", "raft-driver/", "values/", "testkit/"],
+    except: HOSTS,
+};
 
 /// The quick ones first.
 pub(super) const SEARCHERS: &[Searcher] = &[
