@@ -112,3 +112,36 @@ tests:
           - { labels: '{alertname="KontikiHostGone",namespace="bad"}', value: 1 }
           - { labels: '{alertname="KontikiPlacementBlocked",namespace="bad"}', value: 1 }
           - { labels: '{alertname="KontikiPlacementPaused",namespace="bad"}', value: 1 }
+
+  - interval: 1m
+    input_series:
+      - { series: 'kontiki_has_leader{job="kontiki",namespace="bad",instance="bad"}', values: 0x30 }
+      - { series: 'kontiki_has_leader{job="kontiki",namespace="good",instance="good"}', values: 1x29 0 }
+      - { series: 'kontiki_has_leader{job="kontiki",namespace="good",instance="good",group="7"}', values: 0x30 }
+      - { series: 'kontiki_app_diverged{job="kontiki",namespace="bad",instance="bad"}', values: 0x29 1 }
+      - { series: 'kontiki_app_diverged{job="kontiki",namespace="good",instance="good"}', values: 0x30 }
+      - { series: 'kontiki_app_repairs_total{job="kontiki",namespace="bad",instance="bad"}', values: 0x30 }
+      - { series: 'kontiki_app_repairs_total{job="kontiki",namespace="good",instance="good"}', values: 1x30 }
+      - { series: 'kontiki_app_failed_timers{job="kontiki",namespace="bad",instance="bad"}', values: 1x30 }
+      - { series: 'kontiki_app_failed_timers{job="kontiki",namespace="good",instance="good"}', values: 1x10 0x19 }
+      - { series: 'kontiki_outbox_age_seconds{job="kontiki",namespace="bad",instance="bad"}', values: 0+60x30 }
+      - { series: 'kontiki_outbox_age_seconds{job="kontiki",namespace="good",instance="good"}', values: 2x30 }
+      - { series: 'kontiki_outbox_events{job="kontiki",namespace="bad",instance="bad"}', values: 90x30 }
+      - { series: 'kontiki_outbox_events{job="kontiki",namespace="good",instance="good"}', values: 10x30 }
+      - { series: 'kontiki_outbox_remaining_events{job="kontiki",namespace="bad",instance="bad"}', values: 10x30 }
+      - { series: 'kontiki_outbox_remaining_events{job="kontiki",namespace="good",instance="good"}', values: 90x30 }
+      - { series: 'kontiki_relay_failures_total{job="kontiki",namespace="bad",instance="bad"}', values: 0+12x30 }
+      - { series: 'kontiki_relay_failures_total{job="kontiki",namespace="good",instance="good"}', values: 0x28 3 3 }
+      - { series: 'kontiki_relay_rebuilds_total{job="kontiki",namespace="bad",instance="bad"}', values: 0x25 1x4 }
+      - { series: 'kontiki_relay_rebuilds_total{job="kontiki",namespace="good",instance="good"}', values: 1x30 }
+    promql_expr_test:
+      - expr: count by (alertname, namespace) (ALERTS{alertstate="firing",namespace!=""})
+        eval_time: 30m
+        exp_samples:
+          - { labels: '{alertname="KontikiNodeHasNoLeader",namespace="bad"}', value: 1 }
+          - { labels: '{alertname="KontikiNodeDiverged",namespace="bad"}', value: 1 }
+          - { labels: '{alertname="KontikiTimerFailed",namespace="bad"}', value: 1 }
+          - { labels: '{alertname="KontikiOutboxStuck",namespace="bad"}', value: 1 }
+          - { labels: '{alertname="KontikiOutboxNearlyFull",namespace="bad"}', value: 1 }
+          - { labels: '{alertname="KontikiRelayFailing",namespace="bad"}', value: 1 }
+          - { labels: '{alertname="KontikiConsumerRebuilt",namespace="bad"}', value: 1 }

@@ -138,3 +138,50 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "No node is connected to node {{ $labels.peer }}. Start it, or replace or remove the member."
+
+      # The groups of a host may sleep, so the placement counts those without a leader.
+      - alert: KontikiNodeHasNoLeader
+        expr: kontiki_has_leader{job=~".*kontiki.*",group=""} == 0 unless on (job, instance) etcd_server_has_leader
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.instance }} has no leader. Check that it reaches a majority of the voters."
+
+      - alert: KontikiNodeDiverged
+        expr: kontiki_app_diverged{job=~".*kontiki.*"} == 1 or increase(kontiki_app_repairs_total{job=~".*kontiki.*"}[15m]) > 0
+        labels: { severity: critical }
+        annotations:
+          summary: "The state of {{ $labels.instance }} differs from that of its group, or was just repaired. Its log names the field."
+
+      - alert: KontikiTimerFailed
+        expr: max without (instance, pod) (kontiki_app_failed_timers{job=~".*kontiki.*"}) > 0
+        labels: { severity: warning }
+        annotations:
+          summary: "The command of a timer has panicked. Correct apply, and let a command call Timers::retry_failed."
+
+      - alert: KontikiOutboxStuck
+        expr: max without (instance, pod) (kontiki_outbox_age_seconds{job=~".*kontiki.*"}) > 60
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "Events have waited for {{ $labels.consumer }} for over a minute. The log of the leader says why."
+
+      - alert: KontikiOutboxNearlyFull
+        expr: max without (instance, pod) (kontiki_outbox_events{job=~".*kontiki.*"} / (kontiki_outbox_events + kontiki_outbox_remaining_events)) > 0.8
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "The outbox of {{ $labels.consumer }} will soon refuse commands. Repair the consumer, or speed it up."
+
+      - alert: KontikiRelayFailing
+        expr: sum without (instance, pod) (increase(kontiki_relay_failures_total{job=~".*kontiki.*"}[2m])) > 0
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "The relay of {{ $labels.consumer }} keeps failing. The log of the leader says why."
+
+      - alert: KontikiConsumerRebuilt
+        expr: sum without (instance, pod) (increase(kontiki_relay_rebuilds_total{job=~".*kontiki.*"}[15m])) > 0
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.consumer }} was rebuilt from the state, so it may have skipped events. The log of the leader says why."
