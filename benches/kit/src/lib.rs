@@ -15,5 +15,5 @@ pub use allocations::{Allocations, Counting};
 pub use cores::Cores;
 pub use journal::{BATCHES, Journal, PAYLOAD_BYTES, noise};
 pub use pump::{Applied, Payloads, Pump, SHAPES, Shape};
-pub use rounds::{Effort, Figures, Round, interleave};
+pub use rounds::{Effort, Figures, Round, interleave, process_cpu_time};
 pub use table::Table;
