@@ -64,7 +64,7 @@ struct Options {
     #[arg(default_value = "disk,orders,slow,rate,follower,memory,groups")]
     workloads: Vec<std::vec::Vec<Workload>>, // The full path makes clap parse a `Vec` as one value.
     /// The commit of the systems whose names begin with earlier, from 0e990a9 on
-    #[arg(long, value_name = "COMMIT", default_value = "57f6e74")]
+    #[arg(long, value_name = "COMMIT", default_value = "b560a3f1")]
     earlier: String,
     /// The number of runs of each system and workload
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..=1000))]

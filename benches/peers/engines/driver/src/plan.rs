@@ -13,7 +13,7 @@ const STREAM_CALLERS: u64 = 8192;
 const SETS: [(&str, &str); 11] = [
     ("disk", "disk/16/1 disk/16/64 disk/16/1024 disk/1024/1024 disk/read/64"),
     ("stream", "disk/16/8192 disk/1024/8192"),
-    ("orders", "orders/64 orders/1024 documents/1024"),
+    ("orders", "orders/64 orders/1024 documents/64 documents/1024"),
     ("updates", "updates/1000000/256 slow-reads/1000000/256"),
     ("slow", "slow/16/8192"),
     ("rate", "rate/16/1000 rate/16/10000 rate/16/30000 rate/16/100000"),
@@ -271,7 +271,8 @@ impl Workload {
             (Setup::Orders, System::Execute | System::Dragonboat | System::Openraft) => {
                 Some("orders")
             }
-            (Setup::Documents, System::Execute) => Some("documents"),
+            (Setup::Documents, System::Execute | System::Openraft) => Some("documents"),
+            (Setup::Documents, System::OpenraftLinger) => Some("linger-documents"),
             (Setup::Orders, System::Propose) => Some("orders-by-hand"),
             (Setup::Rows(_), System::Dragonboat) => Some("tan"),
             (Setup::Rows(_), System::Execute) => Some("map"),

@@ -37,9 +37,9 @@ pub enum System {
     Jraft,
     /// Aeron Cluster, in Java, whose threads poll: writes of disk
     Aeron,
-    /// The Rust library: disk, slow, orders and memory
+    /// The Rust library: disk, slow, orders, documents and memory
     Openraft,
-    /// The same, waiting 1 ms for further commands: disk, slow and orders
+    /// The same, waiting 1 ms for further commands: disk, slow, orders and documents
     OpenraftLinger,
     /// No Raft, only sends and syncs the bytes: writes of disk
     Limit,

@@ -1,4 +1,4 @@
-//! The state machine: a counter of bytes, or the orders. It has no sessions, and encodes no responses.
+//! The state machine: a counter of bytes, the orders or the documents. It has no sessions, and encodes no responses.
 
 use std::fs::{self, File};
 use std::io::{self, Write};
@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 use bytes::Bytes;
+use engines_documents::{Archive, Document};
 use engines_orders::{Order, Shop};
 use futures_util::{Stream, TryStreamExt};
 use openraft::storage::{EntryResponder, RaftStateMachine};
@@ -22,6 +23,7 @@ pub type Snapshot = SnapshotOf<Types, Bytes>;
 pub enum Service {
     Counter,
     Orders,
+    Documents,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -29,12 +31,14 @@ pub enum Response {
     Count(u64),
     /// Boxed, so that the responses of the counter stay small.
     Order(Box<Order>),
+    Document(Box<Result<Document, String>>),
 }
 
 pub struct Machine {
     service: Service,
     count: Arc<AtomicU64>,
     shop: Shop,
+    archive: Archive,
     meta: SnapshotMetaOf<Types>,
     snapshot: Option<Snapshot>,
     /// The directory for snapshots, unless the node runs in memory.
@@ -44,7 +48,15 @@ pub struct Machine {
 impl Machine {
     pub fn new(service: Service, dir: Option<PathBuf>) -> Self {
         let meta = SnapshotMetaOf::<Types>::default();
-        Self { service, count: Arc::default(), shop: Shop::default(), meta, snapshot: None, dir }
+        Self {
+            service,
+            count: Arc::default(),
+            shop: Shop::default(),
+            archive: Archive::default(),
+            meta,
+            snapshot: None,
+            dir,
+        }
     }
 
     pub fn service(&self) -> Service {
@@ -79,15 +91,21 @@ impl RaftStateMachine<Types> for Machine {
         let mut count = self.count.load(Relaxed);
         while let Some((entry, responder)) = entries.try_next().await? {
             self.meta.last_log_id = Some(entry.log_id);
-            let mut order = None;
+            let mut response = None;
             match (entry.payload, self.service) {
                 (EntryPayload::Blank, _) => {}
                 (EntryPayload::Normal(command), Service::Counter) => {
                     count += command.0.len() as u64;
                 }
                 (EntryPayload::Normal(command), Service::Orders) => {
-                    order = self.shop.run(wire::decode(&command.0)?);
+                    let order = self.shop.run(wire::decode(&command.0)?);
+                    response = order.map(Box::new).map(Response::Order);
                     count = self.shop.address_bytes();
+                }
+                (EntryPayload::Normal(command), Service::Documents) => {
+                    let stored = self.archive.store(wire::decode_named(&command.0)?);
+                    response = Some(Response::Document(Box::new(stored)));
+                    count = self.archive.text_bytes();
                 }
                 (EntryPayload::Membership(members), _) => {
                     let members = StoredMembershipOf::<Types>::new(Some(entry.log_id), members);
@@ -96,14 +114,14 @@ impl RaftStateMachine<Types> for Machine {
             }
             self.count.store(count, Relaxed);
             if let Some(responder) = responder {
-                responder.send(order.map(Box::new).map_or(Response::Count(count), Response::Order));
+                responder.send(response.unwrap_or(Response::Count(count)));
             }
         }
         Ok(())
     }
 
     async fn get_snapshot_builder(&mut self) -> Unsaved {
-        let state = wire::encode(&(self.count.load(Relaxed), &self.shop));
+        let state = wire::encode_named(&(self.count.load(Relaxed), &self.shop, &self.archive), 0);
         self.keep(state.expect("the state is encodable"))
     }
 
@@ -112,9 +130,10 @@ impl RaftStateMachine<Types> for Machine {
         meta: &SnapshotMetaOf<Types>,
         state: Bytes,
     ) -> io::Result<()> {
-        let (count, shop) = wire::decode(&state)?;
+        let (count, shop, archive) = wire::decode_named(&state)?;
         self.count.store(count, Relaxed);
         self.shop = shop;
+        self.archive = archive;
         self.meta = meta.clone();
         self.keep(state).build_snapshot().await.map(drop)
     }

@@ -1,5 +1,5 @@
-//! A node of openraft. Variants: `counter` and `orders` have a synced log and TCP, and `memory` is three
-//! counters in one process. With `linger-` before the first two, the leader waits for further commands.
+//! A node of openraft. Variants: `counter`, `orders` and `documents` have a synced log and TCP, and `memory` is three
+//! counters in one process. With `linger-` before the first three, the leader waits for further commands.
 
 mod log;
 mod machine;
@@ -45,6 +45,7 @@ fn main() -> Result<(), Error> {
         "memory" => return serve(runtime.block_on(memory::start())?),
         "counter" => Service::Counter,
         "orders" => Service::Orders,
+        "documents" => Service::Documents,
         other => return Err(format!("unknown variant {other}").into()),
     };
     serve(slice::from_ref(&runtime.block_on(start_on_disk(&program, service))?))
@@ -102,6 +103,9 @@ impl Member for Node {
         let command = match self.service {
             Service::Counter => bytes,
             Service::Orders => wire::encode(&engines_orders::Command::place(bytes.len()))?,
+            Service::Documents => {
+                wire::encode_named(&engines_documents::Document::new(bytes.len()), bytes.len())?
+            }
         };
         Ok(self.raft.client_write(Command(command)).await.map(drop)?)
     }

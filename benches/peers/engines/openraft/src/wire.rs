@@ -20,6 +20,18 @@ pub fn encode(value: &impl Serialize) -> io::Result<Bytes> {
     Ok(bytes.into())
 }
 
+/// Encodes a value of about this size in MessagePack with names. Bincode cannot decode an enum with a tag, or a
+/// field that is left out.
+pub fn encode_named(value: &impl Serialize, size_bytes: usize) -> io::Result<Bytes> {
+    let mut bytes = Vec::with_capacity(2 * size_bytes);
+    rmp_serde::encode::write_named(&mut bytes, value).map_err(io::Error::other)?;
+    Ok(bytes.into())
+}
+
+pub fn decode_named<T: DeserializeOwned>(bytes: &[u8]) -> io::Result<T> {
+    rmp_serde::from_slice(bytes).map_err(io::Error::other)
+}
+
 /// Returns the number of bytes written.
 pub fn encode_into(value: &impl Serialize, to: &mut impl io::Write) -> io::Result<usize> {
     bincode::serde::encode_into_std_write(value, to, standard()).map_err(io::Error::other)
