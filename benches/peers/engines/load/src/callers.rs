@@ -145,13 +145,16 @@ impl<M: Member> Caller<M> {
     async fn repeat(self) {
         let mut succeeded = 0;
         let mut pause = PAUSE_MIN;
+        let mut start = Instant::now();
         while !self.tally.is_over.load(Relaxed) {
-            if self.call(Instant::now()).await {
+            if let Some(end) = self.call(start).await {
+                start = end;
                 succeeded += self.commands.len() as u64;
                 pause = PAUSE_MIN;
             } else {
                 tokio::time::sleep(pause).await;
                 pause = PAUSE_MAX.min(2 * pause);
+                start = Instant::now();
             }
         }
         self.tally.all_succeeded.fetch_add(succeeded, Relaxed);
@@ -168,7 +171,7 @@ impl<M: Member> Caller<M> {
             }
             let caller = Arc::clone(&self);
             tokio::spawn(async move {
-                let has_succeeded = caller.call(planned).await;
+                let has_succeeded = caller.call(planned).await.is_some();
                 caller.tally.all_succeeded.fetch_add(has_succeeded.into(), Relaxed);
             });
             let uniform = (f64::from(random(&mut state)) + 1.0) / 2_f64.powi(32);
@@ -176,30 +179,31 @@ impl<M: Member> Caller<M> {
         }
     }
 
-    /// Makes one call, and returns whether it has succeeded.
-    async fn call(&self, start: Instant) -> bool {
+    /// Makes one call, and returns the time of its end if it has succeeded.
+    async fn call(&self, start: Instant) -> Option<Instant> {
         let Self { member, commands, tally } = self;
         let count = commands.len() as u64;
         let result = match commands[0].is_empty() {
             true => member.read().await.map(drop),
             false => member.write_many(commands).await,
         };
+        let end = Instant::now();
         match &result {
-            Ok(()) if tally.is_measuring.load(Relaxed) => tally.record(start.elapsed(), count),
+            Ok(()) if tally.is_measuring.load(Relaxed) => tally.record(end - start, count),
             Ok(()) => {}
             Err(error) => {
                 tally.record_failure(error, count);
-                tally.slowest_failure_nanos.fetch_max(start.elapsed().as_nanos() as u64, Relaxed);
+                tally.slowest_failure_nanos.fetch_max((end - start).as_nanos() as u64, Relaxed);
             }
         }
-        result.is_ok()
+        result.ok().map(|()| end)
     }
 }
 
-/// Returns bytes that cannot be compressed.
+/// Returns bytes that cannot be compressed. They are never freed, so that a clone needs no reference count.
 fn noise(seed: usize, len: usize) -> Bytes {
     let mut state = seed as u64;
-    (0..len).map(|_| (random(&mut state) >> 24) as u8).collect()
+    Bytes::from_static(Vec::from_iter((0..len).map(|_| (random(&mut state) >> 24) as u8)).leak())
 }
 
 fn random(state: &mut u64) -> u32 {

@@ -2,10 +2,19 @@
 
 use std::sync::Once;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::atomic::{AtomicBool, AtomicU64};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize};
 use std::time::Duration;
 
 use crate::Error;
+
+/// The number of histograms. Threads that shared one would take its cache lines from each other at each call.
+const HISTOGRAMS: usize = 64;
+const BUCKETS: usize = 4096;
+
+static THREADS: AtomicUsize = AtomicUsize::new(0);
+thread_local! {
+    static OWN_HISTOGRAM: usize = THREADS.fetch_add(1, Relaxed) % HISTOGRAMS;
+}
 
 /// The state that the callers share.
 pub struct Tally {
@@ -19,7 +28,7 @@ pub struct Tally {
     pub slowest_failure_nanos: AtomicU64,
     first_failure: Once,
     /// Calls by their nanoseconds, in 64 steps for each power of two.
-    buckets: Vec<AtomicU64>,
+    histograms: Vec<[AtomicU64; BUCKETS]>,
 }
 
 impl Tally {
@@ -32,14 +41,15 @@ impl Tally {
             all_failed: 0.into(),
             slowest_failure_nanos: 0.into(),
             first_failure: Once::new(),
-            buckets: (0..4096).map(|_| AtomicU64::new(0)).collect(),
+            histograms: (0..HISTOGRAMS).map(|_| [const { AtomicU64::new(0) }; BUCKETS]).collect(),
         }
     }
 
     pub fn record(&self, time: Duration, calls: u64) {
         let nanos = time.as_nanos() as u64;
         let shift = (u64::BITS - nanos.leading_zeros()).saturating_sub(7) as usize;
-        self.buckets[shift * 64 + (nanos >> shift) as usize].fetch_add(calls, Relaxed);
+        let buckets = &self.histograms[OWN_HISTOGRAM.with(usize::clone)];
+        buckets[shift * 64 + (nanos >> shift) as usize].fetch_add(calls, Relaxed);
     }
 
     pub fn record_failure(&self, error: &Error, calls: u64) {
@@ -51,18 +61,23 @@ impl Tally {
     }
 
     pub fn calls(&self) -> u64 {
-        self.buckets.iter().map(|bucket| bucket.load(Relaxed)).sum()
+        self.buckets().sum()
     }
 
     pub fn percentile_nanos(&self, percent: u64) -> u64 {
         let (rank, mut seen) = ((self.calls() * percent).div_ceil(100), 0);
-        let index = self.buckets.iter().position(|bucket| {
-            seen += bucket.load(Relaxed);
+        let index = self.buckets().position(|calls| {
+            seen += calls;
             seen >= rank
         });
         let index = index.unwrap_or(0) as u64;
         let shift = (index / 64).saturating_sub(1);
         (index - shift * 64) << shift
+    }
+
+    /// Returns the calls of all threads in each bucket.
+    fn buckets(&self) -> impl Iterator<Item = u64> {
+        (0..BUCKETS).map(|at| self.histograms.iter().map(|buckets| buckets[at].load(Relaxed)).sum())
     }
 }
 
@@ -73,7 +88,9 @@ mod tests {
     #[test]
     fn percentiles_are_rounded_down_by_less_than_a_64th() {
         let tally = Tally::new();
-        (1..=1000).for_each(|micros| tally.record(Duration::from_micros(micros), 1));
+        let record = |micros| tally.record(Duration::from_micros(micros), 1);
+        (1..=400).for_each(record);
+        std::thread::scope(|scope| _ = scope.spawn(|| (401..=1000).for_each(record)));
         assert_eq!(tally.calls(), 1000);
         assert_eq!([50, 99].map(|percent| tally.percentile_nanos(percent)), [499_712, 983_040]);
     }
