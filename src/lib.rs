@@ -7,7 +7,7 @@
 //! inside your process, so there is no server to install.
 //!
 //! ```no_run
-//! use kontiki::{App, Context, Node};
+//! use kontiki::{App, Context, Node, Secret};
 //! use serde::{Deserialize, Serialize};
 //!
 //! #[derive(Default, Serialize, Deserialize)]
@@ -27,8 +27,11 @@
 //!
 //! #[tokio::main]
 //! async fn main() -> Result<(), Box<dyn std::error::Error>> {
+//!     // The same file on all machines, from: openssl rand -hex 32 > secret
+//!     let secret = Secret::new(std::fs::read_to_string("secret")?)?;
 //!     let node = Node::builder(1) // 2 and 3 on the other machines
 //!         .members([(1, "10.0.0.1:7000"), (2, "10.0.0.2:7000"), (3, "10.0.0.3:7000")])
+//!         .secret(&secret)
 //!         .data_dir("data")
 //!         .start(Counter::default())
 //!         .await?;
@@ -91,15 +94,18 @@
 //!
 //! # Write an `App`
 //!
-//! - **State**: use any type that serde can serialize and deserialize; see [`codec::Encoding`]. The
-//!   state is kept in memory, except for its [`Tables`].
+//! - **State**: use types that serde reads back as it has written them. Kontiki refuses a value that
+//!   would lose data; `docs/embed/values.md` in the repository has the rules, and
+//!   [`codec::Encoding`] the formats. The state is kept in memory, except for its [`Tables`].
 //! - **Errors**: to report an error of your service, such as "this job does not exist", use a
 //!   `Result` or an `Option` as the [response](App::Response). An error of `execute` itself means
 //!   that Kontiki could not execute the command, or could not return its response.
 //! - **Time**: [`Context::time`] is the same on all nodes, and never goes back. It is not the time
 //!   of day. With [`Timers`], a command can schedule another command.
-//! - **Bad commands**: if a command cannot be decoded, or `apply` panics on it, the command changes
-//!   nothing on any node, and its caller gets [`NotExecuted::Rejected`].
+//! - **Bad commands**: if `apply` panics on a command, the group normally undoes the command, and
+//!   its caller gets [`NotExecuted::Rejected`]. If the command has succeeded on another member, it
+//!   can count as executed instead; see `docs/embed/panics.md`. Return an error as the response for
+//!   invalid input that you expect.
 //! - **Upgrades**: your next release may add variants, and fields that have a default. If it
 //!   changes what `apply` does, it needs a new [`VERSION`](App::VERSION), which you
 //!   [activate](Node::activate_version) once all members run that release.

@@ -26,13 +26,16 @@ use crate::error::{Retry, StartError};
 use crate::handle::Handle;
 
 /// The settings of a node; [`Node::builder`] creates them. Most nodes need
-/// [`members`](Self::members) and [`data_dir`](Self::data_dir) only: the defaults are safe, and
+/// [`members`](Self::members), [`data_dir`](Self::data_dir) and a [`secret`](Self::secret). Without a
+/// secret or certificates, the node trusts everyone who can reach its peer port. The default timeouts
 /// suit a group within one region.
 ///
 /// ```no_run
-/// # async fn example(app: impl kontiki::App) -> Result<(), kontiki::StartError> {
+/// # async fn example(app: impl kontiki::App) -> Result<(), Box<dyn std::error::Error>> {
+/// let secret = kontiki::Secret::new(std::fs::read_to_string("/etc/my-service/secret")?)?;
 /// let node = kontiki::Node::builder(1)
 ///     .members([(1, "10.0.0.1:7000"), (2, "10.0.0.2:7000"), (3, "10.0.0.3:7000")])
+///     .secret(&secret)
 ///     .data_dir("/var/lib/my-service/raft")
 ///     .start(app)
 ///     .await?;
