@@ -355,7 +355,7 @@ pub enum Refused {
     Transferring,
 }
 
-/// The reason why a read failed. Reads change nothing, so they can always be retried.
+/// The reason why a read failed. Reads change nothing, so a retry does no harm.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum ReadError {
@@ -371,6 +371,18 @@ pub enum ReadError {
     /// The call timed out, because this node's state machine is behind or hangs. Use another node.
     #[error("the read timed out: this node's state machine is behind or hangs; use another node")]
     TimedOut,
+    /// The group has not committed the index of a [stale](crate::Consistency::Stale) read, so no command
+    /// or read of this group has returned that index. Discard it.
+    #[error(
+        "the read asks for entry {at_least}, but the group has committed only up to {committed}; the \
+         index is from before a restore or a recovery, or from another group, so read without it"
+    )]
+    UnknownIndex {
+        /// The index of the read.
+        at_least: Index,
+        /// The commit index that the leader has confirmed during the call.
+        committed: Index,
+    },
     /// This node has stopped. Use another one.
     #[error("this node has stopped; use another one")]
     Stopped,

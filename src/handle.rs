@@ -103,10 +103,11 @@ impl<R: Send + 'static, C> Handle<R, C> {
     /// [`read_with`](Self::read_with) checks that.
     ///
     /// # Errors
-    /// See [`ReadError`]. A [`Stale`](Consistency::Stale) read fails only when the node has
-    /// stopped, or its group was removed; it waits for as long as it takes.
+    /// See [`ReadError`]. A [`Stale`](Consistency::Stale) read must reach its index within the call
+    /// timeout. With index zero, it waits without a timeout until the node has a state of its group.
     #[doc(alias("ReadIndex", "read_index", "linearizable read", "ensure_linearizable", "Barrier"))]
     pub async fn read(&self, consistency: Consistency) -> Result<ReadPermit, ReadError> {
+        self.link.await_index(consistency, self.link.call_timeout).await?;
         let consistency = match consistency {
             // Before the first entry, a node that has lost its disk would show an empty state.
             Consistency::Stale { at_least } => {

@@ -162,7 +162,11 @@ impl Service {
                 self.version()
             )));
         };
-        self.run_query(query, call).await
+        match self.run_query(query, call).await {
+            // Even a waiting query must end, because no retry can succeed with this index.
+            Err(error @ ReadError::UnknownIndex { .. }) => Ok(Queried::Refused(error.to_string())),
+            result => result,
+        }
     }
 
     /// Evaluates a query. While it has no answer, evaluates it again after each change, for at most
@@ -173,7 +177,9 @@ impl Service {
         let before = leadership.current();
         let mut open = OpenQuery { query, argument: call.argument.clone(), seen: None };
         let max_wait = call.timeout.min(self.link.call_timeout);
-        if let Some(end) = self.ask(&mut open, call.consistency, Instant::now() + max_wait).await? {
+        let deadline = Instant::now() + max_wait;
+        self.link.await_index(call.consistency, max_wait).await?;
+        if let Some(end) = self.ask(&mut open, call.consistency, deadline).await? {
             return Ok(end);
         }
         let until = Instant::now() + WAIT_MAX;

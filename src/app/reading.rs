@@ -61,14 +61,26 @@ impl<A: App> Node<A> {
     }
 
     /// Reads the state under another [`Consistency`]. `read` may be called twice, and the last
-    /// result counts. A [`Stale`](Consistency::Stale) read waits for its index without a timeout. It
-    /// fails if the node gets no state of its group within the call timeout. It does not wait until a node that has
+    /// result counts. A [`Stale`](Consistency::Stale) read fails if the node does not reach its
+    /// index, or gets no state of its group, within the call timeout. It does not wait until a node that has
     /// just started was compared with the group.
     ///
     /// # Errors
     /// See [`ReadError`].
     #[doc(alias("lease read", "stale read", "follower read"))]
     pub async fn read_with<T>(
+        &self,
+        consistency: Consistency,
+        mut read: impl FnMut(&A) -> T,
+    ) -> Result<T, ReadError> {
+        let link = &self.service.link;
+        link.await_index(consistency, link.call_timeout).await?;
+        self.service.read_with(consistency, |replica| read(replica.state().typed())).await
+    }
+
+    /// Works like [`read_with`](Self::read_with), but waits without a timeout for an index that the group
+    /// has yet to commit.
+    pub(crate) async fn read_when_applied<T>(
         &self,
         consistency: Consistency,
         mut read: impl FnMut(&A) -> T,

@@ -4,8 +4,8 @@
 //! A request takes a permit (backpressure), goes into the replica's mailbox, and is answered on a
 //! oneshot channel within the call timeout. Requests for a snapshot or for a repair have no
 //! timeout. A stale read has none either, and sends no request: it only waits for the applied
-//! index. The link also holds the watch channels with the replica's status, from which it explains
-//! a timeout.
+//! index. An index from a caller may never be reached, so [`Link::await_index`] limits that wait. The
+//! link also holds the watch channels with the replica's status, from which it explains a timeout.
 //!
 //! A request that got no permit in time was not sent, and so has no effect. The outcome of a
 //! proposal or a membership change that was sent and not answered is unknown.
@@ -23,7 +23,7 @@ use kontiki_platform::{Boxed, Platform};
 use parking_lot::Mutex;
 use tokio::sync::{Semaphore, SemaphorePermit, oneshot};
 use tokio::task::coop::consume_budget;
-use tokio::time::{Instant, timeout_at};
+use tokio::time::{Instant, sleep, timeout_at};
 
 use crate::clock::Clock;
 use crate::engine::blocking::Blocking;
@@ -270,6 +270,47 @@ impl<R: Send + 'static> Link<R> {
             return ReadError::TimedOut;
         }
         ReadError::NoLeader { leader: leadership.leader }
+    }
+
+    /// Waits until the index of a caller's stale read is applied, for at most `max_wait`. Returns at
+    /// once for any other read.
+    pub(crate) async fn await_index(
+        &self,
+        consistency: Consistency,
+        max_wait: Duration,
+    ) -> Result<(), ReadError> {
+        let Consistency::Stale { at_least } = consistency else { return Ok(()) };
+        if at_least <= *self.applied.borrow() {
+            return Ok(());
+        }
+        Box::pin(self.await_missing_index(at_least, max_wait)).await
+    }
+
+    /// Waits for an index that is not applied yet. If it is late, asks the leader whether it exists.
+    async fn await_missing_index(
+        &self,
+        at_least: Index,
+        max_wait: Duration,
+    ) -> Result<(), ReadError> {
+        let until = deadline(max_wait);
+        let checking = async {
+            sleep(self.election_timeout.min(max_wait / 2)).await;
+            // A confirmed read covers every index that a call has returned before it (thesis §6.4).
+            let confirmed = self.read_until(ReadKind::Confirmed, until).await.ok();
+            match confirmed.map(|permit| permit.index) {
+                Some(committed) if committed < at_least => {
+                    ReadError::UnknownIndex { at_least, committed }
+                }
+                Some(_) | None => std::future::pending().await,
+            }
+        };
+        tokio::select! {
+            biased;
+            read = timeout_at(until, self.read_stale(at_least)) => {
+                read.map_err(|_| self.explain(ReadError::TimedOut))?.map(drop)
+            }
+            error = checking => Err(error),
+        }
     }
 
     async fn read_stale(&self, at_least: Index) -> Result<ReadPermit, ReadError> {

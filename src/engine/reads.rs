@@ -28,6 +28,9 @@ pub enum Consistency {
     /// applied at least this index. With the index of an earlier command or read, it never sees an
     /// older state than that. With index zero it waits only until the node has a state of
     /// its group, as after the loss of its disk.
+    ///
+    /// The read fails with [`UnknownIndex`](crate::ReadError::UnknownIndex) if the group has not committed
+    /// the index, as after a restore. To wait for a future change, use [`wait_for`](crate::Node::wait_for).
     #[doc(alias("serializable", "follower read", "local read"))]
     Stale {
         /// The index that must be applied first.

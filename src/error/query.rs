@@ -14,7 +14,8 @@ pub enum QueryError {
         "the query has timed out ({0}); check that a majority of the group runs and is reachable, and retry"
     )]
     Unavailable(String),
-    /// The replicas do not know the query or its argument, it has panicked, or it exceeds a limit.
+    /// The replicas do not know the query or its argument, it has panicked, it exceeds a limit, or
+    /// its stale read has an [unknown index](super::ReadError::UnknownIndex).
     #[error("the query {name:?} was refused: {reason}")]
     Refused {
         /// The name of the query.

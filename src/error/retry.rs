@@ -81,6 +81,7 @@ impl ReadError {
         match self {
             Self::NoLeader { .. } | Self::Overloaded | Self::TimedOut => Retry::Later,
             Self::Stopped | Self::Diverged(_) | Self::ReplicaDown(_) => Retry::Elsewhere,
+            Self::UnknownIndex { .. } => Retry::Never,
         }
     }
 }

@@ -36,7 +36,7 @@ pub(super) async fn measure<A: App, E>(
             at_least = applied.borrow().next();
             (outbox.len(), outbox.remaining(), outbox.last().number)
         };
-        if let Ok((events, remaining, last)) = node.read_with(consistency, look).await {
+        if let Ok((events, remaining, last)) = node.read_when_applied(consistency, look).await {
             let is_full = looks.len() == LOOKS_MAX;
             match looks.back_mut() {
                 Some((number, _)) if *number >= last || is_full => *number = last,

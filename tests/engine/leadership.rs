@@ -11,7 +11,7 @@ use kontiki::machine::Handle;
 use kontiki::machine::ProposeError;
 use kontiki::membership::Change;
 use kontiki::membership::{NewMember, TransferLeadershipError};
-use kontiki::{Consistency, Index, StopReason};
+use kontiki::{Consistency, Index, ReadError, StopReason};
 use tokio::task::JoinHandle;
 use tokio::time::timeout;
 
@@ -145,6 +145,21 @@ async fn a_stale_read_waits_for_the_requested_index() {
     let permit = timeout(LIMIT, stale(newer)).await.expect("in time").expect("running");
     assert!(permit.index >= newer && permit.still_valid());
     assert_eq!(list.contents(), ["a", "b"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_stale_read_ends_if_its_index_is_unknown_or_out_of_reach() {
+    let group = Group::new(3);
+    let leader = group.leader().await;
+    let written = leader.propose(command("a")).await.expect("committed").index;
+    group.all_apply(1).await;
+    let follower = group.followers().await[0];
+    let at_least = Index(written.0 + 1000);
+    let stale = Consistency::Stale { at_least };
+    let error = group[follower].read(stale).await.expect_err("no entry has this index");
+    assert_eq!(error, ReadError::UnknownIndex { at_least, committed: leader.status().committed });
+    group.isolate(follower);
+    assert_eq!(group[follower].read(stale).await.err(), Some(ReadError::TimedOut));
 }
 
 fn lease(config: &mut kontiki::machine::Config) {

@@ -106,6 +106,25 @@ fn a_query_waits_beyond_the_timeout_through_a_move_and_a_failover() {
 }
 
 #[test]
+fn a_read_and_a_waiting_query_end_if_their_index_is_unknown() {
+    World::run(0, async |world| {
+        let (hosts, caller) = found(&world).await;
+        let texts = caller.remote::<Texts>(GROUP);
+        texts.execute("a".into()).await.expect("executed");
+        let node = open(&hosts.get(2).await, GROUP.0).await;
+        let stale = Consistency::Stale { at_least: Index(1000) };
+        let read = node.read_with(stale, |_| ()).await;
+        assert!(matches!(read, Err(kontiki::ReadError::UnknownIndex { .. })), "{read:?}");
+        let remote = texts.query_with(stale, AWAITED, 0).await;
+        let local = node.query_with(stale, AWAITED, 0).await;
+        for answer in [remote, local] {
+            let Err(QueryError::Refused { reason, .. }) = &answer else { panic!("{answer:?}") };
+            assert!(reason.contains("entry 1000") && reason.contains("restore"), "{reason}");
+        }
+    });
+}
+
+#[test]
 fn mistakes_of_a_caller_get_quick_and_clear_errors() {
     World::run(0, async |world| {
         let (_hosts, caller) = found(&world).await;
