@@ -40,6 +40,11 @@ pub(super) fn explain(cause: Cause, settings: &Settings, discovery: &Discovery) 
             "node {id:#} stopped before it had received its own address from the group; start it \
              with join, or with listen"
         )),
+        Cause::Unreachable if discovery.has_mismatch => Kind::Unreachable.error(format!(
+            "cannot join the group: {}; a server runs there, so check that this node has the secret or \
+             the certificates of the members",
+            discovery.failure
+        )),
         Cause::Unreachable => {
             let failure =
                 if discovery.replies.is_empty() { &discovery.failure } else { "it no longer answers" };
@@ -47,14 +52,15 @@ pub(super) fn explain(cause: Cause, settings: &Settings, discovery: &Discovery) 
                 // A directory that has lost its log forbids bootstrapping too.
                 Some(_) if settings.may_found => "use an empty directory to found a group from the backup, or ",
                 Some(_) => "remove never_found to found a group from the backup, or ",
-                None => "",
+                None if settings.may_found => "",
+                None => "remove never_found if this is the first start of the group, or ",
             };
             Kind::Unreachable
                 .error(format!("cannot join the group: {failure}; {hint}pass the addresses of running members"))
         }
         Cause::NoHistory { peer } => Kind::Unreachable.error(format!(
             "cannot join the group: node {peer:#} has never heard from a leader, and both nodes were \
-             started for an existing group; if the group is new, start node {peer:#} as a founder; \
+             started for an existing group; if the group is new, start its founders without never_found; \
              otherwise start the other members, and pass the addresses of running members"
         )),
         Cause::FoundedBefore => {

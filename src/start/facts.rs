@@ -10,7 +10,7 @@ use kontiki_driver::life::{Disk, Knows, Log, Provisional, Reply, Senders, is_kno
 #[cfg(feature = "grpc-plaintext")]
 use kontiki_grpc::internal::{Found, find_groups};
 #[cfg(feature = "grpc-plaintext")]
-use kontiki_grpc::{Config, Discovered};
+use kontiki_grpc::{Config, DiscoverError, Discovered};
 use kontiki_storage::{Identity, Recovered, TERM_JUMP_MIN, Wal};
 
 use super::log::Log as OpenLog;
@@ -27,6 +27,8 @@ pub(super) struct Discovery {
     pub(super) found: Vec<Found>,
     /// The reason why there is no reply.
     pub(super) failure: String,
+    /// True if there is no reply, although a server runs at one of the addresses.
+    pub(super) has_mismatch: bool,
 }
 
 #[cfg(feature = "grpc-plaintext")]
@@ -36,7 +38,11 @@ impl Discovery {
             Ok(found) => {
                 Self { replies: found.iter().map(reply).collect(), found, ..Self::default() }
             }
-            Err(error) => Self { failure: error.to_string(), ..Self::default() },
+            Err(error) => Self {
+                failure: error.to_string(),
+                has_mismatch: matches!(error, DiscoverError::Mismatch { .. }),
+                ..Self::default()
+            },
         }
     }
 

@@ -273,3 +273,16 @@ fn a_lost_disk_is_replaced_while_the_addresses_are_open() {
         assert_eq!(Running::start(with(site.founder(3))).await.read().await, ["a"]);
     });
 }
+
+#[test]
+fn a_node_with_another_secret_is_not_told_to_correct_its_addresses() {
+    simulate(async {
+        let site = Site::new(1);
+        let _node = start(&site, 1, OLD).await;
+        let builder = site.node(2).secret(&secret(NEW)).address(site.new_address(2));
+        let refused = builder.join(&site.addresses).start(Journal::default()).await;
+        let error = refused.expect_err("refused").to_string();
+        assert!(error.contains("check that this node has the secret"), "{error}");
+        assert!(!error.contains("pass the addresses"), "{error}");
+    });
+}

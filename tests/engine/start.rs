@@ -90,6 +90,8 @@ fn a_failed_start_says_whether_to_repeat_it() {
         };
         let applicant = || site.founder(4).address(site.new_address(4));
         assert_eq!(failure(site.founder(1).never_found()).await, (Kind::Unreachable, Retry::Later));
+        let first = refusal(site.founder(1).never_found()).await.to_string();
+        assert!(first.contains("remove never_found if this is the first start"), "{first}");
         assert_eq!(failure(site.node(1).never_found()).await, (Kind::NoLog, Retry::Never));
 
         let admitting = |builder: Builder| builder.auto_join(JoinAs::Voter).rejoin();

@@ -64,6 +64,13 @@ pub enum DiscoverError {
         /// The failure at each address.
         tried: String,
     },
+    /// No member answered, but a server runs at one of the addresses, and its secret, its certificates or
+    /// its protocol do not fit this side. [`discover`] reports this case as `Unreachable`.
+    #[error("no member of the cluster answers: {tried}")]
+    Mismatch {
+        /// The failure at each address.
+        tried: String,
+    },
 }
 
 /// Asks a member for what a node needs to know to join the cluster.
@@ -82,7 +89,7 @@ pub async fn discover(addresses: &str, config: &Config) -> Result<Discovered, Di
     for address in addresses {
         match ask_from_outside(Arc::clone(&dialer), address).await {
             Ok(found) => return Ok(found.group),
-            Err(failure) => tried.push(failure),
+            Err(failure) => tried.push(failure.message),
         }
     }
     Err(DiscoverError::Unreachable { tried: tried.join("; ") })
@@ -103,14 +110,23 @@ pub async fn find_groups(addresses: &str, config: &Config) -> Result<Vec<Found>,
     }
     let mut answers = Vec::new();
     let mut tried = Vec::new();
+    let mut has_mismatch = false;
     while let Some(Ok(answer)) = asking.join_next().await {
         match answer {
             Ok(found) => answers.push(found),
-            Err(failure) => tried.push(failure),
+            Err(failure) => {
+                has_mismatch |= failure.is_mismatch;
+                tried.push(failure.message);
+            }
         }
     }
     if answers.is_empty() {
-        return Err(DiscoverError::Unreachable { tried: tried.join("; ") });
+        let tried = tried.join("; ");
+        return Err(if has_mismatch {
+            DiscoverError::Mismatch { tried }
+        } else {
+            DiscoverError::Unreachable { tried }
+        });
     }
     let newest = answers.iter().filter(|it| !answers.iter().any(|other| other.outdates(it)));
     Ok(newest.cloned().collect())
@@ -160,9 +176,12 @@ pub(crate) fn prepare(
     Ok((Arc::new(dialer), parsed))
 }
 
-async fn ask_from_outside(dialer: Arc<Dialer>, address: Uri) -> Result<Found, String> {
+async fn ask_from_outside(dialer: Arc<Dialer>, address: Uri) -> Result<Found, Failure> {
     let found = ask(&dialer, Expected::Host, &address, TIMEOUT_FACTOR).await;
-    found.map_err(|failure| format!("{address}: {}", failure.message))
+    found.map_err(|failure| Failure {
+        message: format!("{address}: {}", failure.message),
+        ..failure
+    })
 }
 
 pub(super) async fn ask(

@@ -112,7 +112,7 @@ fn warn_of_resignation() {
 fn warn_of_founders(founders: &[NodeId]) {
     let founders: Vec<_> = founders.iter().map(|founder| founder.display().to_string()).collect();
     tracing::warn!(founders = %founders.join(","),
-        "a new group waits for all of its founders; start them, and check their addresses");
+        "a new group waits for all of its founders; start them, and check their addresses and secrets");
 }
 
 fn warn_of_late_founder(voter: NodeId) {
