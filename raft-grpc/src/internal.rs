@@ -89,6 +89,11 @@ impl GrpcTransport {
         self.routes.admin.serve(access, node);
     }
 
+    /// Tells operators why the admin service is off. Only the first call has an effect.
+    pub fn refuse_operators(&self, reason: String) {
+        self.routes.admin.refuse(reason);
+    }
+
     /// Answers the requests of nodes to join. Only the first call has an effect.
     pub fn serve_joins(&self, on_join: Box<JoinFn>) {
         self.routes.discovery.on_join.get_or_init(|| on_join);

@@ -166,7 +166,8 @@ struct Applicant {
 
 impl Applicant {
     async fn start(plan: &Plan, node: NodeId, group: &Discovered) -> Result<Self, StartError> {
-        if group.joined.contains(&node) {
+        let has_lost_disk = group.joined.contains(&node);
+        if has_lost_disk {
             tracing::warn!(node = %node.display(), "this member has lost its disk; waiting for the leader to replace it");
         }
         let listeners = bind_as(&plan.settings, node, &group.membership).await?;
@@ -180,6 +181,10 @@ impl Applicant {
         let open = listeners.iter().filter(|listener| !listener.is_encrypted);
         transport.limit_plaintext(open.map(|listener| listener.address.clone()).collect());
         transport.wait_for_peers();
+        let awaited = if has_lost_disk { "replace its lost disk" } else { "add it" };
+        transport.refuse_operators(format!(
+            "this node waits for its group to {awaited}; see its log, or ask another member"
+        ));
         // Without this, callers would hear that the node never serves them, and give up.
         if let Some(limits) = plan.settings.caller_limits {
             CallerService::new(limits).serve_on(&transport);

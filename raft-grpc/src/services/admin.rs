@@ -122,6 +122,8 @@ pub(crate) struct AdminService {
     dialer: Arc<Dialer>,
     /// The node behind the service, once it is set.
     served: OnceLock<Served>,
+    /// The reason why the service is off, if its node has given one.
+    refusal: OnceLock<String>,
 }
 
 impl fmt::Debug for AdminService {
@@ -132,7 +134,7 @@ impl fmt::Debug for AdminService {
 
 impl AdminService {
     pub(crate) fn new(id: NodeId, dialer: Arc<Dialer>) -> Self {
-        Self { id, dialer, served: OnceLock::new() }
+        Self { id, dialer, served: OnceLock::new(), refusal: OnceLock::new() }
     }
 
     /// Turns the service on. Only the first call has an effect.
@@ -141,13 +143,19 @@ impl AdminService {
         self.served.get_or_init(|| Served { access, node, backups });
     }
 
+    /// Sets the reason that callers get while the service is off. Only the first call has an effect.
+    pub(crate) fn refuse(&self, reason: String) {
+        self.refusal.get_or_init(|| reason);
+    }
+
     /// Returns the node if the caller may operate it.
     fn admit<T>(&self, request: &Request<T>) -> Result<&Served, Status> {
         let Some(served) = self.served.get() else {
-            return Err(Status::permission_denied(
+            return Err(Status::permission_denied(self.refusal.get().map_or(
                 "this peer address has no admin service; for the store, pass a client address in \
                  --endpoints",
-            ));
+                String::as_str,
+            )));
         };
         let caller = Client::of(request);
         // Without an authority, a certificate proves nothing.

@@ -140,6 +140,23 @@ async fn status_reports_a_group_without_any_replica_until_it_is_removed() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn status_says_that_a_node_waits_for_its_group() {
+    // The group accepts no requests to join, so the node keeps asking.
+    let group = Group::start(1).await;
+    let address = Group::planned(1).addresses.remove(0);
+    let builder = group.builder(2).address(address.clone()).join(&group.addresses);
+    let starting = builder.auto_join(kontiki::JoinAs::Voter).start(Sum::default());
+    let asking = until("the node says that it waits", async || {
+        let ran = kontiki(&["status", "--endpoints", &address]).await;
+        ran.stderr.contains("this node waits for its group to add it").then_some(ran.code)
+    });
+    tokio::select! {
+        started = starting => panic!("the start has ended: {:?}", started.err()),
+        code = asking => assert_eq!(code, Some(1)),
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_admin_service_does_not_keep_a_node_running() {
     let mut group = Group::start(1).await;
     group.run(&["status"]).await.succeeded();
