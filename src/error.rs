@@ -539,12 +539,12 @@ pub enum StopReason {
     /// members then repair them.
     #[error("{0}; start this node again to repair its data from the other members")]
     Damaged(String),
-    /// The group has removed this node permanently. Delete its data, unless it is on a host. To add
-    /// the node again, use a new id.
+    /// This node has [left](crate::machine::Handle::leave) its group, or the group has removed it. Delete its
+    /// data, unless it is a host, whose directory may have the only replicas of other groups. The node can
+    /// return as [another member](crate::Node::builder).
     #[error(
-        "this node was removed from its group; on a host, keep the directory, which may have the \
-         only replicas of other groups; otherwise delete its data directory, and use a new id to \
-         add it again"
+        "this node has left its group, or was removed from it; you may delete its data directory, \
+         unless it has replicas of other groups"
     )]
     Removed,
     /// The group knows this member with another disk, or its committed

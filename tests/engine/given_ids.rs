@@ -57,6 +57,9 @@ fn a_node_with_a_new_disk_keeps_its_given_id_in_reports_and_calls() {
         );
         three.leave().await.expect("it leaves");
         assert_eq!(three.status().stopped, Some(StopReason::Removed));
+        let message = three.stopped().await.to_string();
+        assert!(message.starts_with("this node has left its group"), "{message}");
+        assert!(!message.contains("host") && !message.contains("new id"), "{message}");
         three.leave().await.expect("the call can be repeated");
     });
 }
