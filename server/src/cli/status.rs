@@ -24,7 +24,8 @@ use super::{Align, Connect, Failure, Table, block_on, show};
 
 #[derive(Args)]
 #[command(after_help = "Exit codes: 0 healthy, 1 an endpoint does not answer, has no leader or \
-    reports an alarm or another problem, or the endpoints belong to different clusters")]
+    reports an alarm or another problem, the leader does not hear a voter, or the endpoints belong to \
+    different clusters")]
 pub(super) struct StatusArgs {
     /// Print JSON instead of tables
     #[arg(long)]
@@ -131,6 +132,7 @@ fn problems_of(answers: &[Answer]) -> Vec<String> {
         errors.map(|error| format!("{endpoint}: {}", error.trim_end())).collect::<Vec<_>>()
     };
     let mut problems: Vec<String> = answers.iter().flat_map(errors).collect();
+    problems.extend(silent_voters(answers));
     let mut clusters = BTreeMap::<u64, Vec<String>>::new();
     for Answer { endpoint, status, .. } in answers {
         let cluster_id = status.header.unwrap_or_default().cluster_id;
@@ -146,6 +148,20 @@ fn problems_of(answers: &[Answer]) -> Vec<String> {
         ));
     }
     problems
+}
+
+/// Describes the voters that the leader does not hear. Only the answer of the leader has that fact.
+fn silent_voters(answers: &[Answer]) -> Vec<String> {
+    let Some((inspected, embedded)) = best_informed(answers) else { return Vec::new() };
+    let is_silent = |member: &&InspectedMember| {
+        member.state.starts_with("voter")
+            && member.progress.is_some_and(|progress| !progress.is_live)
+    };
+    let describe = |member: &InspectedMember| {
+        let id = embedded.map_or(format!("{:x}", member.id), |node| in_group(node, member.id));
+        format!("voter {id} does not answer the leader; start it, or replace it")
+    };
+    inspected.members.iter().filter(is_silent).map(describe).collect()
 }
 
 /// Returns the response of the leader with the highest term, which knows the replication progress.
@@ -343,6 +359,25 @@ mod tests {
         };
         let endpoint = format!("127.0.0.1:{port}").parse().expect("a valid endpoint");
         Answer { endpoint, status, inspected: None, embedded: None }
+    }
+
+    #[test]
+    fn finds_a_silent_voter_that_is_no_endpoint() {
+        let member = |id: u64, state: &str, is_live: bool| InspectedMember {
+            id,
+            state: state.to_owned(),
+            progress: Some(Progress { is_live, ..Default::default() }),
+            ..Default::default()
+        };
+        let members = vec![
+            member(2, "voter", true),
+            member(0x1f, "voter", false),
+            member(4, "learner", false),
+        ];
+        let inspected = InspectResponse { member_id: 1, leader: 1, members, ..Default::default() };
+        let leader = Answer { inspected: Some(inspected), ..answer(1, 0xa, &[]) };
+        let expected = ["voter 1f does not answer the leader; start it, or replace it"];
+        assert_eq!(problems_of(&[leader]), expected);
     }
 
     #[test]
