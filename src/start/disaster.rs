@@ -79,7 +79,7 @@ pub(super) fn ignored_backup(
         // A backup may be deleted after its restore.
         Err(error) => {
             tracing::warn!(backup = %backup.display(), %error,
-                "the backup in the settings cannot be read; this node has data, so it restores nothing");
+                "the backup in the settings cannot be read; the group of this node exists, so nothing is restored");
             return None;
         }
     }

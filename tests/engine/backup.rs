@@ -251,3 +251,28 @@ fn a_backup_from_which_the_group_does_not_descend_is_reported() {
         assert_eq!(unread.inspect(|line| assert!(line.contains("deleted"), "{line}")).count(), 2);
     });
 }
+
+#[test]
+fn an_empty_node_rejoins_without_its_backup_and_claims_no_data() {
+    simulate(async {
+        let site = Site::new(3);
+        let file = site.path("backup");
+        let old = site.establish("a", Builder::rejoin).await;
+        old[0].node.backup(&file).await.expect("saved");
+        site.share(1, &file);
+        stop(old).await;
+        (1..=3).for_each(|number| site.lose_disk(number));
+        let mut nodes =
+            site.establish("b", |builder| builder.rejoin().found_from_backup(&file)).await;
+
+        stop(nodes.split_off(2)).await;
+        site.lose_disk(3);
+        let deleted = site.path("deleted");
+        let three = Running::start(site.founder(3).rejoin().found_from_backup(deleted)).await;
+        assert_eq!(three.read().await, ["a", "b"]);
+        let timeline = world().timeline();
+        let warning = timeline.iter().find(|line| line.contains("in the settings cannot be read"));
+        let warning = warning.expect("a warning");
+        assert!(warning.contains("the group of this node exists"), "{warning}");
+    });
+}
