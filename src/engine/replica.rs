@@ -162,6 +162,9 @@ impl<R: Send + 'static> Replica<R> {
             self.queued -= usize::from(matches!(completion, Completion::Task(Ok(_), _)));
             reason = self.complete(now, completion).or(reason);
         }
+        if self.queued > 0 {
+            self.facilities.warn_if_slow(now.since(self.busy_since));
+        }
         self.count_committed();
         let requests = mem::take(&mut self.taken_requests);
         self.facilities.request_permits.add_permits(requests.len());

@@ -157,3 +157,28 @@ fn the_events_of_a_call_appear_in_the_span_of_its_caller() {
         assert_eq!(events.last(), Some(&format!("committed index={index} commands=1")));
     });
 }
+
+/// Takes the time that each command names.
+#[derive(Default, Serialize, Deserialize)]
+struct Slow {}
+
+impl App for Slow {
+    type Command = Duration;
+    type Response = ();
+
+    fn apply(&mut self, _: &Context, time: Duration) {
+        kontiki_testkit::world::compute(time);
+    }
+}
+
+#[test]
+fn a_state_that_is_held_for_seconds_is_reported_once() {
+    simulate(async {
+        let (log, _guard) = Log::capture(Level::WARN);
+        let node = Site::new(1).founder(1).start(Slow::default()).await.expect("starts");
+        for (seconds, warnings) in [(1, 0), (5, 1)] {
+            node.execute(Duration::from_secs(seconds)).await.expect("executed");
+            assert_eq!(log.lines_with("the state is held for seconds").len(), warnings);
+        }
+    });
+}
