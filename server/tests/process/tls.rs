@@ -373,7 +373,7 @@ async fn a_certificate_names_the_user_until_it_is_revoked() {
         format!("--audit-log={}", audit.display()),
         "--client-cert-auth".to_owned(),
     ];
-    let _node = start(&dir, &https, flags, &root).await;
+    let node = start(&dir, &https, flags, &root).await;
     for (name, role) in [("root", "root"), ("alice", "a")] {
         let (name, role) = (name.to_owned(), role.to_owned());
         let options = Some(UserAddOptions { no_password: true });
@@ -421,6 +421,7 @@ async fn a_certificate_names_the_user_until_it_is_revoked() {
             "{answer}"
         );
     }
+    node.wait_for_log("a certificate is a user only for gRPC; log in with a password").await;
 
     // Nothing is read on this connection, and it is closed nevertheless.
     let create = WatchCreateRequest { key: "a1".into(), ..WatchCreateRequest::default() };
