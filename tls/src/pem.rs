@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use rustls::pki_types::pem::PemObject;
-use rustls::pki_types::{CertificateDer, CertificateRevocationListDer};
+use rustls::pki_types::{CertificateDer, CertificateRevocationListDer, PrivateKeyDer};
 use rustls::sign::CertifiedKey;
 
 use crate::algorithms::{check_extensions, check_key, check_own_key, check_signature, provider};
@@ -89,6 +89,20 @@ impl Pem {
         Ok(items)
     }
 
+    /// Returns the first private key.
+    fn private_key(&self) -> Result<PrivateKeyDer<'static>, TlsError> {
+        let text = self.read()?;
+        let keys = self.items_in::<PrivateKeyDer<'static>>(&text, "private key");
+        keys.map(|mut keys| keys.swap_remove(0)).map_err(|error| {
+            // PKCS #8 has this word in its label, and the older form in a header.
+            if String::from_utf8_lossy(&text).contains("ENCRYPTED") {
+                self.invalid("its private key is encrypted; decrypt it with: openssl pkey")
+            } else {
+                error
+            }
+        })
+    }
+
     /// Returns all revocation lists in DER format, one after the other.
     fn revocation_lists(&self) -> Result<Vec<u8>, TlsError> {
         let text = self.read()?;
@@ -142,7 +156,7 @@ impl Identity {
         let invalid = |reason| self.certificate.invalid(reason);
         accepts(&PeerCertificate::new(chain.clone())).map_err(invalid)?;
         let certificate = parse(&chain[0]).map_err(|error| invalid(error.to_string()))?;
-        let key = self.key.items("private key")?.swap_remove(0);
+        let key = self.key.private_key()?;
         let key = provider().key_provider.load_private_key(key).map_err(|error| {
             check_own_key(&certificate).map_or_else(invalid, |()| self.key.invalid(error))
         })?;

@@ -276,8 +276,16 @@ fn invalid_settings_name_the_file() {
     let (node, other) = (write(dir.path(), &issuer, "node", 1), write(dir.path(), &issuer, "o", 2));
     let missing = Identity { certificate: Pem::file(dir.path().join("none")), ..node.clone() };
     let swapped = Identity { certificate: node.key.clone(), key: node.key.clone() };
+    let encrypted = |label: &str, headers: &str| Identity {
+        key: Pem::text(format!("-----BEGIN {label}-----\n{headers}AAAA\n-----END {label}-----\n")),
+        ..node.clone()
+    };
+    let pkcs8 = encrypted("ENCRYPTED PRIVATE KEY", "");
+    let older = encrypted("EC PRIVATE KEY", "Proc-Type: 4,ENCRYPTED\nDEK-Info: AES-256-CBC,00\n\n");
     let foreign = Identity { key: other.key, ..node };
     for (identity, expected) in [
+        (pkcs8, ["is encrypted", "openssl pkey"]),
+        (older, ["is encrypted", "openssl pkey"]),
         (missing, ["none", "No such file"]),
         (swapped, ["node.key", "contains no certificate"]),
         (foreign, ["node.crt", "does not belong to the private key"]),
