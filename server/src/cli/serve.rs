@@ -173,19 +173,21 @@ async fn serve(config: ServeConfig, stop_with_stdin: bool) -> Result<(), Failure
     server::run_as_service(config, stop).await.map_err(failure)
 }
 
-/// Adds the exit code, and the commands for the calls that the engine advises.
+/// Adds the exit code, and replaces the calls that the engine advises by commands.
 fn failure(error: ServeError) -> Failure {
-    const TO_REPLACE: &str = "For the store, run kontiki member replace";
+    const TO_REPLACE: &str = "Run kontiki member replace";
 
+    let text = error.to_string();
+    let facts = without_calls(&text);
     match &error {
         ServeError::Config(_) | ServeError::EtcdData { .. } => Failure::usage(error),
         ServeError::Stopped(StopReason::Removed) => Failure::new(error).with_code(REMOVED),
         ServeError::Stopped(StopReason::WrongDisk(_)) => {
-            Failure::new(format!("{error}. {TO_REPLACE}, or kontiki member add for a new node"))
+            Failure::new(format!("{facts}. {TO_REPLACE}, or kontiki member add for a new node"))
                 .with_code(REPLACE)
         }
         ServeError::Stopped(StopReason::MajorityRestored) => {
-            Failure::new(format!("{error}. For the store, run kontiki recover")).with_code(REPLACE)
+            Failure::new(format!("{facts}. Run kontiki recover")).with_code(REPLACE)
         }
         ServeError::Stopped(StopReason::RunsTwice(_))
         | ServeError::SecondCluster(_)
@@ -195,18 +197,25 @@ fn failure(error: ServeError) -> Failure {
             StartErrorKind::Contradiction => Failure::new(error).with_code(REPLACE),
             StartErrorKind::Removed => Failure::new(error).with_code(REMOVED),
             StartErrorKind::NotMember => Failure::new(format!(
-                "{error}. For the store, add the node with kontiki member add, and start it with \
+                "{facts}. Add the node with kontiki member add, and start it with \
                  --initial-cluster-state=existing"
             )),
-            StartErrorKind::VoteLost => Failure::new(format!("{error}. {TO_REPLACE}")),
+            StartErrorKind::VoteLost => Failure::new(format!("{facts}. {TO_REPLACE}")),
             StartErrorKind::DiskLost => Failure::new(format!(
-                "{error}. {TO_REPLACE}; to keep its URL, use kontiki member remove and add instead"
+                "{facts}. {TO_REPLACE}; to keep its URL, use kontiki member remove and add instead"
             ))
             .with_code(REPLACE),
             _ => Failure::new(error),
         },
         _ => Failure::new(error),
     }
+}
+
+/// Returns a message of the engine up to the first clause that advises a method of the library.
+fn without_calls(message: &str) -> &str {
+    let call = ["Builder::", "Handle::"].into_iter().filter_map(|name| message.find(name)).min();
+    let clause = call.and_then(|call| message[..call].rfind([':', ';', ',']));
+    clause.map_or(message, |clause| &message[..clause])
 }
 
 /// Waits for Ctrl-C or SIGTERM.
@@ -279,5 +288,28 @@ fn warn_about_unknown_variables() {
         if is_unknown {
             tracing::warn!(name = %name.display(), "unknown environment variable");
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use kontiki::StartError;
+
+    use super::*;
+
+    #[test]
+    fn advises_commands_instead_of_methods() {
+        let text = "this node can only join: start all nodes with Builder::auto_join, or, with \
+                    Handle::change_membership, add it first";
+        let error = ServeError::Start(StartError::new(StartErrorKind::NotMember, text));
+        let message = failure(error).to_string();
+        assert!(
+            message.starts_with("this node can only join. Add the node with kontiki"),
+            "{message}"
+        );
+
+        let text = "a new member must replace it, which Builder::rejoin arranges";
+        let message = failure(ServeError::Stopped(StopReason::WrongDisk(text.into()))).to_string();
+        assert!(message.contains("must replace it. Run kontiki member replace"), "{message}");
     }
 }

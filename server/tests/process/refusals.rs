@@ -175,6 +175,7 @@ async fn a_member_that_lost_its_data_must_be_replaced() {
         message.contains("with another disk") && message.contains("member replace"),
         "{message}"
     );
+    assert!(!message.contains("Builder::") && !message.contains("Handle::"), "{message}");
     client.put_with_retry("key", "2").await;
 }
 
