@@ -180,7 +180,10 @@ fn failure(error: ServeError) -> Failure {
     let text = error.to_string();
     let facts = without_calls(&text);
     match &error {
-        ServeError::Config(_) | ServeError::EtcdData { .. } => Failure::usage(error),
+        ServeError::Config(_)
+        | ServeError::EtcdData { .. }
+        | ServeError::Certificate(_)
+        | ServeError::AuthToken(_) => Failure::usage(error),
         ServeError::Stopped(StopReason::Removed) => Failure::new(error).with_code(REMOVED),
         ServeError::Stopped(StopReason::WrongDisk(_)) => {
             Failure::new(format!("{facts}. {TO_REPLACE}, or kontiki member add for a new node"))

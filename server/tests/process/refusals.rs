@@ -323,3 +323,15 @@ async fn stray_syntax_in_a_name_creates_no_data_directory() {
         start_with_key(Serve { data_dir, ..single_node(&dir, "node") }).await;
     }
 }
+
+#[test]
+fn an_unusable_authority_for_clients_is_an_invalid_configuration() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let mut serve = single_node(&dir, "node");
+    serve.extra_args = vec![
+        format!("--listen-client-urls=https://127.0.0.1:{}", serve.client_port),
+        "--auto-tls".to_owned(),
+        format!("--trusted-ca-file={}", dir.path().join("absent.crt").display()),
+    ];
+    assert_refused(&serve, 2, &["cannot read", "absent.crt"]);
+}

@@ -44,7 +44,7 @@ pub enum ServeError {
         error: io::Error,
     },
     /// A certificate for clients cannot be used.
-    #[error("{0}; correct the TLS settings for clients, such as --cert-file")]
+    #[error("{0}; correct the TLS settings for clients, such as --cert-file or --trusted-ca-file")]
     Certificate(TlsError),
     /// The certificate of `--auto-tls` cannot be generated.
     #[error("cannot generate a certificate: {0}; set --cert-file and --key-file instead")]
