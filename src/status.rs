@@ -11,6 +11,7 @@ pub(crate) mod transfers;
 
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::time::Duration;
 
 pub use kontiki_core::RoleKind;
 use kontiki_core::{Index, Membership, NodeId, PeerView, Raft, RepairTarget, Term};
@@ -152,6 +153,9 @@ pub struct Status {
     pub leadership: Leadership,
     /// The number of times that a new leader appeared since the node started.
     pub leader_changes: u64,
+    /// The time from this node's last contact with a leader to its first contact with the newest one. `None`
+    /// until the leader has changed since the node started.
+    pub leader_gap: Option<Duration>,
     /// The members of the group.
     pub members: Members,
     /// The index before the first entry in the log. A snapshot has replaced the earlier entries.
@@ -215,6 +219,8 @@ pub struct Status {
     pub(crate) missing: Option<Index>,
     /// The time at which the oldest entry in the log was written, on the clock of the engine.
     pub(crate) oldest_entry_at: Option<kontiki_core::Instant>,
+    /// The time of the last contact with any leader, on the clock of the engine.
+    pub(crate) leader_heard_at: Option<kontiki_core::Instant>,
 }
 
 /// The state of a node's [`App`](crate::App).
@@ -330,6 +336,7 @@ impl Status {
             // Without a leader, so that `refresh` counts the present one.
             leadership: Leadership { leader: None, ..Leadership::of(raft) },
             leader_changes: 0,
+            leader_gap: None,
             members: Members::of(raft),
             base: Index::ZERO,
             last: Index::ZERO,
@@ -354,6 +361,7 @@ impl Status {
             hosts: None,
             missing: None,
             oldest_entry_at: None,
+            leader_heard_at: None,
         };
         status.refresh(raft, transfers);
         status
@@ -361,9 +369,15 @@ impl Status {
 
     /// Updates the status. Called after every turn, so it must not allocate in normal operation.
     pub(crate) fn refresh(&mut self, raft: &Raft, transfers: &Transfers) {
-        let before = std::mem::replace(&mut self.leadership, Leadership::of(raft)).leader;
-        let is_new = self.leadership.leader.is_some() && self.leadership.leader != before;
+        let before = std::mem::replace(&mut self.leadership, Leadership::of(raft));
+        let is_new = self.leadership.leader.is_some() && self.leadership.leader != before.leader;
         self.leader_changes += u64::from(is_new);
+        if let Some(heard_at) = raft.leader_heard_at() {
+            let earlier = self.leader_heard_at.replace(heard_at);
+            if is_new || self.leadership.term != before.term {
+                self.leader_gap = earlier.map(|earlier| heard_at.since(earlier));
+            }
+        }
         if !Arc::ptr_eq(&self.members.membership, raft.membership()) {
             self.members = Members::of(raft);
         }

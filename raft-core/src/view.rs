@@ -10,8 +10,8 @@ use crate::leader::Leader;
 use crate::progress::{Progress, ProgressState};
 use crate::raft::{Raft, Role};
 use crate::{
-    Entries, Incarnation, Index, LogPosition, Membership, NodeId, RepairTarget, RoleKind, Snapshot,
-    Term,
+    Entries, Incarnation, Index, Instant, LogPosition, Membership, NodeId, RepairTarget, RoleKind,
+    Snapshot, Term,
 };
 
 /// The state of a peer, as its leader knows it.
@@ -65,6 +65,16 @@ impl Raft {
             Role::Follower(role) => role.leader,
             Role::PreCandidate(_) | Role::Candidate(_) => None,
             Role::Leader(_) => Some(self.node.id()),
+        }
+    }
+
+    /// Returns the time of the last message from the leader, if one is known. On the leader, it is the
+    /// time of the last event.
+    pub fn leader_heard_at(&self) -> Option<Instant> {
+        match &self.role {
+            Role::Follower(role) => role.leader.map(|_| role.heard_at.0),
+            Role::PreCandidate(_) | Role::Candidate(_) => None,
+            Role::Leader(_) => Some(self.node.now.0),
         }
     }
 

@@ -3,7 +3,7 @@
 mod browser;
 
 use std::io::{Read, Write};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use kontiki_client::Options;
@@ -159,6 +159,33 @@ async fn a_follower_knows_the_state_and_the_requests_of_the_others() {
         matches!(paused["lag"].as_u64(), Some(10..=12)) && larger
     })
     .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+#[ignore = "slow: waits for an election"]
+async fn the_time_without_a_leader_counts_from_the_last_contact() {
+    let cluster = Cluster::start_with(&["--election-timeout=2000"]).await;
+    let old = cluster.leader().await;
+    let term = cluster.term(old).await;
+    let change = || state(&cluster.nodes[(old + 1) % 3], "").expect("shown")["changes"][0].clone();
+    eventually("the leader is shown", async || change()["term"] == term).await;
+
+    cluster.nodes[old].pause();
+    let paused_at = Instant::now();
+    let mut waited = Duration::ZERO;
+    let newest = loop {
+        let asked_at = Instant::now();
+        let newest = change();
+        if newest["term"] != term {
+            break newest;
+        }
+        waited = asked_at - paused_at;
+        assert!(waited < Duration::from_secs(30), "no leader was elected");
+        tokio::time::sleep(Duration::from_millis(10)).await;
+    };
+    // The margin is for the last message of the old leader, and for the task that records the new one.
+    let gap = Duration::from_millis(newest["gap_ms"].as_u64().expect("a gap"));
+    assert!(gap + Duration::from_millis(150) >= waited, "{gap:?} after {waited:?}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]

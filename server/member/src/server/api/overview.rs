@@ -63,7 +63,8 @@ pub(crate) struct Traffic {
 pub(crate) struct LeaderChange {
     pub leader: NodeId,
     pub term: u64,
-    /// The time for which this node knew no leader. `None` for the first one after its start.
+    /// The time since this node's last contact with the previous leader. `None` for the first leader
+    /// after its start.
     pub gap: Option<Duration>,
 }
 
@@ -106,14 +107,12 @@ impl Api {
 
     async fn record_leaders(&self) -> Option<()> {
         let mut leadership = self.node.leadership();
-        let mut lost_at: Option<Instant> = None;
         loop {
             let seen = leadership.wait_for(|now| now.leader.is_some()).await?;
-            let gap = lost_at.map(|at| at.elapsed());
+            let gap = self.node.status().leader_gap;
             let change = LeaderChange { leader: seen.leader?, term: seen.term.0, gap };
             self.overview.history().add_change(change);
             leadership.wait_for(|now| (now.leader, now.term) != (seen.leader, seen.term)).await?;
-            lost_at = Some(Instant::now());
         }
     }
 
