@@ -189,6 +189,34 @@ async fn the_time_without_a_leader_counts_from_the_last_contact() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+#[ignore = "slow: waits for an election"]
+async fn a_new_leader_vouches_only_for_members_that_have_reported() {
+    let mut cluster = Cluster::start_with(&["--election-timeout=2000"]).await;
+    let old = cluster.leader().await;
+    let shown = (old + 1) % 3;
+    for _ in 0..20 {
+        cluster.client(old).put_with_retry("key", "value").await;
+    }
+    cluster.converged().await;
+    let term = cluster.term(old).await;
+
+    cluster.nodes[old].kill();
+    let mut elected_at = None;
+    let killed_at = Instant::now();
+    while elected_at.is_none_or(|at: Instant| at.elapsed() < Duration::from_secs(2)) {
+        assert!(killed_at.elapsed() < Duration::from_secs(30), "no leader was elected");
+        let seen = state(&cluster.nodes[shown], "").expect("shown");
+        if seen["term"] != term && !seen["leader"].is_null() {
+            elected_at = elected_at.or(Some(Instant::now()));
+            assert_ne!(seen["members"][old]["role"], "follower", "{seen}");
+            let members = seen["members"].as_array().expect("a list");
+            assert!(members.iter().all(|member| member["lag"].as_u64() < Some(20)), "{seen}");
+        }
+        tokio::time::sleep(Duration::from_millis(10)).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 #[ignore = "slow: waits for leases or tokens to expire"]
 async fn users_see_the_holders_that_they_may_read_and_lists_are_limited() {
     let cluster = Cluster::start_with(&["--max-txn-ops=2000", "--election-timeout=2000"]).await;

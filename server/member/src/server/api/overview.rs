@@ -91,8 +91,7 @@ impl Api {
         let status = self.node.status();
         let peers = status.peers.iter().map(|peer| Peer {
             id: peer.id.get(),
-            lag: (peer.is_live || peer.matched.0 > 0)
-                .then(|| status.committed.0.saturating_sub(peer.matched.0)),
+            lag: (peer.matched.0 > 0).then(|| status.committed.0.saturating_sub(peer.matched.0)),
             is_live: peer.is_live,
         });
         let history = self.overview.history();

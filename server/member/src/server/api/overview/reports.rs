@@ -30,11 +30,11 @@ pub(crate) struct Report {
 pub(crate) struct Peer {
     #[prost(fixed64, tag = "1")]
     pub id: u64,
-    /// The number of committed entries that the member has not confirmed to this leader. `None` if
-    /// the leader has never heard it.
+    /// The number of committed entries that the member has not confirmed to this leader. `None`
+    /// until it has confirmed any.
     #[prost(uint64, optional, tag = "2")]
     pub lag: Option<u64>,
-    /// True if the leader has heard the member within an election timeout.
+    /// True if the leader has heard the member within an election timeout, or has led for less than that.
     #[prost(bool, tag = "3")]
     pub is_live: bool,
 }

@@ -1,7 +1,8 @@
 //! Describes each member, from its own report and from the leader's view of it.
 //!
 //! Without a current answer of the leader, this node knows only whether it has a connection to a
-//! member. The role is then `unknown` or `unreachable`.
+//! member. The role is then `unknown` or `unreachable`. The same holds for a member that has not
+//! reported to a new leader yet.
 
 use kontiki::NodeId;
 use kontiki::status::{RoleKind, Status};
@@ -26,15 +27,18 @@ pub(super) fn describe(api: &Api, status: &Status) -> Vec<Value> {
         let peer = peers.iter().find(|peer| peer.id == id.get());
         let is_leader = leadership.leader == Some(id);
         let following = if membership.is_learner(id) { "learner" } else { "follower" };
+        let report = history.reports.get(&id.get());
+        let has_reported = report.is_some_and(|report| report.value.term == leadership.term.0);
         let role = match peer {
             _ if is_leader => "leader",
             _ if id == api.id && leadership.role == RoleKind::Follower => following,
             _ if id == api.id => "candidate",
-            Some(peer) if peer.is_live => following,
-            None if connected.contains(&id.to_string()) => "unknown",
+            Some(peer) if !peer.is_live => "unreachable",
+            // A new leader counts every member as live, so that alone proves nothing.
+            Some(peer) if peer.lag.is_some() || has_reported => following,
+            _ if connected.contains(&id.to_string()) => "unknown",
             Some(_) | None => "unreachable",
         };
-        let report = history.reports.get(&id.get());
         let current = report.filter(|it| role != "unreachable" && it.at.elapsed() < CURRENT_MAX);
         serde_json::json!({
             "id": id.to_string(),
