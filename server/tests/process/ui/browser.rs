@@ -3,7 +3,7 @@
 use kontiki_harness::browser::Browser;
 use kontiki_server::proto::etcdserverpb::alarm_request::AlarmAction;
 use kontiki_server::proto::etcdserverpb::maintenance_client::MaintenanceClient;
-use kontiki_server::proto::etcdserverpb::{AlarmRequest, AlarmType};
+use kontiki_server::proto::etcdserverpb::{AlarmRequest, AlarmType, AuthDisableRequest};
 
 use crate::kit::Cluster;
 use crate::users::enable;
@@ -76,6 +76,18 @@ async fn the_page_follows_the_cluster_while_its_members_are_killed() {
     browser.wait_for("h1", &["Log in"]);
     assert_eq!(browser.evaluate("document.body.textContent.includes('an election')"), false);
     assert_eq!(browser.errors(), [""; 0]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+#[ignore = "needs chromium and chromedriver"]
+async fn the_login_form_goes_when_users_are_disabled() {
+    let Some(browser) = Browser::start() else { return };
+    let cluster = Cluster::start().await;
+    let root = enable(&cluster).await;
+    browser.open(&format!("http://{}/ui", cluster.endpoint(0)));
+    browser.wait_for("h1", &["Log in"]);
+    root.auth().auth_disable(root.request(AuthDisableRequest {})).await.expect("disabled");
+    browser.wait_for("h1", &["All members are up"]);
 }
 
 fn log_in(browser: &Browser, password: &str) {

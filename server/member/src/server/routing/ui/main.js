@@ -3,6 +3,8 @@
 import { clearState, element, showState, showSummary } from "./view.js";
 
 const PAUSE_MS = 1000;
+/** The pause while the login form is shown. The form must go when users are disabled. */
+const LOGIN_PAUSE_MS = 5000;
 const STATE_TIMEOUT_MS = 3000;
 const LOGIN_TIMEOUT_MS = 15_000;
 /** The key of the token in the storage of this tab. */
@@ -14,10 +16,12 @@ let newest = 0;
 /** The time of the state on the page, or null if there is none. */
 let shownAt = null;
 
+const isLoggingIn = () => document.body.dataset.view === "login";
+
 async function refresh() {
   clearTimeout(timer);
   const number = ++newest;
-  if (document.hidden && shownAt !== null) {
+  if (document.hidden && (shownAt !== null || isLoggingIn())) {
     return;
   }
   const token = sessionStorage.getItem(TOKEN);
@@ -25,7 +29,7 @@ async function refresh() {
   const headers = token === null ? {} : { authorization: token };
   const answer = await request("ui/state", { headers }, STATE_TIMEOUT_MS);
   if (number === newest && show(answer)) {
-    timer = setTimeout(refresh, PAUSE_MS);
+    timer = setTimeout(refresh, isLoggingIn() ? LOGIN_PAUSE_MS : PAUSE_MS);
   }
 }
 
@@ -39,8 +43,10 @@ function show({ status, body }) {
   if (status === 401) {
     const reason = sessionStorage.getItem(TOKEN) === null ? "This cluster has users." : "Your login has expired.";
     forget();
-    showSummary("login", "none", "Log in", `${reason} The page shows what you may read.`);
-    return false;
+    if (!isLoggingIn()) {
+      showSummary("login", "none", "Log in", `${reason} The page shows what you may read.`);
+    }
+    return true;
   }
   if (status === 403 || status === 421) {
     forget();
