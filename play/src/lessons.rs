@@ -112,6 +112,16 @@ mod tests {
     }
 
     #[test]
+    fn the_last_picture_of_the_split_vote_shows_its_winner() {
+        let Question { explanation, .. } = question(2, 1, 1000).expect("a question");
+        let film = film(2, 1);
+        let [leader] = film.leaders(film.end)[..] else { panic!("not one leader") };
+        let term = film.state(leader, film.end).term;
+        let verdict = format!("{} won term {term}.", film.names[leader]);
+        assert!(explanation.contains(&verdict), "{explanation}");
+    }
+
+    #[test]
     fn lesson_4_shows_why_the_votes_are_refused() {
         for (part, text) in [
             (

@@ -8,14 +8,15 @@ use crate::run::run;
 
 /// The time at which both candidates have two votes.
 const TIED: f64 = 541.0;
+const END: u64 = 720;
 const SEEDS: u64 = 50;
 
 /// Reaches term 3 by two transfers. Two links lose the requests, so that each voter sees only one.
-fn scene(seed: u64) -> String {
+fn scene(seed: u64, end: u64) -> String {
     format!(
         "nodes=5 seed={seed} latency=20 prevote=off checkquorum=off; 10 campaign N1; \
          170 transfer N2; 310 transfer N1; 480 power N1; 500 cut N3>N4; 500 cut N5>N2; \
-         500 campaign N3; 500 campaign N5; 525 heal; 720 end"
+         500 campaign N3; 500 campaign N5; 525 heal; {end} end"
     )
 }
 
@@ -27,8 +28,18 @@ fn is_tied(film: &Film) -> bool {
     votes(N3) == 2 && votes(N5) == 2
 }
 
+/// Returns the last millisecond in which the winner of the tie leads. Without PreVote, a rival whose
+/// timer has already fired may depose it.
+fn end_of_lead(film: &Film) -> Option<u64> {
+    let (node, won) = film.elected(TIED)?;
+    let deposed =
+        film.states[node].iter().find(|state| state.at > won.at && state.role != won.role);
+    Some(deposed.map_or(END, |state| state.at.ceil() as u64 - 1))
+}
+
 pub fn tie(_: u64) -> Result<Question, String> {
-    let run = run(&scene(1))?;
+    let end = end_of_lead(&run(&scene(1, END))?.film).ok_or_else(|| missing("winner"))?;
+    let run = run(&scene(1, end))?;
     let film = &run.film;
     let (node, leader) =
         film.elected(TIED).filter(|_| is_tied(film)).ok_or_else(|| missing("tie with a winner"))?;
@@ -58,7 +69,7 @@ pub fn certainty(_: u64) -> Result<Question, String> {
     // The seeds by the term that was won; `None` if no election succeeded before the end.
     let mut seeds: BTreeMap<Option<u64>, Vec<u64>> = BTreeMap::new();
     for seed in 1..=SEEDS {
-        let film = run(&scene(seed))?.film;
+        let film = run(&scene(seed, END))?.film;
         if is_tied(&film) {
             seeds.entry(film.elected(TIED).map(|(_, state)| state.term)).or_default().push(seed);
         }
@@ -84,6 +95,6 @@ pub fn certainty(_: u64) -> Result<Question, String> {
                       Kontiki's; the paper's wider range of times ties less often, but is slower."
             .into(),
         bars: seeds.iter().map(bar).collect(),
-        ..about(&run(&scene(longest[0]))?, 495.0, TIED)
+        ..about(&run(&scene(longest[0], END))?, 495.0, TIED)
     })
 }
