@@ -97,7 +97,19 @@ function ask(question, nextText, next) {
     }
   }));
   $("choices").replaceChildren(...buttons);
-  $("continue").onclick = () => (phase === "explain" ? location.assign(next) : phase === "predict" ? buttons[0].focus() : seek(player.limit));
+  $("continue").onclick = ({ detail: clicks }) => {
+    // The first click of a double click has changed the meaning of the button.
+    if (clicks > 1) {
+      return;
+    }
+    if (phase === "explain") {
+      location.assign(next);
+    } else if (phase === "predict") {
+      buttons[0].focus();
+    } else {
+      seek(player.limit);
+    }
+  };
   player.onTime = () => {
     if (player.time >= player.limit && (phase === "watch" || phase === "run")) {
       enter(phase === "watch" ? "predict" : "explain");

@@ -101,6 +101,12 @@ impl Page {
         assert_eq!(self.browser.texts("#choices :focus"), ["It leads again"]);
         self.click("#choices :nth-child(3)");
         self.skip("run");
+        let second_click = "new MouseEvent('click', { detail: 2 })";
+        self.browser.evaluate(&format!(
+            "document.querySelector('#continue').dispatchEvent({second_click})"
+        ));
+        self.settle();
+        assert_eq!(self.browser.texts("#progress"), ["Lesson 1, question 2 of 2"]);
         self.click("#share");
         let link = self.hash();
         self.open(&link);
