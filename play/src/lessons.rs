@@ -158,6 +158,13 @@ mod tests {
     }
 
     #[test]
+    fn an_event_says_that_the_write_of_a_minority_is_proposed_again() {
+        let events: Vec<_> = film(5, 4).events.into_iter().map(|event| event.text).collect();
+        let retries = events.iter().filter(|text| text.starts_with("N1 proposes a write again"));
+        assert_eq!(retries.count(), 1, "{events:#?}");
+    }
+
+    #[test]
     fn lesson_7_shows_the_late_write_as_harm_and_its_rejection_as_good() {
         let last =
             |part| film(7, part).events.into_iter().rfind(|event| event.text.contains("database"));

@@ -17,7 +17,7 @@ use kontiki_core::{
 };
 use kontiki_driver::RequestResult;
 use kontiki_testkit::sim::{Action, Stepper};
-use kontiki_testkit::trace::{Record, Sink};
+use kontiki_testkit::trace::{Record, RecordKind, Resolution, Sink};
 
 use crate::film::{Film, RECORDS_MAX, Tone, key, millis};
 use crate::scene::{Scene, Step};
@@ -190,7 +190,14 @@ impl Run {
     fn observe(&mut self) {
         let film = &mut self.film;
         film.advance(self.cluster.now().0);
-        self.records.try_iter().for_each(|record| film.on_record(record));
+        // The node of each write that another entry has replaced.
+        let mut replaced = Vec::new();
+        for record in self.records.try_iter() {
+            if let RecordKind::Resolve { count, outcome: Resolution::Superseded } = record.what {
+                replaced.extend(std::iter::repeat_n(record.node, count as usize));
+            }
+            film.on_record(record);
+        }
         for (id, timers) in (1..).filter_map(NodeId::new).zip(&mut film.timers) {
             let Some(raft) = self.cluster.raft(id) else { continue };
             if raft.role() != RoleKind::Leader {
@@ -208,6 +215,9 @@ impl Run {
             }
         }
         for (number, result) in self.cluster.take_ended() {
+            if matches!(result, Err(RequestResult::Superseded)) {
+                replaced.pop(); // The write has no time left for a retry.
+            }
             let call = &mut self.calls[number as usize];
             let value = call.read.as_ref().and_then(|(id, key)| {
                 let value = self.cluster.look(*id, |map| map.values.get(key).cloned())?;
@@ -218,6 +228,11 @@ impl Run {
             let is_executed = matches!(call.outcome, Outcome::Executed(_));
             let tone = if is_executed { Tone::Good } else { Tone::Bad };
             film.tell(tone, format!("{}: {}", call.text, call.outcome.text()));
+        }
+        for node in replaced {
+            let text =
+                format!("N{node} proposes a write again, because another entry has replaced it");
+            film.tell(Tone::Plain, text);
         }
     }
 }
