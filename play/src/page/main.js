@@ -8,6 +8,8 @@ import { openSandbox } from "./sandbox.js";
 
 const FILE_BYTES_MAX = 64 << 20;
 const VIEWS = new Map([["lesson", openLesson], ["sandbox", openSandbox], ["compare", openComparison], ["file", openFile]]);
+/** The link to the scene that the sandbox has shown last. */
+const sandboxTab = $("to-sandbox");
 
 /** @param {URLSearchParams} place */
 async function openFile(place) {
@@ -27,6 +29,9 @@ async function open(place) {
   const openView = VIEWS.get(view) ?? openLesson;
   notify(view === name ? "" : "this link names an unknown view; use lesson, sandbox, compare or file");
   play(false);
+  if (document.body.dataset.view === "sandbox") {
+    set(sandboxTab, { href: player.link() });
+  }
   Object.assign(player, { hurries: false, onTime() {}, link: () => location.hash });
   $("show-diagram").disabled = false;
   document.body.dataset.view = view;
@@ -47,6 +52,11 @@ addEventListener("popstate", route);
 addEventListener("resize", () => seek(player.time));
 route();
 
+sandboxTab.onclick = (event) => {
+  if (document.body.dataset.view === "sandbox") {
+    event.preventDefault();
+  }
+};
 $("dismiss").onclick = () => notify("");
 // A clicked button gives up the focus, so that space plays instead of repeating it.
 addEventListener("click", ({ detail, target }) => detail > 0 && /** @type {Element} */ (target).closest("button")?.blur(), true);

@@ -215,6 +215,13 @@ impl Page {
         assert_eq!(self.browser.texts(".link.cut").len(), 6);
         self.wait_ms(100);
         self.expect(".database", "x=1");
+
+        for tabs in [&["sandbox"][..], &["lesson", "sandbox"][..]] {
+            for tab in tabs {
+                self.click(&format!("[data-to={tab}]"));
+            }
+            self.expect("#events", "split N1 N2 | N3 N4 N5");
+        }
     }
 
     fn time_and_links(&self) {
