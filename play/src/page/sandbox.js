@@ -19,7 +19,7 @@ const STEPS = {
   isolate: (node) => [`cut ${node}`],
   cut: (_, links) => links.map((it) => `cut ${it}`),
   mend: (_, links) => links.map((it) => `heal ${it}`),
-  split: () => [`split ${sides()}`],
+  split: () => [...(hasCuts() ? ["heal"] : []), `split ${sides()}`],
   drop: () => [`drop ${chosenMessage()}`],
   heal: () => ["heal"],
   add: () => [`add N${present().length + 1}`],
@@ -30,6 +30,7 @@ const STEPS = {
 
 const form = /** @type {HTMLFormElement} */ (document.getElementById("settings"));
 const present = () => player.film.names.filter((_, node) => statesAt(player.film, player.time)[node]);
+const hasCuts = () => Boolean(player.film.faults.findLast(({ at }) => at <= player.time)?.cut.length);
 
 /** @param {URLSearchParams} place */
 export async function openSandbox(place) {

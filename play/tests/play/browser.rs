@@ -215,6 +215,10 @@ impl Page {
         assert_eq!(self.browser.texts(".link.cut").len(), 6);
         self.wait_ms(100);
         self.expect(".database", "x=1");
+        self.click("#side [value=N3]");
+        self.click("#split");
+        self.expect("#events", "split N1 N2 N3 | N4 N5");
+        assert_eq!(self.browser.texts(".link.cut").len(), 6, "the first partition is healed");
 
         for tabs in [&["sandbox"][..], &["lesson", "sandbox"][..]] {
             for tab in tabs {
