@@ -273,6 +273,12 @@ impl Page {
         self.click("#watch");
         self.browser.resize(360, 740);
         assert_eq!(self.browser.evaluate("document.documentElement.scrollWidth <= 360"), true);
+
+        self.open("#view=sandbox&scene=;20 campaign N1;200 crash N2&at=300");
+        self.browser.evaluate("document.documentElement.style.fontSize = '30px'");
+        let tabs = "[...document.querySelectorAll('header nav a')]";
+        self.until(&format!("{tabs}.every(tab => tab.getBoundingClientRect().right <= 360)"));
+        self.until("getComputedStyle(document.querySelector('#rows .down')).opacity === '1'");
     }
 
     /// Ends a phase of a lesson at once, unless it has ended by itself.
