@@ -355,7 +355,7 @@ pub enum Refused {
     Transferring,
 }
 
-/// The reason why a read failed. Reads change nothing, so they can always be retried.
+/// The reason why a read failed. Reads change nothing, so a retry does no harm.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum ReadError {
@@ -371,6 +371,18 @@ pub enum ReadError {
     /// The call timed out, because this node's state machine is behind or hangs. Use another node.
     #[error("the read timed out: this node's state machine is behind or hangs; use another node")]
     TimedOut,
+    /// The group has not committed the index of a [stale](crate::Consistency::Stale) read, so no command
+    /// or read of this group has returned that index. Discard it.
+    #[error(
+        "the read asks for entry {at_least}, but the group has committed only up to {committed}; the \
+         index is from before a restore or a recovery, or from another group, so read without it"
+    )]
+    UnknownIndex {
+        /// The index of the read.
+        at_least: Index,
+        /// The commit index that the leader has confirmed during the call.
+        committed: Index,
+    },
     /// This node has stopped. Use another one.
     #[error("this node has stopped; use another one")]
     Stopped,
@@ -527,12 +539,12 @@ pub enum StopReason {
     /// members then repair them.
     #[error("{0}; start this node again to repair its data from the other members")]
     Damaged(String),
-    /// The group has removed this node permanently. Delete its data, unless it is on a host. To add
-    /// the node again, use a new id.
+    /// This node has [left](crate::machine::Handle::leave) its group, or the group has removed it. Delete its
+    /// data, unless it is a host, whose directory may have the only replicas of other groups. The node can
+    /// return as [another member](crate::Node::builder).
     #[error(
-        "this node was removed from its group; on a host, keep the directory, which may have the \
-         only replicas of other groups; otherwise delete its data directory, and use a new id to \
-         add it again"
+        "this node has left its group, or was removed from it; you may delete its data directory, \
+         unless it has replicas of other groups"
     )]
     Removed,
     /// The group knows this member with another disk, or its committed

@@ -112,6 +112,16 @@ mod tests {
     }
 
     #[test]
+    fn the_last_picture_of_the_split_vote_shows_its_winner() {
+        let Question { explanation, .. } = question(2, 1, 1000).expect("a question");
+        let film = film(2, 1);
+        let [leader] = film.leaders(film.end)[..] else { panic!("not one leader") };
+        let term = film.state(leader, film.end).term;
+        let verdict = format!("{} won term {term}.", film.names[leader]);
+        assert!(explanation.contains(&verdict), "{explanation}");
+    }
+
+    #[test]
     fn lesson_4_shows_why_the_votes_are_refused() {
         for (part, text) in [
             (
@@ -145,6 +155,13 @@ mod tests {
         let film = film(5, 3);
         let [before, after] = [ask, film.end].map(|at| film.leaders(at));
         assert!(before.len() == 1 && after.len() == 1 && before != after, "{before:?} {after:?}");
+    }
+
+    #[test]
+    fn an_event_says_that_the_write_of_a_minority_is_proposed_again() {
+        let events: Vec<_> = film(5, 4).events.into_iter().map(|event| event.text).collect();
+        let retries = events.iter().filter(|text| text.starts_with("N1 proposes a write again"));
+        assert_eq!(retries.count(), 1, "{events:#?}");
     }
 
     #[test]

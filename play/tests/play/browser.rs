@@ -101,6 +101,12 @@ impl Page {
         assert_eq!(self.browser.texts("#choices :focus"), ["It leads again"]);
         self.click("#choices :nth-child(3)");
         self.skip("run");
+        let second_click = "new MouseEvent('click', { detail: 2 })";
+        self.browser.evaluate(&format!(
+            "document.querySelector('#continue').dispatchEvent({second_click})"
+        ));
+        self.settle();
+        assert_eq!(self.browser.texts("#progress"), ["Lesson 1, question 2 of 2"]);
         self.click("#share");
         let link = self.hash();
         self.open(&link);
@@ -209,6 +215,17 @@ impl Page {
         assert_eq!(self.browser.texts(".link.cut").len(), 6);
         self.wait_ms(100);
         self.expect(".database", "x=1");
+        self.click("#side [value=N3]");
+        self.click("#split");
+        self.expect("#events", "split N1 N2 N3 | N4 N5");
+        assert_eq!(self.browser.texts(".link.cut").len(), 6, "the first partition is healed");
+
+        for tabs in [&["sandbox"][..], &["lesson", "sandbox"][..]] {
+            for tab in tabs {
+                self.click(&format!("[data-to={tab}]"));
+            }
+            self.expect("#events", "split N1 N2 | N3 N4 N5");
+        }
     }
 
     fn time_and_links(&self) {
@@ -256,6 +273,12 @@ impl Page {
         self.click("#watch");
         self.browser.resize(360, 740);
         assert_eq!(self.browser.evaluate("document.documentElement.scrollWidth <= 360"), true);
+
+        self.open("#view=sandbox&scene=;20 campaign N1;200 crash N2&at=300");
+        self.browser.evaluate("document.documentElement.style.fontSize = '30px'");
+        let tabs = "[...document.querySelectorAll('header nav a')]";
+        self.until(&format!("{tabs}.every(tab => tab.getBoundingClientRect().right <= 360)"));
+        self.until("getComputedStyle(document.querySelector('#rows .down')).opacity === '1'");
     }
 
     /// Ends a phase of a lesson at once, unless it has ended by itself.
