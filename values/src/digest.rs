@@ -13,25 +13,36 @@
 mod fields;
 mod reader;
 mod report;
+mod response;
+mod sums;
 mod usage;
 
-use crate::codec::shapes::Shape;
 use crate::codec::{CodecError, mix};
 pub(crate) use fields::{Fields, WHOLE};
-pub(crate) use reader::{Options, Reader};
+pub(crate) use reader::Reader;
 pub(crate) use report::Class;
 pub use report::Digest;
+pub(crate) use response::of_name;
+pub use response::of_response;
 pub use usage::{Usage, is_tagged, outermost_names};
+
+/// The choices of one pass.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Options {
+    /// True if the marks count. Otherwise, marked bytes have the sums of plain ones, and any text key may be a field.
+    pub(crate) has_types: bool,
+    /// True if the order sum is wanted.
+    pub(crate) has_order: bool,
+    /// True if an empty field counts like one that is missing.
+    pub(crate) drops_empty: bool,
+    /// True if floats that differ only in their last digits should mostly count alike.
+    pub(crate) is_coarse: bool,
+}
 
 /// Returns the data sum of a row with a key. An empty entry does not count, so that a release may add a field.
 pub fn of_row(key: u64, row: &[u8]) -> Result<u64, CodecError> {
     let options = Options { drops_empty: true, ..Options::default() };
     Ok(mix(key, Reader::sums(row, options)?.data))
-}
-
-/// Returns the data sum of a response, without its floats. Its structs may refer to these shapes.
-pub fn of_response(items: &[u8], shapes: &[Shape]) -> Result<u64, CodecError> {
-    Ok(Reader::sums(items, Options { shapes: Some(shapes), ..Options::default() })?.outline)
 }
 
 /// The sums by which a retry is recognised.

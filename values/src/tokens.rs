@@ -2,7 +2,7 @@
 
 use rmp::Marker;
 
-use crate::codec::markers::{Marks, SHAPE};
+use crate::codec::markers::{Marks, NIL, SHAPE, U8, U16, U32, U64};
 use crate::codec::packer::SOME_NIL;
 use crate::codec::{CodecError, Reason};
 
@@ -85,21 +85,21 @@ impl<'a> Token<'a> {
             number @ ..=0x7f => Self::Integer(number.into()),
             text @ 0xa0..=0xbf => Self::Text(bytes.split_off(..usize::from(text & 31))?),
             SHAPE => Self::Shaped(*bytes.split_off_first()?),
+            NIL => Self::Nil(0),
+            U8 => Self::Integer(number::<1>(bytes)?.into()),
+            U16 => Self::Integer(number::<2>(bytes)?.into()),
+            U32 => Self::Integer(number::<4>(bytes)?.into()),
+            U64 => Self::Integer(number::<8>(bytes)?.into()),
             byte => return Self::take_rarer(Marker::from_u8(byte), bytes),
         })
     }
 
-    #[inline]
+    #[inline(always)]
     fn take_rarer(marker: Marker, bytes: &mut &'a [u8]) -> Option<Self> {
         Some(match marker {
-            Marker::Null => Self::Nil(0),
             Marker::False => Self::Bool(false),
             Marker::True => Self::Bool(true),
             Marker::FixNeg(number) => Self::Integer(number.into()),
-            Marker::U8 => Self::Integer(number::<1>(bytes)?.into()),
-            Marker::U16 => Self::Integer(number::<2>(bytes)?.into()),
-            Marker::U32 => Self::Integer(number::<4>(bytes)?.into()),
-            Marker::U64 => Self::Integer(number::<8>(bytes)?.into()),
             Marker::I8 => Self::Integer((number::<1>(bytes)? as i8).into()),
             Marker::I16 => Self::Integer((number::<2>(bytes)? as i16).into()),
             Marker::I32 => Self::Integer((number::<4>(bytes)? as i32).into()),
@@ -126,7 +126,7 @@ impl<'a> Token<'a> {
             Marker::Ext8 => Self::extension(number::<1>(bytes)?, bytes)?,
             Marker::Ext16 => Self::extension(number::<2>(bytes)?, bytes)?,
             Marker::Ext32 => Self::extension(number::<4>(bytes)?, bytes)?,
-            Marker::FixPos(_) | Marker::FixStr(_) | Marker::Reserved => return None,
+            _ => return None,
         })
     }
 

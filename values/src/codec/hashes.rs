@@ -15,13 +15,15 @@ const WRAPPERS: [&str; 3] = ["alloc::boxed::Box", "alloc::sync::Arc", "core::ite
 
 /// The hashes of one value.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+// Side by side, the two chains would be loaded as one vector, which stalls the processor after each store.
+#[repr(C)]
 pub struct Hashes {
     /// Covers all data, in its order.
     pub(super) data: u64,
-    /// Covers the names, the variants, the lengths, and which parts are empty.
-    pub(super) structure: u64,
     /// The sum over the names of types and the widths of numbers, which the bytes do not show.
     pub(crate) types: u64,
+    /// Covers the names, the variants, the lengths, and which parts are empty.
+    pub(super) structure: u64,
 }
 
 /// The kinds of item that equal bits must not confuse.
@@ -119,6 +121,15 @@ impl Hashes {
         let hash = xxh3_64(name.as_bytes());
         self.types = self.types.wrapping_add(hash);
         self.add_to_structure(hash);
+    }
+
+    /// Works like [`add_name`](Self::add_name) for a struct or a field. A sum suffices, because a value or the end
+    /// of the struct follows, which is mixed in. That halves the chain of multiplications.
+    #[cfg_attr(not(debug_assertions), inline(always))]
+    pub(super) fn add_leading_name(&mut self, name: &str) {
+        let hash = xxh3_64(name.as_bytes());
+        self.types = self.types.wrapping_add(hash);
+        self.structure = self.structure.wrapping_add(hash);
     }
 
     #[inline(always)]

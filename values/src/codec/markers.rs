@@ -4,15 +4,15 @@
 //!
 //! A short map, array or text has no length field: its length is added to its marker.
 
-pub(super) const NIL: u8 = 0xc0;
+pub(crate) const NIL: u8 = 0xc0;
 /// MessagePack leaves this byte unused. It begins a table of [shapes](super::shapes), a struct that has one, or [`Marks`].
 pub(crate) const SHAPE: u8 = 0xc1;
 pub(super) const FALSE: u8 = 0xc2;
 pub(super) const TRUE: u8 = 0xc3;
-pub(super) const U8: u8 = 0xcc;
-pub(super) const U16: u8 = 0xcd;
-pub(super) const U32: u8 = 0xce;
-pub(super) const U64: u8 = 0xcf;
+pub(crate) const U8: u8 = 0xcc;
+pub(crate) const U16: u8 = 0xcd;
+pub(crate) const U32: u8 = 0xce;
+pub(crate) const U64: u8 = 0xcf;
 pub(super) const MAP_16: u8 = 0xde;
 
 // The length of a short item is added to its marker.

@@ -345,7 +345,7 @@ impl<'a, 'b> ser::Serializer for &'a mut Encoder<'b> {
         if name == NUMBER_NAME && len == 1 {
             return Ok(Fields::of_number(self));
         }
-        self.hashes.add_name(name);
+        self.hashes.add_leading_name(name);
         Fields::of_struct(self, len)
     }
 

@@ -28,6 +28,7 @@ use super::markers::{NIL, SHAPE};
 use super::unpack::{Source, Unpacker};
 use super::{Codec, CodecError, Encoding};
 use crate::codec::Reason;
+use crate::digest;
 use crate::threshold::Threshold;
 pub(crate) use table::OpenStruct;
 pub use table::Table;
@@ -50,6 +51,8 @@ pub struct Shape(Arc<Names>);
 struct Names {
     names: Box<[Box<str>]>,
     hash: u64,
+    /// The sum of each name in the digest of a response.
+    sums: Box<[u64]>,
     /// The last reader that was compared with these names. The lowest bit is set if it reads them by position.
     reader: AtomicU64,
 }
@@ -77,12 +80,18 @@ impl<'a> ReadTable<'a> {
 
 impl Shape {
     fn new(names: Box<[Box<str>]>) -> Self {
-        Self(Arc::new(Names { hash: hash_of(&names), names, reader: AtomicU64::new(0) }))
+        let sums = names.iter().map(|name| digest::of_name(name)).collect();
+        Self(Arc::new(Names { hash: hash_of(&names), sums, names, reader: AtomicU64::new(0) }))
     }
 
     #[inline]
     pub(crate) fn names(&self) -> &[Box<str>] {
         &self.0.names
+    }
+
+    #[inline]
+    pub(crate) fn name_sums(&self) -> &[u64] {
+        &self.0.sums
     }
 
     /// Returns whether the visitor with this type name gets the same value from a sequence of the fields as from a

@@ -12,13 +12,8 @@ const MEASURES: [Measure; 4] = [
     |part| Ok(Reader::sums(part, LOOSE)?.outline),
     |_| Ok(0),
 ];
-const LOOSE: Options<'_> = Options {
-    shapes: None,
-    has_types: false,
-    has_order: false,
-    drops_empty: true,
-    is_coarse: true,
-};
+const LOOSE: Options =
+    Options { has_types: false, has_order: false, drops_empty: true, is_coarse: true };
 
 type Measure = fn(&[u8]) -> Result<u64, CodecError>;
 

@@ -10,7 +10,8 @@
 use rustc_hash::FxHashMap;
 
 use super::Class;
-use super::reader::{Observer, Spot, Sums};
+use super::reader::{Observer, Spot};
+use super::sums::Sums;
 use crate::codec::markers::Marks;
 use crate::codec::mix;
 use crate::tokens::{Head, Token};

@@ -1,53 +1,16 @@
 //! The pass over the bytes: sums up each value from its parts, and shows it to an observer with its location.
 
-use xxhash_rust::xxh3::xxh3_64;
+use smallvec::SmallVec;
 
+use super::Options;
+use super::sums::Sums;
 use crate::codec::markers::Marks;
-use crate::codec::shapes::Shape;
-use crate::codec::{CodecError, float_bits, mix, without_sign_of_zero};
+use crate::codec::{CodecError, mix};
 use crate::tokens::{Head, Token, malformed};
 
-/// The amount that each byte adds to the data sum of a text.
-const WEIGHTS: [u64; 256] = {
-    let mut weights = [0; 256];
-    let mut byte = 0;
-    while byte < 256 {
-        weights[byte] = mix(mix(byte as u64, 1), 2);
-        byte += 1;
-    }
-    weights
-};
 /// The steps from a collection to its elements or values, and to its keys.
 const TO_ELEMENT: u64 = 1;
 const TO_KEY: u64 = 2;
-
-/// The choices of one pass.
-#[derive(Clone, Copy, Default)]
-pub(crate) struct Options<'a> {
-    /// The shapes to which the bytes refer. Without them, the bytes may have marks.
-    pub(crate) shapes: Option<&'a [Shape]>,
-    /// True if the marks count. Otherwise, marked bytes have the sums of plain ones, and any text key may be a field.
-    pub(crate) has_types: bool,
-    /// True if the order sum is wanted.
-    pub(crate) has_order: bool,
-    /// True if an empty field counts like one that is missing.
-    pub(crate) drops_empty: bool,
-    /// True if floats that differ only in their last digits should mostly count alike.
-    pub(crate) is_coarse: bool,
-}
-
-/// The sums of one value.
-#[derive(Clone, Copy, Default)]
-pub(crate) struct Sums {
-    /// The data sum without the floats.
-    pub(crate) outline: u64,
-    pub(crate) data: u64,
-    pub(crate) order: u64,
-    /// False for nil, zero, `false`, an empty text or collection, and a struct that has only such fields.
-    pub(crate) has_data: bool,
-    /// True for a text, which as a key without marks may be the name of a field.
-    is_text: bool,
-}
 
 /// The location of a value.
 #[derive(Clone, Copy, Default)]
@@ -88,10 +51,10 @@ impl Observer for () {
 }
 
 /// A pass that takes its bytes in parts.
-pub(crate) struct Reader<'a, O> {
-    options: Options<'a>,
+pub(crate) struct Reader<O> {
+    options: Options,
     pub(crate) observer: O,
-    open: Vec<Collection>,
+    open: SmallVec<[Collection; 4]>,
     result: Option<Sums>,
     /// The sum over the names of all fields.
     pub(super) names: u64,
@@ -100,48 +63,73 @@ pub(crate) struct Reader<'a, O> {
 }
 
 /// A collection, a struct or a variant whose parts are being read.
+#[derive(Clone, Copy, Default)]
 struct Collection {
-    head: Head<'static>,
+    form: Form,
+    marks: Marks,
     spot: Spot,
     /// The number of its elements or entries: so far, in all, and so far without the fields.
     count: u64,
     len: u64,
     unnamed: u64,
     sums: Sums,
-    /// The key of the next value, and whether it names a field or a variant.
-    key: Option<(Sums, bool)>,
-    /// The place and the field of that value, or of all elements.
+    /// The role of the next value, and the last key.
+    next: Role,
+    key: Sums,
+    /// The place and the field of the next value, or of all elements.
     inner: (u64, Option<u16>),
-    /// The sums of a variant's name.
-    variant: Sums,
 }
 
-impl Reader<'_, ()> {
-    pub(crate) fn sums(bytes: &[u8], options: Options<'_>) -> Result<Sums, CodecError> {
+#[derive(Clone, Copy, Default, PartialEq)]
+enum Form {
+    #[default]
+    Array,
+    Map,
+    Struct,
+    Flat,
+}
+
+#[derive(Clone, Copy, Default, PartialEq)]
+enum Role {
+    #[default]
+    Element,
+    Key,
+    /// The value after a key that is data, and after the name of a field or a variant.
+    Keyed,
+    Named,
+}
+
+impl Reader<()> {
+    pub(crate) fn sums(bytes: &[u8], options: Options) -> Result<Sums, CodecError> {
         let mut reader = Reader::new(options, ());
         reader.feed(bytes)?;
         reader.finish()
     }
 }
 
-impl<'a, O: Observer> Reader<'a, O> {
-    pub(crate) fn new(options: Options<'a>, observer: O) -> Self {
-        Self { options, observer, open: Vec::new(), result: None, names: 0, name_bits: 0 }
+impl<O: Observer> Reader<O> {
+    pub(crate) fn new(options: Options, observer: O) -> Self {
+        Self { options, observer, open: SmallVec::new(), result: None, names: 0, name_bits: 0 }
     }
 
     /// Reads the next items.
     pub(crate) fn feed(&mut self, mut bytes: &[u8]) -> Result<(), CodecError> {
         while !bytes.is_empty() {
-            let mut head = match self.options.shapes {
-                Some(_) => Head { marks: Marks::default(), token: Token::take(&mut bytes)? },
-                None => Head::take(&mut bytes)?,
-            };
-            if !self.options.has_types {
-                head.marks = Marks::default();
-            } else if head.marks.has(Marks::WIDE) {
-                head.token = head.token.widened();
+            let Head { marks, token } = Head::take(&mut bytes)?;
+            let marks = if self.options.has_types { marks } else { Marks::default() };
+            // The frequent tokens have arms of their own, so that the compiler drops the other cases there.
+            match token {
+                Token::Text(name) if self.expects_name(marks) => self.on_name(name),
+                Token::Text(text) => self.on_scalar(marks, Token::Text(text)),
+                Token::Integer(number) => self.on_scalar(marks, Token::Integer(number)),
+                Token::Array(len) => self.begin(marks, Form::Array, len.into()),
+                Token::Map(len) => self.begin(marks, Form::Map, len.into()),
+                Token::Struct => self.begin(marks, Form::Struct, u64::MAX),
+                Token::Flat => self.begin(marks, Form::Flat, u64::MAX),
+                Token::End => self.close(),
+                _ if marks.has(Marks::WIDE) => self.on_scalar(marks, token.widened()),
+                _ => self.on_scalar(marks, token),
             }
-            self.on_head(head)?;
         }
         Ok(())
     }
@@ -155,74 +143,26 @@ impl<'a, O: Observer> Reader<'a, O> {
         self.open.iter().rev().find_map(|collection| collection.spot.field)
     }
 
+    /// Returns whether a text with these marks names a field or a variant.
     #[inline(always)]
-    fn on_head(&mut self, head: Head<'_>) -> Result<(), CodecError> {
-        if let Some(parent @ Collection { key: None, .. }) = self.open.last() {
-            match (parent.head.token, head.token) {
-                (_, Token::End) => {
-                    let sums = self.close();
-                    self.deliver(sums);
-                    return Ok(());
-                }
-                (Token::Shaped(shape), _) => {
-                    let shape = self.shape(shape)?;
-                    self.on_name(shape.names()[parent.count as usize].as_bytes());
-                }
-                (outer, Token::Text(name))
-                    if outer == Token::Struct
-                        || parent.head.marks.has(Marks::VARIANT)
-                        || outer == Token::Flat && head.marks.has(Marks::LITERAL) =>
-                {
-                    self.on_name(name);
-                    return Ok(());
-                }
-                _ => {}
-            }
-        }
-        let spot = self.locate();
-        let (token, len) = match head.token {
-            Token::Array(len) => (Token::Array(len), len.into()),
-            Token::Map(len) => (Token::Map(len), len.into()),
-            Token::Shaped(shape) => (Token::Shaped(shape), self.shape(shape)?.names().len() as u64),
-            Token::Struct => (Token::Struct, u64::MAX),
-            Token::Flat => (Token::Flat, u64::MAX),
-            _ => {
-                self.on_scalar(&spot, head);
-                return Ok(());
-            }
-        };
-        let head = Head { marks: head.marks, token };
-        let sums = Sums::default();
-        self.open.push(Collection {
-            head,
-            spot,
-            count: 0,
-            len,
-            unnamed: 0,
-            sums,
-            key: None,
-            inner: (0, None),
-            variant: sums,
-        });
-        if len == 0 {
-            let sums = self.close();
-            self.deliver(sums);
-        }
-        Ok(())
-    }
-
-    fn shape(&self, position: u8) -> Result<&'a Shape, CodecError> {
-        self.options.shapes.and_then(|all| all.get(usize::from(position))).ok_or_else(malformed)
+    fn expects_name(&self, marks: Marks) -> bool {
+        self.open.last().is_some_and(|parent| {
+            parent.next == Role::Key
+                && (parent.form == Form::Struct
+                    || parent.marks.has(Marks::VARIANT)
+                    || parent.form == Form::Flat && marks.has(Marks::LITERAL))
+        })
     }
 
     /// Takes the name of a field or a variant as the key of the next value.
     #[inline(always)]
     fn on_name(&mut self, name: &[u8]) {
-        let key = self.scalar(Token::Text(name));
+        let key = Sums::of_scalar(Token::Text(name), self.options);
         self.names = self.names.wrapping_add(key.data);
         self.name_bits |= 1 << (key.data >> 59);
         let Some(parent) = self.open.last_mut() else { return };
-        parent.key = Some((key, true));
+        parent.key = key;
+        parent.next = Role::Named;
         if O::IS_LOCATING {
             let place = mix(parent.spot.place, key.order);
             parent.inner = (place, self.observer.enter(parent.spot.field, place, name));
@@ -235,153 +175,138 @@ impl<'a, O: Observer> Reader<'a, O> {
         if !O::IS_LOCATING {
             return Spot::default();
         }
-        let Some(Collection { head, spot, count, key, inner, .. }) = self.open.last_mut() else {
+        let Some(Collection { marks, spot, count, next, key, inner, .. }) = self.open.last_mut()
+        else {
             return Spot { field: self.observer.enter(None, 0, b""), ..Spot::default() };
         };
-        let is_array = matches!(head.token, Token::Array(_));
-        let is_key = !is_array && key.is_none();
-        let is_known = matches!(key, Some((_, true))) || is_array && *count > 0;
+        let is_known = *next == Role::Named || *next == Role::Element && *count > 0;
         if !is_known {
-            let (step, name) = if is_key { (TO_KEY, &b""[..]) } else { (TO_ELEMENT, &b"*"[..]) };
+            let (step, name) =
+                if *next == Role::Key { (TO_KEY, &b""[..]) } else { (TO_ELEMENT, &b"*"[..]) };
             let place = mix(spot.place, step);
             *inner = (place, self.observer.enter(spot.field, place, name));
         }
-        let own = Spot {
-            place: inner.0,
-            field: inner.1,
-            is_in_tuple: head.marks.has(Marks::TUPLE),
-            ..*spot
-        };
-        match key {
-            _ if is_key => Spot { is_in_key: true, ..own },
-            Some((key, _)) => Spot {
+        let own =
+            Spot { place: inner.0, field: inner.1, is_in_tuple: marks.has(Marks::TUPLE), ..*spot };
+        match next {
+            Role::Key => Spot { is_in_key: true, ..own },
+            Role::Keyed | Role::Named => Spot {
                 keys: mix(spot.keys, key.outline),
                 position: mix(spot.position, key.order),
                 ..own
             },
-            None if head.marks.has(Marks::SET) => Spot { sets: mix(spot.sets, spot.place), ..own },
-            None => Spot { position: spot.position.wrapping_add(step_to(spot, *count)), ..own },
+            Role::Element if marks.has(Marks::SET) => {
+                Spot { sets: mix(spot.sets, spot.place), ..own }
+            }
+            Role::Element => {
+                Spot { position: spot.position.wrapping_add(step_to(spot, *count)), ..own }
+            }
         }
     }
 
     #[inline(always)]
-    fn on_scalar(&mut self, spot: &Spot, head: Head<'_>) {
-        let mut sums = self.scalar(head.token);
+    fn on_scalar(&mut self, marks: Marks, token: Token<'_>) {
+        let mut sums = Sums::of_scalar(token, self.options);
         if O::IS_LOCATING {
+            let spot = self.locate();
             let (own, order) = if sums.has_data { (sums.data, sums.order) } else { (0, 0) };
-            self.observer.on_value(spot, head, own, order);
-            if let Some(parent @ Collection { key: Some((_, true)), .. }) = self.open.last_mut()
-                && (head.marks.has(Marks::LITERAL)
-                    || head.marks.has(Marks::VARIANT) && parent.count == 0)
-            {
-                parent.spot.tags = mix(parent.spot.tags, order);
+            self.observer.on_value(&spot, Head { marks, token }, own, order);
+            if marks.has(Marks::LITERAL) || marks.has(Marks::VARIANT) {
+                self.on_possible_tag(marks, order);
             }
         }
-        if let (Token::Skipped, Some(parent)) = (head.token, self.open.last_mut()) {
-            parent.key = None;
+        if let (Token::Skipped, Some(parent)) = (token, self.open.last_mut()) {
+            parent.next = Role::Key;
             return;
         }
-        sums.has_data |= head.marks.has(Marks::SOME);
-        self.deliver(sums);
-    }
-
-    #[inline(always)]
-    fn scalar(&self, token: Token<'_>) -> Sums {
-        let plain = |kind: u64, bits: u64| {
-            let hash = mix(kind, bits);
-            Sums { outline: hash, data: hash, order: hash, has_data: bits != 0, is_text: false }
-        };
-        let float = |float: f64| {
-            let float = if self.options.is_coarse { (float as f32).into() } else { float };
-            Sums { outline: 3, ..plain(3, float_bits(float)) }
-        };
-        let text = |text: &[u8]| {
-            let weight =
-                text.iter().fold(0_u64, |sum, byte| sum.wrapping_add(WEIGHTS[usize::from(*byte)]));
-            let order = if self.options.has_order { xxh3_64(text) } else { 0 };
-            Sums { order, ..plain(4, weight) }
-        };
-        match token {
-            Token::Integer(number) => {
-                let high = (number >> 64) as u64;
-                Sums { has_data: number != 0, ..plain(mix(1, high), number as u64) }
-            }
-            Token::Text(bytes) => Sums { is_text: true, ..text(without_sign_of_zero(bytes)) },
-            Token::Bytes(bytes) | Token::Extension(bytes) => text(bytes),
-            Token::Float(number) => float(number),
-            Token::NarrowFloat(number) => float(number.into()),
-            Token::Bool(is_true) => plain(2, is_true.into()),
-            Token::Nil(somes) => plain(5, somes.into()),
-            _ => Sums::default(),
+        sums.has_data |= marks.has(Marks::SOME);
+        if self.deliver(sums) {
+            self.close();
         }
     }
 
-    /// Adds a complete value to its collection, and closes the collections that end with it.
+    fn on_possible_tag(&mut self, marks: Marks, order: u64) {
+        if let Some(parent @ Collection { next: Role::Named, .. }) = self.open.last_mut()
+            && (marks.has(Marks::LITERAL) || parent.count == 0)
+        {
+            parent.spot.tags = mix(parent.spot.tags, order);
+        }
+    }
+
+    #[inline(never)]
+    fn begin(&mut self, marks: Marks, form: Form, len: u64) {
+        let spot = self.locate();
+        // A copy of a struct that was just written would stall the processor.
+        self.open.push(Collection::default());
+        let Some(own) = self.open.last_mut() else { return };
+        own.form = form;
+        own.marks = marks;
+        own.spot = spot;
+        own.len = len;
+        own.next = if form == Form::Array { Role::Element } else { Role::Key };
+        if len == 0 {
+            self.close();
+        }
+    }
+
+    /// Adds a complete value to its collection. Returns whether that ends with it.
     #[inline(always)]
-    fn deliver(&mut self, mut value: Sums) {
+    fn deliver(&mut self, value: Sums) -> bool {
         let Options { drops_empty, has_types, .. } = self.options;
-        while let Some(parent) = self.open.last_mut() {
-            match (parent.head.token, parent.key.take()) {
-                (Token::Array(_), _) => {
-                    let position = if parent.head.marks.has(Marks::SET) { 0 } else { parent.count };
-                    parent.unnamed += 1;
-                    parent.add(Sums { order: position, ..Sums::default() }, value, true);
-                }
-                (_, None) => {
-                    parent.key = Some((value, false));
-                    return;
-                }
-                (_, Some((key, _))) if parent.head.marks.has(Marks::VARIANT) => {
-                    parent.variant = key;
-                    parent.add(key, value, true);
-                }
-                (_, Some((key, is_name))) => {
-                    let is_data = has_types && !is_name || !key.is_text || value.has_data;
-                    parent.unnamed += u64::from(!is_name);
-                    // The struct in a key may gain an empty field too, and its entry must keep its location.
-                    if is_data || !(drops_empty || parent.spot.is_in_key) {
-                        parent.add(key, value, is_data);
-                    }
+        let Some(parent) = self.open.last_mut() else {
+            self.result = Some(value);
+            return false;
+        };
+        match parent.next {
+            Role::Element => {
+                let position = if parent.marks.has(Marks::SET) { 0 } else { parent.count };
+                parent.unnamed += 1;
+                parent.sums.add(Sums { order: position, ..Sums::default() }, value, true);
+            }
+            Role::Key => {
+                parent.key = value;
+                parent.next = Role::Keyed;
+                return false;
+            }
+            Role::Keyed | Role::Named => {
+                let is_keyed = parent.next == Role::Keyed;
+                let is_data = has_types && is_keyed
+                    || !parent.key.is_text
+                    || value.has_data
+                    || parent.marks.has(Marks::VARIANT);
+                parent.unnamed += u64::from(is_keyed);
+                parent.next = Role::Key;
+                // The struct in a key may gain an empty field too, and its entry must keep its location.
+                if is_data || !(drops_empty || parent.spot.is_in_key) {
+                    parent.sums.add(parent.key, value, is_data);
                 }
             }
-            parent.count += 1;
-            if parent.count < parent.len {
+        }
+        parent.count += 1;
+        parent.count == parent.len
+    }
+
+    /// Ends the innermost collection, and those that end with it.
+    #[inline(never)]
+    fn close(&mut self) {
+        while let Some(Collection { form, marks, spot, unnamed, sums, key, .. }) = self.open.last()
+        {
+            let token = match form {
+                Form::Array => Token::Array(0),
+                Form::Map | Form::Flat => Token::Map(0),
+                Form::Struct => Token::Struct,
+            };
+            let is_variant = marks.has(Marks::VARIANT);
+            let (own, order) =
+                if is_variant { (key.data, key.order) } else { (*unnamed, *unnamed) };
+            self.observer.on_value(spot, Head { marks: *marks, token }, own, order);
+            let mut sums = Sums::of_collection(*sums, *form == Form::Array);
+            sums.has_data |= marks.has(Marks::SOME);
+            self.open.truncate(self.open.len() - 1);
+            if !self.deliver(sums) {
                 return;
             }
-            value = self.close();
         }
-        self.result = Some(value);
-    }
-
-    fn close(&mut self) -> Sums {
-        let Some(Collection { head, spot, unnamed, sums, variant, .. }) = self.open.pop() else {
-            return Sums::default();
-        };
-        if head.marks.has(Marks::VARIANT) {
-            self.observer.on_value(&spot, head, variant.data, variant.order);
-        } else {
-            self.observer.on_value(&spot, head, unnamed, unnamed);
-        }
-        let kind = if matches!(head.token, Token::Array(_)) { 6 } else { 7 };
-        Sums {
-            outline: mix(kind, sums.outline),
-            data: mix(kind, sums.data),
-            order: mix(kind, sums.order),
-            has_data: sums.has_data || head.marks.has(Marks::SOME),
-            is_text: false,
-        }
-    }
-}
-
-impl Collection {
-    /// Adds an entry, or an element whose key is its position.
-    #[inline(always)]
-    fn add(&mut self, key: Sums, value: Sums, is_data: bool) {
-        let sums = &mut self.sums;
-        sums.outline = sums.outline.wrapping_add(mix(key.outline, value.outline));
-        sums.data = sums.data.wrapping_add(mix(key.data, value.data));
-        sums.order = sums.order.wrapping_add(mix(key.order, value.order));
-        sums.has_data |= is_data;
     }
 }
 

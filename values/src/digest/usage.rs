@@ -8,7 +8,8 @@ use std::sync::Arc;
 
 use rustc_hash::FxHashSet;
 
-use super::reader::{Observer, Options, Reader, Spot};
+use super::Options;
+use super::reader::{Observer, Reader, Spot};
 use crate::codec::markers::Marks;
 use crate::codec::{CodecError, Hashes, Walk, mix};
 use crate::threshold::Threshold;

@@ -212,7 +212,7 @@ macro_rules! structs {
                 if name == NUMBER_NAME && self.is_number {
                     return self.add_number(&pack_part(value)?);
                 }
-                self.encoder.hashes.add_name(name);
+                self.encoder.hashes.add_leading_name(name);
                 if let Some(packer) = &mut self.encoder.packer {
                     packer.name(&mut self.open, name)?;
                 }
@@ -222,7 +222,7 @@ macro_rules! structs {
 
             #[cfg_attr(not(debug_assertions), inline(always))]
             fn skip_field(&mut self, name: &'static str) -> Done {
-                self.encoder.hashes.add_name(name);
+                self.encoder.hashes.add_leading_name(name);
                 self.encoder.hashes.add_scalar(Kind::Skipped, 0, 0);
                 self.encoder.write(|packer| packer.skip(&mut self.open, name))
             }
