@@ -1,10 +1,10 @@
 //! Software prefetching for the serialization of a large map, whose strings are scattered in
 //! memory.
 //!
-//! Such a pass waits for one cache miss after the other. So each entry is first visited by a
-//! serializer that only prefetches its texts, and is encoded a few entries later.
+//! Such a pass waits for one cache miss after the other. So a batch of entries is first visited by a
+//! serializer that only prefetches their texts. A prefetch still waits for the translation of its address, and the
+//! processor overlaps those translations only if few instructions lie between them.
 
-use std::collections::VecDeque;
 use std::convert::identity;
 use std::fmt::{self, Display};
 use std::mem::needs_drop;
@@ -16,12 +16,11 @@ use crate::threshold::Threshold;
 
 /// The number of entries from which a map no longer fits into the caches.
 const LARGE: Threshold = Threshold { usual: 16 << 10, shrunk: 4 };
-const ENTRIES_AHEAD: usize = 16;
+const BATCH_ENTRIES: usize = 64;
 /// The deepest part of an entry that is touched.
 const DEPTH_MAX: u8 = 8;
-const CACHE_LINE_BYTES: usize = 64;
-/// The processor finds the further lines of a long text by itself.
-const LINES_MAX: usize = 4;
+/// Three prefetches reach all cache lines of this many bytes. The processor finds the further lines by itself.
+const PREFETCHED_BYTES_MAX: usize = 128;
 
 /// Does the work of [`Serializer::collect_map`].
 pub(crate) fn collect_map<S: Serializer, K: Serialize, V: Serialize>(
@@ -37,16 +36,16 @@ pub(crate) fn collect_map<S: Serializer, K: Serialize, V: Serialize>(
         entries.try_for_each(write)?;
         return map.end();
     }
-    let mut ahead = VecDeque::with_capacity(ENTRIES_AHEAD);
-    for entry in entries {
-        _ = Touch { depth: 0 }.part(&entry);
-        if ahead.len() == ENTRIES_AHEAD {
-            ahead.pop_front().map_or(Ok(()), &mut write)?;
+    let mut batch = Vec::with_capacity(BATCH_ENTRIES);
+    loop {
+        batch.extend(entries.by_ref().take(BATCH_ENTRIES));
+        let is_last = batch.len() < BATCH_ENTRIES;
+        batch.iter().for_each(|entry| _ = Touch { depth: 0 }.part(entry));
+        batch.drain(..).try_for_each(&mut write)?;
+        if is_last {
+            return map.end();
         }
-        ahead.push_back(entry);
     }
-    ahead.into_iter().try_for_each(write)?;
-    map.end()
 }
 
 /// Prefetches the texts of a value, but no collections. It never fails, because a `Serialize` may unwrap.
@@ -125,9 +124,10 @@ impl Serializer for Touch {
 
     #[inline]
     fn serialize_bytes(self, bytes: &[u8]) -> Touched {
-        let len = bytes.len().min(LINES_MAX * CACHE_LINE_BYTES);
-        (0..len).step_by(CACHE_LINE_BYTES).for_each(|at| prefetch_index(bytes, at));
-        prefetch_index(bytes, len.saturating_sub(1));
+        let last = bytes.len().min(PREFETCHED_BYTES_MAX).saturating_sub(1);
+        for at in [0, last / 2, last] {
+            prefetch_index(bytes, at);
+        }
         Ok(())
     }
 
@@ -216,7 +216,7 @@ mod tests {
 
     #[test]
     fn a_large_map_keeps_all_entries() {
-        for len in [0, 1, ENTRIES_AHEAD - 1, ENTRIES_AHEAD].map(|more| LARGE.usual + more) {
+        for len in [0, 1, BATCH_ENTRIES - 1, BATCH_ENTRIES].map(|more| LARGE.usual + more) {
             let entry = |number: usize| (number, (number.to_string(), vec![number]));
             let map = BTreeMap::from_iter((0..len).map(entry));
             let bytes = Encoding::MessagePack.encode(&map).expect("encodes");
