@@ -64,6 +64,7 @@ pub(crate) struct Service {
 pub(super) struct Facts {
     pub(super) overview: Overview,
     pub(super) has_background_work: bool,
+    pub(super) has_unfinished_capture: bool,
     pub(super) usual_digest_time: Duration,
     /// The reason why no call may begin.
     closed: Option<Closed>,
@@ -217,6 +218,7 @@ impl Service {
                 *self.link.changed_at.lock() = Some(facts.overview.changed_at);
                 self.link.is_unfounded.store(replica.phase() == Phase::New, Ordering::Release);
                 facts.has_background_work = replica.has_background_work();
+                facts.has_unfinished_capture = replica.has_unfinished_capture();
                 self.warn_of_keys(facts, replica.key_bytes());
                 let Overview { active_version, repairs, rejected, state_bytes, .. } =
                     facts.overview;

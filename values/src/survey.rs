@@ -69,11 +69,8 @@ pub struct Sample {
     decoder: Decoder,
 }
 
-/// The marked bytes of a state, from which another thread can compute its survey.
-pub struct Transcript(Vec<Vec<u8>>);
-
 /// Computes a survey from the marked bytes of a state.
-pub struct Surveyor(Reader<'static, Fields>);
+pub struct Surveyor(Reader<Fields>);
 
 impl Findings {
     /// Returns what a snapshot must hold.
@@ -111,29 +108,6 @@ impl Sample {
     /// Encodes a state.
     pub fn of(state: &dyn Value, encoding: Encoding) -> Result<Self, CodecError> {
         Ok(Self { encoding, bytes: state.encoded(encoding)?, decoder: state.decoder() })
-    }
-}
-
-impl Transcript {
-    /// Encodes a state in chunks, which the allocator can use again for the next one.
-    pub fn of(state: &dyn Walk) -> Result<Self, CodecError> {
-        let mut chunks = Vec::new();
-        let mut last = Vec::new();
-        let mut sink = |chunk: &mut Vec<u8>| {
-            chunks.push(chunk.clone());
-            chunk.clear();
-            Ok(())
-        };
-        state.walk(Encoder::streaming(&mut last, &mut sink))?;
-        chunks.push(last);
-        Ok(Self(chunks))
-    }
-
-    /// Computes the survey, in a release with this version.
-    pub fn survey(self, version: u32, findings: &Findings) -> Result<Survey, CodecError> {
-        let mut surveyor = Surveyor::default();
-        self.0.into_iter().try_for_each(|chunk| surveyor.0.feed(&chunk))?;
-        surveyor.finish(version, findings)
     }
 }
 
@@ -199,6 +173,13 @@ impl Survey {
     pub fn of(state: &dyn Walk, version: u32, findings: &Findings) -> Result<Self, CodecError> {
         let mut surveyor = Surveyor::default();
         surveyor.read(state)?;
+        surveyor.finish(version, findings)
+    }
+
+    /// Works like [`of`](Self::of) for the [marked](Walk::marked) bytes of a state, which another thread may have written.
+    pub fn of_marked(marked: &[u8], version: u32, findings: &Findings) -> Result<Self, CodecError> {
+        let mut surveyor = Surveyor::default();
+        surveyor.0.feed(marked)?;
         surveyor.finish(version, findings)
     }
 

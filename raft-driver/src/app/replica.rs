@@ -102,8 +102,8 @@ pub struct Replica<A: ?Sized> {
     storage: Option<Box<saving::Storage>>,
     /// The index of the last check.
     checked: Index,
-    /// The durations of the last digests, the newest first.
-    digest_times: [Duration; 3],
+    /// The durations of the last digests and the sizes of their states, the newest first.
+    digest_times: [(Duration, u64); 3],
     timers: TimerSummary,
     starts: u64,
     repairs: u64,

@@ -7,7 +7,7 @@
 use std::time::Duration;
 
 use kontiki_core::Index;
-use tokio::time::{Instant, sleep_until, timeout_at};
+use tokio::time::{Instant, sleep_until, timeout, timeout_at};
 
 use crate::app::service::{LastCheck, Service};
 
@@ -17,6 +17,8 @@ const ENTRIES_BETWEEN: u64 = 128;
 const TIME_BETWEEN: Duration = Duration::from_secs(2);
 /// The number of checks that may be ahead of that pace.
 const BURST: u32 = 8;
+/// The longest time for which a check waits for an earlier capture of the state.
+const CAPTURE_WAIT_MAX: Duration = Duration::from_secs(5);
 
 impl Service {
     /// Proposes checks while this node leads.
@@ -41,6 +43,7 @@ impl Service {
     async fn wait_for_next_check(&self) {
         let last = self.facts.borrow().last_check;
         if let Some(LastCheck { at, applied, lead }) = last {
+            self.wait_for_captures().await; // The interval depends on the last digest.
             sleep_until(at + self.check_interval()).await;
             let due = at + lead.saturating_sub((BURST - 1) * TIME_BETWEEN);
             let enough = Index(applied.0 + ENTRIES_BETWEEN);
@@ -51,6 +54,14 @@ impl Service {
         if due > Instant::now() {
             sleep_until(due).await;
         }
+        self.wait_for_captures().await;
+    }
+
+    /// Waits for a limited time until this node has finished its last digest or snapshot. The pause for a check
+    /// would otherwise share the processor with that work, and might need a second buffer.
+    async fn wait_for_captures(&self) {
+        let finished = self.until(|facts| (!facts.has_unfinished_capture).then_some(()));
+        drop(timeout(CAPTURE_WAIT_MAX, finished).await);
     }
 
     /// Returns the least time between two checks. Digests take a hundredth of the time, or up to a twentieth

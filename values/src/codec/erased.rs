@@ -13,8 +13,12 @@ pub trait Walk {
     /// Returns the hashes of the value, and its MessagePack with [marks](super::markers::Marks).
     fn marked(&self) -> Result<(Hashes, Vec<u8>), CodecError> {
         let mut bytes = Vec::with_capacity(256);
-        let hashes = self.walk(Encoder::new(Some(Packer::with_marks(&mut bytes))))?;
-        Ok((hashes, bytes))
+        Ok((self.append_marked(&mut bytes)?, bytes))
+    }
+
+    /// Works like [`marked`](Self::marked), and appends to a buffer.
+    fn append_marked(&self, bytes: &mut Vec<u8>) -> Result<Hashes, CodecError> {
+        self.walk(Encoder::new(Some(Packer::with_marks(bytes))))
     }
 }
 

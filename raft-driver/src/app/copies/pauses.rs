@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
+use super::scratch::Scratch;
 use crate::app::contract::host::Host;
 
 /// The pause above which a warning names the remedies.
@@ -21,6 +22,7 @@ const ADVICE_WITH_TABLES: &str =
 pub(crate) struct Pauses {
     /// The engine, which has the clock. Without one, no time passes.
     pub(crate) host: Option<Arc<dyn Host>>,
+    pub(crate) scratch: Scratch,
     total_ns: AtomicU64,
     has_warned: AtomicBool,
     has_tables: bool,

@@ -298,7 +298,7 @@ impl Savepoint {
         self.steps_time = Duration::ZERO;
         let (renewed, _) = pauses.measure(|| {
             if self.is_large(state_bytes, pauses) {
-                self.renew_later(state, Capture::bare(pauses.host.clone(), &self.findings))
+                self.renew_later(state, pauses)
             } else {
                 self.renew_at_once(state, state_bytes)
             }
@@ -326,11 +326,15 @@ impl Savepoint {
 
     /// Encodes the state, unless a snapshot was offered, and raises the limit of the steps while
     /// another thread verifies it. When that limit is reached too, waits for the verification.
-    fn renew_later(&mut self, state: &dyn AnyApp, capture: Capture) -> Result<(), CodecError> {
+    fn renew_later(&mut self, state: &dyn AnyApp, pauses: &Pauses) -> Result<(), CodecError> {
+        let capture = Capture::bare(pauses.host.clone(), &self.findings);
         let offered = self.successor().take();
         let mut successor = match offered {
             Some(successor) => successor,
-            None => Successor::new(Arc::new(capture.encode(state)?), &self.steps),
+            None => Successor::new(
+                Arc::new(capture.encode_in(pauses.scratch.take(), state)?),
+                &self.steps,
+            ),
         };
         let was_overdue = mem::replace(&mut successor.is_overdue, true);
         // The state may have grown by far more than its steps.

@@ -4,8 +4,9 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
 use kontiki_values::digest::Digest;
-use kontiki_values::survey::{Doubts, Findings, Sample, Survey, Transcript};
+use kontiki_values::survey::{Doubts, Findings, Sample, Survey};
 
+use super::scratch::Buffer;
 use crate::app::any::AnyApp;
 use crate::app::supervisor::Inquiry;
 use crate::timers;
@@ -28,7 +29,7 @@ pub(crate) struct Surveyed {
 
 /// A state whose digest needs no further access to it.
 pub(crate) struct Transcribed {
-    transcript: Transcript,
+    marked: Buffer,
     version: u32,
     timers: u8,
     /// The duration of the encoding.
@@ -37,15 +38,15 @@ pub(crate) struct Transcribed {
 
 impl Transcribed {
     /// Encodes a state, unless that fails.
-    pub(crate) fn of(state: &dyn AnyApp) -> Option<Self> {
-        let (transcript, timers) = timers::count_in(|| Transcript::of(state.value()));
+    pub(crate) fn of(state: &dyn AnyApp, mut marked: Buffer) -> Option<Self> {
+        let (written, timers) = timers::count_in(|| state.value().append_marked(&mut marked.bytes));
         let version = state.app_type().version;
-        Some(Self { transcript: transcript.ok()?, version, timers, time: Duration::ZERO })
+        written.is_ok().then_some(Self { marked, version, timers, time: Duration::ZERO })
     }
 
     pub(crate) fn surveyed(self, findings: &Findings) -> Surveyed {
-        let Self { transcript, version, timers, time } = self;
-        let survey = transcript.survey(version, findings).unwrap_or_default();
+        let Self { marked, version, timers, time } = self;
+        let survey = Survey::of_marked(&marked.bytes, version, findings).unwrap_or_default();
         Surveyed { survey, timers, time, test: None }
     }
 }

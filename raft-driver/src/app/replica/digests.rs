@@ -13,8 +13,8 @@ use std::time::Duration;
 
 use kontiki_core::Index;
 
-use super::Replica;
 use super::runner::View;
+use super::{Executor, Replica};
 use crate::app::any::AnyApp;
 use crate::app::contract::host::Host;
 use crate::app::copies::savepoint::Savepoint;
@@ -52,9 +52,19 @@ impl<A: AnyApp + ?Sized> Replica<A> {
         self.app.pauses.total()
     }
 
-    /// Returns the shortest time of the last digests. A pause of the process makes a single one take longer.
+    /// Returns whether another thread still digests or verifies a capture of the state.
+    pub fn has_unfinished_capture(&self) -> bool {
+        self.app.pauses.scratch.is_in_use() || self.app.savepoint.offered().is_some()
+    }
+
+    /// Returns the time that a digest of the state takes at the best rate of the last ones. A pause of the process makes
+    /// a single one take longer.
     pub fn usual_digest_time(&self) -> Duration {
-        self.digest_times.into_iter().min().unwrap_or_default()
+        let (_, present_bytes) = self.digest_times[0];
+        let at_present_size = |(time, bytes): (Duration, u64)| {
+            time.mul_f64((present_bytes + 1) as f64 / (bytes + 1) as f64)
+        };
+        self.digest_times.into_iter().map(at_present_size).min().unwrap_or_default()
     }
 
     /// Computes the digest of the state, or leaves that to a thread that has a copy.
@@ -90,8 +100,9 @@ impl<A: AnyApp + ?Sized> Replica<A> {
         let is_plain = inquiry.doubts.is_empty() && inquiry.known.is_empty();
         let is_large = self.app.state_bytes >= LARGE_BYTES.get();
         self.host().filter(|_| is_plain && is_large && self.copies.is_empty())?;
+        let Executor { pauses, state, .. } = &self.app;
         let (transcribed, time) =
-            self.app.pauses.measure(|| Transcribed::of(self.app.state.erased()));
+            pauses.measure(|| Transcribed::of(state.erased(), pauses.scratch.take()));
         let mut transcribed = transcribed?;
         transcribed.time = time;
         Some(transcribed)
@@ -116,7 +127,7 @@ impl<A: AnyApp + ?Sized> Replica<A> {
         let Surveyed { survey, timers, time, .. } = surveyed;
         self.app.savepoint.on_digest(check, &survey.digest);
         self.digest_times.rotate_right(1);
-        self.digest_times[0] = time;
+        self.digest_times[0] = (time, survey.bytes);
         self.app.state_bytes = survey.bytes;
         if self.app.state.has_idle_timers(timers)
             && !mem::replace(&mut self.has_warned_of_timers, true)

@@ -82,7 +82,7 @@ impl<A: AnyApp + ?Sized> Replica<A> {
             unreported: supervisor.unreported(),
             undigested: self.copies.front().map(|(check, ..)| *check),
             is_replay_verified: !supervisor.awaits_replay_digest(),
-            digest_time: self.digest_times[0],
+            digest_time: self.digest_times[0].0,
             undecided: supervisor.undecided().collect(),
             timers: self.timers,
             clocks: self.clocks(),

@@ -82,7 +82,8 @@ impl<A: AnyApp + ?Sized> Replica<A> {
         {
             return Ok(capture.stream(copy, host));
         }
-        let (encoded, _) = pauses.measure(|| capture.encode(state.erased()));
+        let (encoded, _) =
+            pauses.measure(|| capture.encode_in(pauses.scratch.take(), state.erased()));
         let encoded = Arc::new(encoded?);
         savepoint.offer(&encoded);
         Ok(later(move || encoded.checked()))

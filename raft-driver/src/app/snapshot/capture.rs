@@ -7,7 +7,7 @@
 use parking_lot::Mutex;
 use std::io::{Read, Write};
 use std::panic::{self, AssertUnwindSafe};
-use std::sync::{Arc, OnceLock, mpsc};
+use std::sync::{Arc, LazyLock, OnceLock, mpsc};
 
 use bytes::Bytes;
 use kontiki_values::codec::shapes::{Shapes, Table};
@@ -20,6 +20,7 @@ use super::{Header, Parts, stream};
 use crate::app::any::{AnyApp, AppType};
 use crate::app::command::lists::ShapeLists;
 use crate::app::contract::host::Host;
+use crate::app::copies::scratch::Buffer;
 use crate::app::group::Group;
 use crate::panics::describe;
 use crate::sessions::Sessions;
@@ -59,9 +60,11 @@ pub(in crate::app) struct Encoded {
 struct Written {
     app: &'static AppType,
     encoding: Encoding,
-    bytes: Bytes,
-    /// The state in MessagePack, which the diff needs. These are the same bytes unless the encoding is bincode.
-    packed: Bytes,
+    /// The state in MessagePack, which the diff needs in any encoding. Its first use moves it out of its buffer.
+    packed: LazyLock<Bytes, Box<dyn FnOnce() -> Bytes + Send>>,
+    /// The state in another encoding.
+    other: Option<Bytes>,
+    len_bytes: usize,
     hashes: Hashes,
     metadata: Mutex<Option<Box<Metadata>>>,
     findings: Arc<Findings>,
@@ -76,24 +79,36 @@ impl Capture {
     }
 
     pub(in crate::app) fn encode(self, state: &dyn AnyApp) -> Result<Encoded, CodecError> {
+        self.encode_in(Buffer::default(), state)
+    }
+
+    /// Encodes a state in a buffer, which is dropped when the check begins.
+    pub(in crate::app) fn encode_in(
+        self,
+        mut buffer: Buffer,
+        state: &dyn AnyApp,
+    ) -> Result<Encoded, CodecError> {
         let Self { metadata, host, findings } = self;
         let app = state.app_type();
         let format = metadata.as_ref().map(|metadata| metadata.group.format);
         let encoding = format.map_or(app.encoding, |format| format.encoding(app.encoding));
-        let mut packed = Vec::new();
         let mut table = Table::default();
-        let encoder = Encoder::new(Some(Packer::with_shapes(&mut packed, &mut table)));
+        let encoder = Encoder::new(Some(Packer::with_shapes(&mut buffer.bytes, &mut table)));
         // A survey names the part that is nested too deeply.
         let explain = |error| Survey::of(state.value(), 0, &findings).err().unwrap_or(error);
         let hashes = state.value().walk(encoder).map_err(explain)?;
-        table.insert_into(&mut packed, 0, &Shapes::default())?;
-        let packed = Bytes::from(packed.into_boxed_slice());
-        let bytes = match encoding {
-            Encoding::MessagePack => packed.clone(),
-            _ => state.value().encoded(encoding)?.into_boxed_slice().into(),
+        let mut names = Vec::new();
+        table.insert_into(&mut names, 0, &Shapes::default())?;
+        let other: Option<Bytes> = match encoding {
+            Encoding::MessagePack => None,
+            _ => Some(state.value().encoded(encoding)?.into_boxed_slice().into()),
         };
+        let len_bytes = other.as_ref().map_or(names.len() + buffer.bytes.len(), Bytes::len);
+        let packed =
+            LazyLock::new(Box::new(move || [&names[..], &buffer.bytes].concat().into()) as _);
         let metadata = metadata.into();
-        let written = Written { app, encoding, bytes, packed, hashes, metadata, findings };
+        let written =
+            Written { app, encoding, packed, other, len_bytes, hashes, metadata, findings };
         Ok(Encoded { written: Arc::new(written), host, check: OnceLock::new() })
     }
 
@@ -113,8 +128,14 @@ impl Capture {
 }
 
 impl Written {
+    fn bytes(&self) -> &Bytes {
+        let packed = &*self.packed;
+        self.other.as_ref().unwrap_or(packed)
+    }
+
     fn decode(&self) -> Decoded {
-        let Self { app, encoding, bytes, findings, .. } = self;
+        let Self { app, encoding, findings, .. } = self;
+        let bytes = self.bytes();
         let metadata = self.metadata.lock().take();
         let mut state = (app.decode)(*encoding, bytes)
             .map_err(|error| not_restorable(&refusal(*encoding, &error)))?;
@@ -181,11 +202,11 @@ impl Encoded {
     }
 
     pub(in crate::app) fn state(&self) -> (&'static AppType, Encoding, Bytes) {
-        (self.written.app, self.written.encoding, self.written.bytes.clone())
+        (self.written.app, self.written.encoding, self.written.bytes().clone())
     }
 
     pub(in crate::app) fn len_bytes(&self) -> usize {
-        self.written.bytes.len()
+        self.written.len_bytes
     }
 
     fn decode_once(&self) -> Decoded {

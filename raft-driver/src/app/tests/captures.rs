@@ -16,6 +16,8 @@ thread_local! {
     /// The numbers of passes over a [`Counted`], and of its decodings.
     static PASSES: Cell<u32> = const { Cell::new(0) };
     static DECODINGS: Cell<u32> = const { Cell::new(0) };
+    /// Lets a pass take ten seconds instead of one.
+    static IS_SLOW: Cell<bool> = const { Cell::new(false) };
 }
 
 /// An engine that does no work by itself, and whose clock advances by a second with each pass.
@@ -42,7 +44,7 @@ pub(super) struct Counted {
 impl Serialize for Counted {
     fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         PASSES.set(PASSES.get() + 1);
-        NOW.set(NOW.get() + Duration::from_secs(1));
+        NOW.set(NOW.get() + Duration::from_secs(if IS_SLOW.get() { 10 } else { 1 }));
         self.is_lossy.serialize(serializer)
     }
 }
@@ -188,6 +190,47 @@ fn only_three_slow_digests_in_a_row_count_as_usual() {
         node.0.view().look(Replica::usual_digest_time).as_secs()
     });
     assert_eq!(seconds, [0, 0, 1]);
+}
+
+#[test]
+fn the_usual_time_of_a_digest_grows_with_the_state_at_once() {
+    let (mut log, mut node) = large();
+    for _ in 0..3 {
+        log.check();
+        node.follow(&log);
+    }
+    node.execute(&mut log, Change::Grow(600_000));
+    let before = NOW.get();
+    IS_SLOW.set(true);
+    log.check();
+    node.follow(&log);
+    IS_SLOW.set(false);
+    assert_eq!(NOW.get() - before, Duration::from_secs(10));
+    let usual = node.0.view().look(Replica::usual_digest_time);
+    assert_eq!(usual.as_secs_f64().round(), 3.0);
+}
+
+#[test]
+fn a_capture_is_unfinished_until_it_is_verified_or_digested() {
+    let (mut log, mut node) = large();
+    let is_unfinished = |node: &Node<Large>| node.0.view().look(Replica::has_unfinished_capture);
+    node.execute(&mut log, Change::Grow(1 << 20));
+    log.check();
+    node.follow(&log);
+    assert!(!is_unfinished(&node), "the state was small until this digest");
+
+    let snapshot = node.0.snapshot().expect("captured");
+    assert!(is_unfinished(&node));
+    work(&node);
+    assert!(!is_unfinished(&node));
+    drop(snapshot);
+
+    count(&mut node, &mut log, 1, 1);
+    log.check();
+    node.follow(&log);
+    assert!(is_unfinished(&node));
+    work(&node);
+    assert!(!is_unfinished(&node));
 }
 
 /// Counts the events whose message names the standby.
