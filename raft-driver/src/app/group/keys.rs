@@ -10,10 +10,12 @@
 //! - A rejected command has had no effect, and leaves no key. Nor does a response that the app
 //!   [exempts](crate::App::uses_key).
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
+use xxhash_rust::xxh3::xxh3_64;
 
 use crate::app::entry::key::{CommandKey, Fingerprint, KeyRefusal};
 
@@ -23,9 +25,16 @@ const OVERHEAD_BYTES: usize = 128;
 /// The keys that a group remembers. It is serialized as its records.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Keys {
-    records: BTreeMap<Bytes, Record>,
-    by_expiry: BTreeSet<(u64, Bytes)>,
+    records: BTreeMap<Name, Record>,
+    by_expiry: BTreeMap<Expiry, Vec<Name>>,
     size_bytes: u64,
+}
+
+/// The name of a key. Its hash is compared first, so that a search reads only the nodes of the tree.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct Name {
+    hash: u64,
+    bytes: Arc<[u8]>,
 }
 
 /// A key without a fingerprint is of an earlier format, and matches by its name alone.
@@ -46,10 +55,10 @@ impl Keys {
 
     /// Returns whether the keys that have not expired at this time are below a limit.
     pub(crate) fn has_room(&self, clock_ms: u64, bytes_max: u64) -> bool {
-        let mut expired = self.by_expiry.iter().take_while(|(expiry, _)| *expiry < clock_ms);
+        let mut expired = self.by_expiry.range(..clock_ms).flat_map(|(_, names)| names);
         let mut size_bytes = self.size_bytes;
         while size_bytes >= bytes_max {
-            let Some((_, name)) = expired.next() else { return false };
+            let Some(name) = expired.next() else { return false };
             size_bytes -= self.records[name].size_bytes(name);
         }
         true
@@ -64,7 +73,7 @@ impl Keys {
         keeps_order: impl FnOnce() -> bool,
     ) -> Option<&[u8]> {
         self.expire(clock_ms);
-        match self.records.get(key.name) {
+        match self.records.get(&Name::new(key.name)) {
             Some(Record(_, Some(first), _)) if !key.fingerprint.repeats(*first, keeps_order) => {
                 Some(&[KeyRefusal::Reused as u8])
             }
@@ -78,7 +87,7 @@ impl Keys {
     pub(crate) fn insert(&mut self, key: CommandKey<'_>, clock_ms: u64, response: &[u8]) {
         let expiry = clock_ms.saturating_add(key.retention_ms);
         let record = Record(expiry, Some(key.fingerprint), Bytes::copy_from_slice(response));
-        self.add(Bytes::copy_from_slice(key.name), record);
+        self.add(Name::new(key.name), record);
     }
 
     /// Forgets the fingerprints of commands, which an earlier format has computed in another way.
@@ -89,24 +98,38 @@ impl Keys {
     }
 
     pub(crate) fn expire(&mut self, clock_ms: u64) {
-        while self.by_expiry.first().is_some_and(|(expiry, _)| *expiry < clock_ms) {
-            let (_, name) = self.by_expiry.pop_first().expect("it is not empty");
-            let record = self.records.remove(&name).expect("each expiry has its record");
-            self.size_bytes -= record.size_bytes(&name);
+        while let Some(first) = self.by_expiry.first_entry().filter(|first| *first.key() < clock_ms)
+        {
+            for name in first.remove() {
+                let record = self.records.remove(&name).expect("each expiry has its record");
+                self.size_bytes -= record.size_bytes(&name);
+            }
         }
     }
 
-    fn add(&mut self, name: Bytes, record: Record) {
+    fn add(&mut self, name: Name, record: Record) {
         self.size_bytes += record.size_bytes(&name);
-        self.by_expiry.insert((record.0, name.clone()));
+        self.by_expiry.entry(record.0).or_default().push(name.clone());
         self.records.insert(name, record);
     }
 }
 
+impl Name {
+    fn new(bytes: &[u8]) -> Self {
+        Self { hash: xxh3_64(bytes), bytes: bytes.into() }
+    }
+}
+
 impl Record {
-    fn size_bytes(&self, name: &[u8]) -> u64 {
+    fn size_bytes(&self, name: &Name) -> u64 {
         let Self(.., response) = self;
-        (OVERHEAD_BYTES + name.len() + response.len()) as u64
+        (OVERHEAD_BYTES + name.bytes.len() + response.len()) as u64
+    }
+}
+
+impl Serialize for Name {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.serialize_bytes(&self.bytes)
     }
 }
 
@@ -119,8 +142,8 @@ impl Serialize for Keys {
 impl<'de> Deserialize<'de> for Keys {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let mut keys = Self::default();
-        for (name, record) in BTreeMap::deserialize(deserializer)? {
-            keys.add(name, record);
+        for (name, record) in BTreeMap::<Bytes, _>::deserialize(deserializer)? {
+            keys.add(Name::new(&name), record);
         }
         Ok(keys)
     }
