@@ -12,7 +12,7 @@ use super::RETRY_AFTER;
 use crate::app::service::Service;
 
 /// The most timers that are fired at once.
-const FIRED_MAX: Threshold = Threshold { usual: 256, shrunk: 64 };
+const FIRED_MAX: Threshold = Threshold { usual: 2048, shrunk: 64 };
 /// The longest time between two looks at the clocks, which may jump ahead.
 const PAUSE_MAX: Duration = Duration::from_secs(1);
 
