@@ -6,6 +6,9 @@
 //!
 //! The function of a query may compute for long, so it runs on a blocking thread, and not in a task.
 
+mod queue;
+
+use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -17,14 +20,18 @@ use kontiki_driver::protocol::{AnyApp, AnyQuery, Replica, decode_value, encode_v
 use kontiki_driver::{App, Query, View};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
+use tokio::sync::{OwnedSemaphorePermit, oneshot};
 use tokio::time::{Instant, sleep, timeout_at};
 
 use super::Node;
+use super::host::WaitingReader;
 use super::reading::{RETRY_AFTER, ReadPass};
 use super::service::Service;
+use crate::engine::blocking::Reservation;
 use crate::engine::reads::{Consistency, ReadPermit};
 use crate::error::query::QueryError;
 use crate::error::{ReadError, Retry};
+pub(super) use queue::QueryQueue;
 
 /// The longest time for which one attempt waits for a change.
 pub(crate) const WAIT_MAX: Duration = Duration::from_secs(10);
@@ -66,6 +73,7 @@ pub(crate) enum Queried {
 }
 
 /// A query that this replica is evaluating.
+#[derive(Clone)]
 struct OpenQuery {
     /// The position among the queries of the app.
     query: usize,
@@ -81,6 +89,16 @@ enum JobResult {
     /// The state is being changed, or is in doubt.
     Unready,
     LeaseExpired,
+}
+
+/// The right to run queries on a thread.
+struct Turn<'a> {
+    slot: OwnedSemaphorePermit,
+    thread: Reservation,
+    /// Keeps a busy state machine from locking the state again before the thread does.
+    _waiter: WaitingReader<'a>,
+    /// The last change of the state.
+    changed_at: Index,
 }
 
 impl<A: App> Node<A> {
@@ -210,47 +228,7 @@ impl Service {
         let late = |_| ReadError::TimedOut;
         let mut pass = timeout_at(deadline, self.admit_read(consistency)).await.map_err(late)??;
         loop {
-            let ReadPass { permit, at_least, .. } = pass;
-            let preparing = async {
-                let slot = Arc::clone(&self.queries).acquire_owned().await;
-                // Keeps a busy state machine from locking the state again before the thread does.
-                let mut waiter = self.host.register();
-                let changed_at =
-                    self.look_through_gate(at_least, deadline, Replica::changed_at).await?;
-                // All groups share the threads, so a query waits for its state without one, and for a
-                // thread without holding up its commands.
-                let thread = match self.link.locking.reserve().now_or_never() {
-                    Some(thread) => thread,
-                    None => {
-                        drop(waiter);
-                        let thread = self.link.locking.reserve().await;
-                        waiter = self.host.register();
-                        thread
-                    }
-                };
-                Ok::<_, ReadError>((slot, thread, waiter, changed_at))
-            };
-            let (slot, thread, _waiter, changed_at) =
-                timeout_at(deadline, preparing).await.map_err(late)??;
-            if open.seen == Some(changed_at) {
-                return Ok(None);
-            }
-            let view = self.view.clone();
-            let OpenQuery { query, ref argument, .. } = *open;
-            let argument = argument.clone();
-            let app = self.app;
-            let time = self.link.time.clone();
-            let clock = self.link.clock;
-            let answer = move |replica: &Replica<dyn AnyApp>| {
-                app.answer(
-                    query,
-                    replica.state(),
-                    time.estimate(clock.now(), replica.clocks()),
-                    &argument,
-                )
-            };
-            let job = move || (try_query(&view, permit, at_least, answer), slot);
-            match thread.run(job).await.map_err(|_| ReadError::Stopped)?.0 {
+            match self.run_on_thread(open, &pass, deadline).await? {
                 JobResult::Ended(end) => return Ok(Some(end)),
                 JobResult::NoAnswerAt(changed_at) => {
                     open.seen = Some(changed_at);
@@ -266,6 +244,85 @@ impl Service {
                 }
             }
         }
+    }
+
+    /// Makes one attempt at a query, on a thread of its own or on that of another query.
+    async fn run_on_thread(
+        &self,
+        open: &OpenQuery,
+        pass: &ReadPass,
+        deadline: Instant,
+    ) -> Result<JobResult, ReadError> {
+        let (sender, mut result) = oneshot::channel();
+        let attempt = self.job_of(open.clone(), pass);
+        let queued = self.queries.push(Box::new(move || {
+            let result = attempt();
+            let is_unready = matches!(result, JobResult::Unready);
+            drop(sender.send(result)); // The caller may have cancelled the query.
+            if is_unready { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
+        }));
+        let turn = tokio::select! {
+            biased;
+            result = &mut result => return result.map_err(|_| ReadError::Stopped),
+            turn = timeout_at(deadline, self.wait_for_turn(pass.at_least, deadline)) => turn,
+        };
+        let Some(job) = queued.take() else {
+            drop(turn);
+            return result.await.map_err(|_| ReadError::Stopped);
+        };
+        let Turn { slot, thread, _waiter, changed_at } =
+            turn.map_err(|_| ReadError::TimedOut)??;
+        if open.seen == Some(changed_at) {
+            return Ok(JobResult::NoAnswerAt(changed_at));
+        }
+        let queue = Arc::clone(&self.queries);
+        let clock = self.link.clock;
+        let work = move || {
+            queue.run(job, clock.for_work());
+            drop(slot);
+        };
+        thread.spawn(work);
+        result.await.map_err(|_| ReadError::Stopped)
+    }
+
+    /// Waits for the state and for a thread. All groups share the threads, so a query waits for its state without
+    /// one, and for a thread without holding up its commands.
+    async fn wait_for_turn(
+        &self,
+        at_least: Option<Index>,
+        deadline: Instant,
+    ) -> Result<Turn<'_>, ReadError> {
+        let slot = self.queries.slot().await;
+        let mut waiter = self.host.register();
+        let changed_at = self.look_through_gate(at_least, deadline, Replica::changed_at).await?;
+        let thread = match self.link.locking.reserve().now_or_never() {
+            Some(thread) => thread,
+            None => {
+                drop(waiter);
+                let thread = self.link.locking.reserve().await;
+                waiter = self.host.register();
+                thread
+            }
+        };
+        Ok(Turn { slot, thread, _waiter: waiter, changed_at })
+    }
+
+    /// Returns the attempt at a query that a thread makes.
+    fn job_of(&self, open: OpenQuery, pass: &ReadPass) -> impl FnOnce() -> JobResult + use<> {
+        let OpenQuery { query, argument, seen } = open;
+        let ReadPass { permit, at_least, .. } = *pass;
+        let view = self.view.clone();
+        let app = self.app;
+        let time = self.link.time.clone();
+        let clock = self.link.clock;
+        let answer = move |replica: &Replica<dyn AnyApp>| {
+            if seen == Some(replica.changed_at()) {
+                return Ok(None);
+            }
+            let now = time.estimate(clock.now(), replica.clocks());
+            app.answer(query, replica.state(), now, &argument)
+        };
+        move || try_query(&view, permit, at_least, answer)
     }
 }
 

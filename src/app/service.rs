@@ -16,9 +16,7 @@ use kontiki_driver::protocol::{
     Supervisor,
 };
 use kontiki_driver::sessions::{Answer, Clocks, Outcome};
-use kontiki_driver::threshold::Threshold;
 use kontiki_platform::Boxed;
-use tokio::sync::Semaphore;
 use tokio::task::JoinError;
 use tokio::time::{Instant, timeout, timeout_at};
 use tracing::Instrument;
@@ -26,6 +24,7 @@ use tracing::Instrument;
 use super::decode_test::DecodeTests;
 use super::deployment::Deployment;
 use super::host::TokioHost;
+use super::querying::QueryQueue;
 use super::route::ReplicaRoute;
 use super::typed::Typed;
 use crate::engine::link::Link;
@@ -34,9 +33,6 @@ use crate::handle::sessions::Session;
 use crate::status::AppStatus;
 use crate::sync::SyncBoxed;
 use crate::sync::watch;
-
-/// The most queries that run on one replica at once, so that other groups find threads too.
-const QUERIES_MAX: Threshold = Threshold { usual: 8, shrunk: 1 };
 
 /// The longest time that a shutdown waits for the last comparison.
 const LAST_CHECK_MAX: Duration = Duration::from_secs(1);
@@ -53,8 +49,7 @@ pub(crate) struct Service {
     pub(super) host: Arc<TokioHost>,
     pub(super) facts: watch::Sender<Facts>,
     pub(super) decode_tests: DecodeTests,
-    /// A permit for each query that may still run.
-    pub(super) queries: Arc<Semaphore>,
+    pub(super) queries: Arc<QueryQueue>,
     pub(super) deployment: Deployment,
     pub(super) arrivals: super::arrivals::Arrivals,
 }
@@ -146,7 +141,7 @@ impl Unstarted {
             host,
             facts: watch::channel(Facts { closed: Some(Closed::Behind), ..Facts::default() }).0,
             decode_tests: DecodeTests::default(),
-            queries: Arc::new(Semaphore::new(QUERIES_MAX.get())),
+            queries: Arc::new(QueryQueue::new()),
             deployment,
             arrivals: Default::default(),
         });

@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use kontiki_platform::Platform;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
-use tokio::task::JoinError;
+use tokio::task::{JoinError, JoinHandle};
 
 /// Runs at most a fixed number of jobs at once on tokio's blocking threads. Tokio alone would start
 /// a thread for each group.
@@ -40,7 +40,7 @@ impl Blocking {
         &self,
         job: impl FnOnce() -> T + Send + 'static,
     ) -> Result<T, JoinError> {
-        self.reserve().await.run(job).await
+        self.reserve().await.spawn(job).await
     }
 
     /// Runs a job that reports its own result.
@@ -52,17 +52,15 @@ impl Blocking {
 }
 
 impl Reservation {
-    /// Runs the job. It keeps its permit until its end, even if the future is dropped.
-    pub(crate) async fn run<T: Send + 'static>(
+    /// Starts the job. It keeps its permit until its end, even if the handle is dropped.
+    pub(crate) fn spawn<T: Send + 'static>(
         self,
         job: impl FnOnce() -> T + Send + 'static,
-    ) -> Result<T, JoinError> {
+    ) -> JoinHandle<T> {
         let Self { platform, permit } = self;
-        platform
-            .spawn_blocking(move || {
-                let _permit = permit;
-                job()
-            })
-            .await
+        platform.spawn_blocking(move || {
+            let _permit = permit;
+            job()
+        })
     }
 }
