@@ -2,7 +2,7 @@
 //!
 //!   cargo bench --bench width [-- WORD…]
 //!
-//! The words select the rows that have all of them, such as `Follower Lists`. Each cell starts a new group, whose three
+//! The words select the rows that have all of them, such as `Follower Lists`. Each row starts a new group, whose three
 //! members share this process with the callers. It has the rate as a share of the plain `execute`, and the CPU time
 //! of the process for each operation.
 
@@ -68,10 +68,7 @@ async fn main() -> Result<(), Error> {
 
     let heads = LOADS.map(|(bytes, callers)| format!("{bytes} bytes, {callers} callers"));
     println!("| | {} |\n|---|{}", heads.join(" | "), "--:|".repeat(LOADS.len()));
-    let mut plain = Vec::new();
-    for load in LOADS {
-        plain.push(measure(Via::Leader, Execute, load).await?);
-    }
+    let plain = measure_row(Via::Leader, Execute).await?;
     let cells = plain.iter().map(|own| describe(&format!("{:.0}/s", own.per_second), own));
     println!("| Leader Execute | {} |", Vec::from_iter(cells).join(" | "));
     for (via, feature) in of_leader.into_iter().chain(others) {
@@ -79,12 +76,11 @@ async fn main() -> Result<(), Error> {
         if !words.iter().all(|word| name.contains(word)) {
             continue;
         }
-        let mut cells = Vec::new();
-        for (load, plain) in LOADS.into_iter().zip(&plain) {
-            let own = measure(via, feature, load).await?;
-            cells.push(describe(&format!("{:.2}", own.per_second / plain.per_second), &own));
-        }
-        println!("| {name} | {} |", cells.join(" | "));
+        let row = measure_row(via, feature).await?;
+        let share = |(own, plain): (&Figures, &Figures)| {
+            describe(&format!("{:.2}", own.per_second / plain.per_second), own)
+        };
+        println!("| {name} | {} |", Vec::from_iter(row.iter().zip(&plain).map(share)).join(" | "));
     }
     Ok(())
 }
@@ -95,15 +91,9 @@ fn describe(rate: &str, figures: &Figures) -> String {
     format!("{rate}, {:.1} µs{failures}", figures.cpu_time.as_secs_f64() * 1e6)
 }
 
-async fn measure(
-    via: Via,
-    feature: Feature,
-    (bytes, callers): (usize, usize),
-) -> Result<Figures, Error> {
+async fn measure_row(via: Via, feature: Feature) -> Result<Vec<Figures>, Error> {
     let dir = tempfile::tempdir()?;
     let group = Group::start(via, feature == Feature::Tables, dir.path()).await?;
-    let text = String::from_iter((0..bytes).map(|at| char::from(b'a' + (at * at % 26) as u8)));
-    group.leader.execute(Command::Put(text.clone())).await?;
     let mut beside = JoinSet::new();
     let leader = group.leader.clone();
     let backup = dir.path().join("backup");
@@ -114,6 +104,22 @@ async fn measure(
             _ => {}
         }
     });
+    let mut row = Vec::new();
+    for load in LOADS {
+        row.push(measure(&group, feature, load).await?);
+    }
+    beside.shutdown().await;
+    group.stop().await;
+    Ok(row)
+}
+
+async fn measure(
+    group: &Group,
+    feature: Feature,
+    (bytes, callers): (usize, usize),
+) -> Result<Figures, Error> {
+    let text = String::from_iter((0..bytes).map(|at| char::from(b'a' + (at * at % 26) as u8)));
+    group.leader.execute(Command::Put(text.clone())).await?;
     let tasks = match feature {
         Feature::Stream => 1,
         Feature::Lists => callers.div_ceil(LIST_COMMANDS),
@@ -125,7 +131,13 @@ async fn measure(
         let began = Instant::now();
         let cpu_before = process_cpu_time();
         let caller = |task| {
-            repeat(group.interface.clone(), feature, text.clone(), [round, task], began + time)
+            repeat(
+                group.interface.clone(),
+                feature,
+                text.clone(),
+                [callers, round, task],
+                began + time,
+            )
         };
         let tallies = JoinSet::from_iter((0..tasks).map(caller)).join_all().await;
         let [done, failures] = [0, 1].map(|at| tallies.iter().map(|tally| tally[at]).sum::<u64>());
@@ -136,8 +148,6 @@ async fn measure(
         let cpu_time = (process_cpu_time() - cpu_before).div_f64(done.max(1) as f64);
         figures = Some(Figures { per_second, cpu_time, failures });
     }
-    beside.shutdown().await;
-    group.stop().await;
     Ok(figures.expect("it has two rounds"))
 }
 
@@ -146,7 +156,7 @@ async fn repeat(
     interface: Interface,
     feature: Feature,
     text: String,
-    caller: [usize; 2],
+    caller: [usize; 3],
     end: Instant,
 ) -> [u64; 2] {
     let put = || Command::Put(text.clone());
