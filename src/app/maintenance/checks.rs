@@ -18,7 +18,7 @@ const TIME_BETWEEN: Duration = Duration::from_secs(2);
 /// The number of checks that may be ahead of that pace.
 const BURST: u32 = 8;
 /// The longest time for which a check waits for an earlier capture of the state.
-const CAPTURE_WAIT_MAX: Duration = Duration::from_secs(5);
+const CAPTURE_WAIT_MAX: Duration = Duration::from_secs(10);
 
 impl Service {
     /// Proposes checks while this node leads.

@@ -82,7 +82,7 @@ impl Capture {
         self.encode_in(Buffer::default(), state)
     }
 
-    /// Encodes a state in a buffer, which is dropped when the check begins.
+    /// Encodes a state in a buffer, which is frozen when the check begins.
     pub(in crate::app) fn encode_in(
         self,
         mut buffer: Buffer,
@@ -104,8 +104,7 @@ impl Capture {
             _ => Some(state.value().encoded(encoding)?.into_boxed_slice().into()),
         };
         let len_bytes = other.as_ref().map_or(names.len() + buffer.bytes.len(), Bytes::len);
-        let packed =
-            LazyLock::new(Box::new(move || [&names[..], &buffer.bytes].concat().into()) as _);
+        let packed = LazyLock::new(Box::new(move || buffer.freeze(&names)) as _);
         let metadata = metadata.into();
         let written =
             Written { app, encoding, packed, other, len_bytes, hashes, metadata, findings };
