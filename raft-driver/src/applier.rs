@@ -15,7 +15,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 use kontiki_core::{Entry, Index, LogPosition, LogReader, Payload, Saved, SnapshotStore};
-use parking_lot::Mutex;
+use parking_lot::{Mutex, MutexGuard};
 
 use crate::clock::ReplicatedClock;
 use crate::driver::{Batch, Progress, Task};
@@ -159,7 +159,7 @@ impl<S: StateMachine, L: LogReader> Applier<S, L> {
     pub fn perform<W>(&self, task: Task<W>) -> TaskResult<W, S> {
         let done = panic::catch_unwind(AssertUnwindSafe(|| {
             let mut replica = self.replica.lock();
-            match task {
+            let done = match task {
                 Task::Apply(batch) => replica.change(|replica| self.apply(replica, batch)),
                 Task::Install(last) => replica.change(|replica| self.install(replica, last)),
                 Task::Capture if replica.is_consistent => {
@@ -168,7 +168,10 @@ impl<S: StateMachine, L: LogReader> Applier<S, L> {
                 Task::Capture => {
                     Ok(TaskOutput::Captured(Err("the state machine has failed".into())))
                 }
-            }
+            };
+            // A capture for another node must get its turn, even if further batches always wait.
+            MutexGuard::unlock_fair(replica);
+            done
         }));
         done.unwrap_or_else(|panic| Err(TaskError::Machine(describe(&*panic))))
     }

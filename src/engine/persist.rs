@@ -101,7 +101,7 @@ impl Writes {
 }
 
 /// Closes the log on this thread if the engine is dropped with its runtime, so that the directory is
-/// free at once. That waits for at most one write.
+/// free at once. That waits for the writes that were handed over.
 impl Drop for Writes {
     fn drop(&mut self) {
         self.log.close();

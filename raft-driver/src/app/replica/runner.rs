@@ -113,7 +113,8 @@ fn with_lock<A: ?Sized, T>(
     if let Some(host) = &host {
         host.note_key_bytes(replica.key_bytes());
     }
-    drop(replica);
+    // A thread that applies batch after batch would otherwise keep a blocked reader out for ever.
+    RwLockWriteGuard::unlock_fair(replica);
     if let Some(host) = host {
         host.on_unlock(is_news);
     }

@@ -33,6 +33,8 @@ impl Database {
         let mut flush = self.writer();
         *flush = self.freeze(saving);
         while self.advance(&mut flush).is_continue() {}
+        // The caller may save again at once, while other replicas wait for the writer.
+        MutexGuard::unlock_fair(flush);
     }
 
     /// Returns a function that takes the next step of [`save`](Self::save). Call it until it breaks.
