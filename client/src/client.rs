@@ -378,7 +378,7 @@ impl Client {
     fn switch_from(&self, at: usize) {
         let count = self.choices().len();
         let next = |current| (current % count == at).then_some((at + 1) % count);
-        let _ = self.current.fetch_update(Ordering::Relaxed, Ordering::Relaxed, next);
+        let _ = self.current.try_update(Ordering::Relaxed, Ordering::Relaxed, next);
     }
 
     fn failure(&self, failures: Failures) -> ClientError {

@@ -230,7 +230,7 @@ impl Workers {
     /// another thread is idle.
     fn should_exit(&self) -> bool {
         self.idle.load(Relaxed) > 0
-            && self.spare.fetch_update(Relaxed, Relaxed, |spare| spare.checked_sub(1)).is_ok()
+            && self.spare.try_update(Relaxed, Relaxed, |spare| spare.checked_sub(1)).is_ok()
     }
 
     fn start_spare(self: &Arc<Self>, spares_max: usize) {

@@ -177,25 +177,34 @@ pub fn seconds(text: &str) -> Result<std::time::Duration, String> {
     }
 }
 
-/// Writes `output` to standard output unchanged, because keys and values may be binary. A closed
-/// pipe (`| head`) is not an error.
-pub fn show(output: &[u8]) -> Result<ExitCode, Failure> {
+/// Prints a text, with its control characters escaped. A closed pipe (`| head`) is not an error.
+pub fn print(output: &[u8]) -> Result<(), Failure> {
     write_output(printable::lines(&String::from_utf8_lossy(output)).as_bytes())
+}
+
+/// Prints the result of a command that has succeeded.
+pub fn show(output: &[u8]) -> Result<ExitCode, Failure> {
+    print(output).map(|()| ExitCode::SUCCESS)
 }
 
 /// Prints keys and values. A pipe or a file gets their exact bytes.
 fn show_data(output: &[u8]) -> Result<ExitCode, Failure> {
     let is_terminal = std::io::IsTerminal::is_terminal(&std::io::stdout());
-    if is_terminal { show(output) } else { write_output(output) }
+    if is_terminal {
+        print(output)?
+    } else {
+        write_output(output)?
+    }
+    Ok(ExitCode::SUCCESS)
 }
 
-fn write_output(output: &[u8]) -> Result<ExitCode, Failure> {
+fn write_output(output: &[u8]) -> Result<(), Failure> {
     let mut stdout = std::io::stdout().lock();
     match stdout.write_all(output).and_then(|()| stdout.flush()) {
         Err(error) if error.kind() != ErrorKind::BrokenPipe => {
             Err(Failure::new(format!("cannot write to standard output: {error}")))
         }
-        Ok(()) | Err(_) => Ok(ExitCode::SUCCESS),
+        Ok(()) | Err(_) => Ok(()),
     }
 }
 

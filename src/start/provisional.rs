@@ -81,7 +81,7 @@ impl ProvisionalNode {
             &PeerEvent::FoundedBefore { ref peer, cluster, has_majority } => {
                 let is_own = self.intent.is_own_cluster(cluster.0, &self.log)
                     || self.intent.yields_to(cluster.0, has_majority);
-                let informant = Some(peer).filter(|_| is_own && self.is_provisional(link));
+                let informant = (is_own && self.is_provisional(link)).then_some(peer);
                 self.was_called.fetch_or(informant.is_some(), Ordering::AcqRel);
                 informant
             }

@@ -35,7 +35,7 @@ fn lists_and_streams_keep_their_order_through_lost_connections_and_new_leaders()
         let root = host.root().clone();
         let network = world.network();
         let disturbing = async {
-            for turn in 0_u64.. {
+            for turn in 0..u64::MAX {
                 sleep(Duration::from_millis(37)).await;
                 network.reset([1, 9][turn as usize % 2], 2 + turn / 2 % 2);
                 if turn % 8 == 0 {

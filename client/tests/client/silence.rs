@@ -133,7 +133,7 @@ async fn the_events_of_a_watch_do_not_keep_a_read_waiting() {
     script.try_send(Ok(created(4))).expect("capacity");
     let mut watcher = client.watch(WatchCreateRequest::key("key")).await.expect("open");
     let watching = async {
-        for revision in 5.. {
+        for revision in 5..i64::MAX {
             script.send(Ok(events(&[revision; 200]))).await.expect("open");
             next(&mut watcher).await.expect("events");
             tokio::time::sleep(Duration::from_millis(20)).await;

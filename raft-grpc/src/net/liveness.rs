@@ -77,7 +77,7 @@ impl Senders {
     /// Counts a check, and returns the most checks for which a stream has waited.
     fn on_check(&self) -> u32 {
         let count = |waited: Arc<AtomicU32>| {
-            waited.fetch_update(Relaxed, Relaxed, |checks| (checks > 0).then_some(checks + 1)).ok()
+            waited.try_update(Relaxed, Relaxed, |checks| (checks > 0).then_some(checks + 1)).ok()
         };
         self.open().iter().filter_map(Weak::upgrade).filter_map(count).max().unwrap_or(0)
     }

@@ -112,7 +112,7 @@ impl Sectors {
     /// Completes the sector headers for this position.
     pub(crate) fn seal(&mut self, salt: Salt, first_sector: u64, batch: u64) {
         let stamp = stamp_of(batch);
-        for (sector, bytes) in (first_sector..).zip(self.0.chunks_exact_mut(SECTOR_BYTES)) {
+        for (sector, bytes) in (first_sector..).zip(self.0.as_chunks_mut::<SECTOR_BYTES>().0) {
             seal(bytes, salt, sector, stamp);
         }
     }

@@ -132,16 +132,13 @@ pub fn seal_segment(file: &mut [u8]) {
 
     let salt = Salt::new(u64_at(header, 56), u64_at(header, 24));
     let (batch, chain) = (u64_at(header, 64), u32_at(header, 72));
-    let used = |sector: &&[u8]| !is_zero(sector);
-    let count = rest.chunks_exact(SECTOR_BYTES).take_while(used).count();
-    let written = &mut rest[..count * SECTOR_BYTES];
-    let mut stream: Vec<u8> = written
-        .chunks_exact(SECTOR_BYTES)
-        .flat_map(|sector| &sector[HEAD_BYTES..])
-        .copied()
-        .collect();
+    let (sectors, _) = rest.as_chunks_mut::<SECTOR_BYTES>();
+    let count = sectors.iter().take_while(|sector| !is_zero(*sector)).count();
+    let written = &mut sectors[..count];
+    let mut stream: Vec<u8> =
+        written.iter().flat_map(|sector| &sector[HEAD_BYTES..]).copied().collect();
     let stamps = seal_batches(&mut stream, batch, chain);
-    let sectors = written.chunks_exact_mut(SECTOR_BYTES).zip(stream.chunks_exact(DATA_BYTES));
+    let sectors = written.iter_mut().zip(stream.as_chunks::<DATA_BYTES>().0);
     for ((at, (sector, data)), stamp) in sectors.enumerate().zip(stamps) {
         sector[HEAD_BYTES..].copy_from_slice(data);
         seal(sector, salt, (start + at) as u64, stamp);

@@ -9,7 +9,7 @@ use kontiki_client::Client;
 use tokio::task::JoinSet;
 
 use super::snapshot::{fetch, follow_link, temporary_file_beside, write_backup};
-use super::{Connect, Failure, block_on, show};
+use super::{Connect, Failure, block_on, print, show};
 use crate::backup::{Backup, Origin, Sealed};
 use crate::import::{EtcdFile, EtcdFileError};
 use crate::proto::etcdserverpb::{LeaseTimeToLiveRequest, RangeRequest};
@@ -97,7 +97,7 @@ async fn copy_running(args: &ImportArgs) -> Result<ExitCode, Failure> {
         },
     );
     let newest = newest_revision(&client).await?;
-    show(text.as_bytes())?;
+    print(text.as_bytes())?;
     if newest == copied {
         return Ok(ExitCode::SUCCESS);
     }

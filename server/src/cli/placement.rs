@@ -7,7 +7,7 @@ use clap::{Args, Subcommand};
 use kontiki::kontiki_grpc::internal::operator::PlaceAction;
 
 use super::embedded::Group;
-use super::{Connect, Failure, block_on, show};
+use super::{Connect, Failure, block_on, print, show};
 
 /// The pause between two looks at the progress.
 const PAUSE: Duration = Duration::from_millis(500);
@@ -72,7 +72,7 @@ async fn drain(hosts: &Group, id: u64) -> Result<ExitCode, Failure> {
         let progress =
             format!("Host {id}: replicas left {}, moving {moving}{obstacle}\n", host.replicas);
         if progress != shown {
-            show(progress.as_bytes())?;
+            print(progress.as_bytes())?;
             shown = progress;
         }
         tokio::time::sleep(PAUSE).await;

@@ -16,7 +16,7 @@ use kontiki::kontiki_storage::{
 };
 
 use super::wal::log_dir;
-use super::{Failure, show};
+use super::{Failure, print, show};
 use crate::backup::recovery;
 
 /// Lets the time of day, from which the new term follows, pass the terms of a recovery a moment ago.
@@ -50,7 +50,7 @@ pub(super) fn run(args: RecoverArgs) -> Result<ExitCode, Failure> {
         return Err(Failure::new(RecoverError::Alone { dir }));
     }
     if !args.accept_that_data_may_be_lost {
-        show(preview(&args.data_dir, &report).as_bytes())?;
+        print(preview(&args.data_dir, &report).as_bytes())?;
         return Err(Failure::usage(
             "nothing was changed; make sure that the other members can never return, then add \
              --accept-that-data-may-be-lost",

@@ -20,7 +20,7 @@ use serde_json::json;
 use super::embedded::{Group, of_store};
 use super::failure::print_error;
 use super::ids::in_group;
-use super::{Align, Connect, Failure, Table, block_on, show};
+use super::{Align, Connect, Failure, Table, block_on, print};
 
 #[derive(Args)]
 #[command(after_help = "Exit codes: 0 healthy, 1 an endpoint does not answer, has no leader or \
@@ -73,10 +73,10 @@ pub(super) fn run(args: StatusArgs) -> Result<ExitCode, Failure> {
     problems.extend(corruption::problems(&answers, &args.connect));
     if args.json {
         let statuses: Vec<_> = answers.iter().map(answer_json).collect();
-        show(format!("{:#}\n", json!(statuses)).as_bytes())?;
+        print(format!("{:#}\n", json!(statuses)).as_bytes())?;
     } else if !answers.is_empty() {
         let list = args.groups.then(|| groups::list(&answers).boxed());
-        show(
+        print(
             (tables(&answers) + &placement::text(&answers) + &list.unwrap_or_default()).as_bytes(),
         )?;
     }

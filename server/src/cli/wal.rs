@@ -9,7 +9,7 @@ use clap::{Args, Subcommand};
 use kontiki::kontiki_storage::{EntryReport, OpenError, Report, SegmentReport, Verdict, verify};
 use serde_json::{Value, json};
 
-use super::{Align, Failure, Table, show};
+use super::{Align, Failure, Table, print};
 
 // Exit codes.
 const CLEAN: u8 = 0;
@@ -47,7 +47,7 @@ pub(super) fn run(command: WalCommand) -> Result<ExitCode, Failure> {
         WalCommand::Inspect(_) => report_text(&report),
         WalCommand::Verify(_) => format!("{}\n", verdict_line(&report)),
     };
-    show(text.as_bytes())?;
+    print(text.as_bytes())?;
     Ok(ExitCode::from(match report.verdict {
         Verdict::Clean => CLEAN,
         Verdict::TornTail { .. } => TORN_TAIL,

@@ -119,7 +119,7 @@ fn fill(mount: &Path) -> std::path::PathBuf {
 fn write_large_values(cluster: &Cluster) -> tokio::task::JoinHandle<()> {
     let mut client = cluster.client(1).within(Duration::from_secs(2));
     tokio::spawn(async move {
-        for number in 0_u64.. {
+        for number in 0..u64::MAX {
             let value = vec![number as u8; 512 << 10];
             let _ = client.put(&format!("large/{}", number % 4), value).await;
         }

@@ -54,7 +54,7 @@ impl Observer for () {
 pub(crate) struct Reader<O> {
     options: Options,
     pub(crate) observer: O,
-    open: SmallVec<[Collection; 4]>,
+    open: SmallVec<Collection, 4>,
     result: Option<Sums>,
     /// The sum over the names of all fields.
     pub(super) names: u64,

@@ -28,7 +28,7 @@ enum Keys<'a> {
 
 /// Returns the data sum of a response, without its floats. Its structs may refer to these shapes.
 pub fn of_response(mut items: &[u8], shapes: &[Shape]) -> Result<u64, CodecError> {
-    let mut outer = SmallVec::<[Collection<'_>; 8]>::new();
+    let mut outer = SmallVec::<Collection<'_>, 8>::new();
     let mut open = Collection { keys: Keys::None, left: 1, sum: 0 };
     loop {
         let mut begin = |keys, left| {

@@ -85,7 +85,7 @@ impl StateMachine for Once {
     }
 
     fn snapshot(&self) -> Result<Box<dyn Read + Send>, Failure> {
-        let sessions = Some(&self.sessions).filter(|_| !self.forgets_sessions);
+        let sessions = (!self.forgets_sessions).then_some(&self.sessions);
         Ok(Box::new(Cursor::new(codec::encode(&(self.count, sessions))?)))
     }
 

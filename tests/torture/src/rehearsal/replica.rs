@@ -121,7 +121,7 @@ async fn lead(
     args: &ReplicaArgs,
     leadership: &Leadership,
     resign: &mut mpsc::Receiver<()>,
-) -> Result<ExitCode, Failure> {
+) -> Result<(), Failure> {
     let token = leadership.token();
     // Discard commands for an earlier leadership.
     while resign.try_recv().is_ok() {}
@@ -145,7 +145,7 @@ async fn lead(
         }
     }
     report(Line::Ended(token));
-    Ok(ExitCode::SUCCESS)
+    Ok(())
 }
 
 /// Does one item. Repeats some requests, as after a lost response.

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use clap::{Args, ValueEnum};
 
-use kontiki_server::cli::{Failure, block_on, show};
+use kontiki_server::cli::{Failure, block_on, print};
 
 use super::schedule::Kind;
 use super::{Length, Options, run as torture};
@@ -86,7 +86,7 @@ pub(crate) fn run(args: TortureArgs) -> Result<ExitCode, Failure> {
     let place = dir.end(keep || !has_passed)?;
     let report = outcome.map_err(|failure| Failure::new(format!("{failure}; see {place}")))?;
     let text = if json { format!("{:#}\n", report.json()) } else { report.table() };
-    show(text.as_bytes())?;
+    print(text.as_bytes())?;
     if has_passed {
         return Ok(ExitCode::SUCCESS);
     }

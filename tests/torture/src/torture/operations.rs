@@ -106,7 +106,7 @@ impl Cluster {
         let node = &self.nodes[(except + 1) % self.nodes.len()];
         let client = node.client.clone();
         tokio::spawn(async move {
-            for number in 0_u64.. {
+            for number in 0..u64::MAX {
                 let (key, value) = (format!("large/{}", number % 4), vec![number as u8; 512 << 10]);
                 let request = PutRequest { key: key.into(), value: value.into(), ..<_>::default() };
                 // Ignore errors: the values are not checked.

@@ -84,7 +84,7 @@ subjects! {
     };
     flags: Rights = Rights::empty(), |rights, random| rights ^ Rights::from_bits_retain(random.u8(..16));
     bytes: Bytes = Bytes::new(), |bytes, random| [&bytes[bytes.len() / 2..], &random.u64(..).to_le_bytes()].concat().into();
-    small_vec: smallvec::SmallVec<[u8; 4]> = Default::default(), |list, random| {
+    small_vec: smallvec::SmallVec<u8, 4> = Default::default(), |list, random| {
         list.insert(random.usize(..=list.len()), random.u8(..4));
         list
     };

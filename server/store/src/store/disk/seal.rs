@@ -32,7 +32,8 @@ impl Seal {
         };
         let content = bytes.split_last_chunk();
         let content = content.filter(|(rest, sum)| crc32c(rest).to_be_bytes() == **sum);
-        let pairs = content.map_or(&[][..], |(rest, _)| rest).chunks_exact(16);
+        let (pairs, _) = content.map_or(&[][..], |(rest, _)| rest).as_chunks::<16>();
+        let pairs = pairs.iter().map(|pair| pair.as_slice());
         Ok(Self(pairs.map(|mut pair| (pair.get_u64(), pair.get_u64())).collect()))
     }
 

@@ -195,7 +195,8 @@ impl Cluster {
     pub(super) async fn create_on(&self, machine: &Machine, founders: Vec<u64>) -> GroupId {
         let group = self.next_group();
         // With placement, all hosts run the same start-up code.
-        let rival = Some(self.any_machine()).filter(|_| founders.is_empty());
+        let other = self.any_machine();
+        let rival = founders.is_empty().then_some(other);
         self.facts().groups.insert(group, Group { founders, is_created: false });
         let rivalling = async { Some(self.repeat_creation(&rival?, group).await) };
         tokio::join!(biased; self.repeat_creation(machine, group), rivalling);
