@@ -4,7 +4,7 @@
 // name the versions of its own modules, so all of them are replaced by those of the same release.
 module kontiki/kubernetes
 
-go 1.26.0
+go 1.27.0
 
 require (
 	go.etcd.io/etcd/client/v3 v3.7.0
