@@ -20,6 +20,8 @@ const JVM_FLAGS: &[&str] = &[
     "--add-opens=java.base/java.nio=ALL-UNNAMED",
     "--add-opens=java.base/java.util.zip=ALL-UNNAMED",
     "--add-opens=java.base/sun.nio.ch=ALL-UNNAMED",
+    "--enable-native-access=ALL-UNNAMED",
+    "--sun-misc-unsafe-memory-access=allow",
     "-Djava.net.preferIPv4Stack=true",
     "-Dagrona.disable.bounds.checks=true",
     "-Dio.netty.tryReflectionSetAccessible=true",
@@ -110,7 +112,7 @@ fn tool(name: &str, package: &str, systems: &str) -> Result<Command, Error> {
 }
 
 fn build_go(programs: &[&str], output: &Path) -> Result<(), Error> {
-    let mut command = tool("go", "Go 1.25 or later", "dragonboat and hashicorp")?;
+    let mut command = tool("go", "Go 1.27 or later", "dragonboat and hashicorp")?;
     command.args(["build", "-buildvcs=false", "-o"]).arg(output.join(""));
     command.args(programs.iter().map(|program| format!("./{program}")));
     run(command.current_dir(workspace().join("engines/go")))
@@ -119,11 +121,11 @@ fn build_go(programs: &[&str], output: &Path) -> Result<(), Error> {
 fn build_java(programs: &[&str], output: &Path) -> Result<(), Error> {
     let sources = workspace().join("engines/java");
     let jars = output.join("jars");
-    let mut maven = tool("mvn", "Maven", "jraft and aeron")?;
+    let mut maven = tool("mvn", "Maven 3.10 or later", "jraft and aeron")?;
     maven.args(["--quiet", "--batch-mode", "dependency:copy-dependencies"]);
     run(maven.arg(format!("-DoutputDirectory={}", jars.display())).current_dir(&sources))?;
 
-    let mut javac = tool("javac", "a JDK of version 17 or later", "jraft and aeron")?;
+    let mut javac = tool("javac", "a JDK of version 25 or later", "jraft and aeron")?;
     javac.args(["-proc:none", "-Xlint", "-Werror", "-sourcepath", "."]);
     javac.arg("-cp").arg(jars.join("*")).arg("-d").arg(output);
     javac.args(programs.iter().map(|program| Path::new(program).with_extension("java")));

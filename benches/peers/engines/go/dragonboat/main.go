@@ -31,7 +31,7 @@ const timeout = 7 * time.Second
 
 func main() {
 	program := load.Start()
-	for _, name := range strings.Fields(
+	for name := range strings.FieldsSeq(
 		"config dragonboat logdb pebblekv raft raftpb registry rsm server settings tan transport") {
 		logger.GetLogger(name).SetLevel(logger.ERROR)
 	}

@@ -177,7 +177,7 @@ public final class AeronNode implements Member, ClusteredService {
                     .ingressChannel("aeron:ipc")
                     .egressChannel("aeron:ipc")
                     .messageTimeoutNs(TimeUnit.SECONDS.toNanos(20))
-                    .egressListener((id, time, buffer, offset, length, header) -> receive(buffer.getLong(offset)))
+                    .egressListener((_, _, buffer, offset, _, _) -> receive(buffer.getLong(offset)))
                     .errorHandler(ERRORS));
             for (IdleStrategy idle = idling.get(); ; ) {
                 int work = 0;

@@ -48,7 +48,7 @@ final class Program {
             ports[i] = Integer.parseInt(address[1]);
         }
         System.setOut(System.err); // Nothing that a library prints may reach the driver.
-        Thread.setDefaultUncaughtExceptionHandler((thread, error) -> die(error));
+        Thread.setDefaultUncaughtExceptionHandler((_, error) -> die(error));
         new Thread(this::readCommands, "commands").start();
     }
 
