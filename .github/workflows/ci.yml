@@ -18,6 +18,16 @@ jobs:
       # Warnings are errors, and each release of Rust adds some. So this job uses our oldest one.
       - run: rustup default "$(sed -n 's/^rust-version = "\(.*\)"/\1/p' Cargo.toml)"
       - run: rustup component add clippy rustfmt
+      - uses: actions/setup-go@v6
+        with:
+          go-version: "1.27"
+          cache-dependency-path: tests/porcupine/go.sum
+      - uses: actions/setup-python@v6
+        with:
+          python-version-file: .python-version
+      - uses: actions/setup-node@v6
+        with:
+          node-version: 26
       # Tests need root to mount disks and to create networks. With CI set, they fail without it.
       - run: sudo --preserve-env=CI,PATH,HOME .ci/run
 
@@ -35,6 +45,26 @@ jobs:
           fetch-depth: 0
       - run: rustup default "$(sed -n 's/^rust-version = "\(.*\)"/\1/p' Cargo.toml)"
       - run: rustup component add clippy
+      - uses: actions/setup-go@v6
+        with:
+          go-version: "1.27"
+          cache-dependency-path: benches/peers/engines/go/go.sum
+      - uses: actions/setup-python@v6
+        with:
+          python-version-file: .python-version
+      - if: matrix.part == 'peers'
+        uses: actions/setup-java@v5
+        with:
+          distribution: temurin
+          java-version: 25
+      - if: matrix.part == 'peers'
+        name: Install Maven 3.10 with the Maven of the runner
+        working-directory: ${{ runner.temp }}
+        run: |
+          mvn --quiet --batch-mode dependency:copy -DoutputDirectory=. \
+            -Dartifact=org.apache.maven:apache-maven:3.10.3:tar.gz:bin
+          tar -xf apache-maven-3.10.3-bin.tar.gz
+          echo "$PWD/apache-maven-3.10.3/bin" >>"$GITHUB_PATH"
       - run: sudo --preserve-env=CI,PATH,HOME .ci/fresh ${{ matrix.part }}
 
   # The library crates. Tests that start processes need Linux.
@@ -76,5 +106,8 @@ jobs:
         with:
           go-version-file: tests/clients/kubernetes/go.mod
           cache-dependency-path: tests/clients/kubernetes/go.sum
+      - uses: actions/setup-python@v6
+        with:
+          python-version-file: .python-version
       - run: rustup toolchain install stable --profile minimal
       - run: sudo --preserve-env=CI,PATH,HOME tests/clients/run kubernetes --server kontiki

@@ -114,7 +114,7 @@ $("play").onclick = () => {
 };
 $("back").onclick = () => step(false);
 $("next").onclick = () => step(true);
-$("show-diagram").onclick = () => showDiagram($("diagram").hidden);
+$("show-diagram").onclick = () => showDiagram(Boolean($("diagram").hidden));
 $("time").oninput = () => {
   play(false);
   seek(Number($("time").value));
