@@ -1,6 +1,6 @@
 # From the root of the repository: docker build --file deploy/Dockerfile --tag kontiki .
 
-FROM rust:1.95-bookworm AS build
+FROM rust:1.100-bookworm AS build
 WORKDIR /source
 COPY . .
 RUN cargo build --locked --profile dist -p kontiki-server
