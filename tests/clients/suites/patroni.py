@@ -28,7 +28,7 @@ STAYS_S = 30
 
 def tools() -> tuple[Path, Path]:
     """Returns the Python with Patroni, and the directory with the PostgreSQL binaries."""
-    python = packages.venv("patroni", "patroni[etcd3]==4.1.5", "psycopg[binary]")
+    python = packages.venv("patroni", "patroni[etcd3]==4.1.6", "psycopg[binary]")
     if not list(LIB.glob("*/bin/initdb")):
         packages.debian("psql", "postgresql-15")
     found = sorted(LIB.glob("*/bin/initdb"))

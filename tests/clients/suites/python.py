@@ -15,12 +15,22 @@ from kit.report import FAILED, PASSED, SKIPPED, Case
 TEST_S = 90
 """Against etcd, a single test takes 31 s at most."""
 
+ETCD3_CONFTEST = """\
+from hypothesis import HealthCheck, settings
+
+settings.register_profile("etcd3", suppress_health_check=[HealthCheck.function_scoped_fixture])
+settings.load_profile("etcd3")
+"""
+"""The tests of etcd3 share a fixture between examples, which Hypothesis 6 rejects by default."""
+
 
 def etcd3_tools() -> Path:
     packages.sdist("etcd3==0.12.0")
     packages.etcd_3_4("etcdctl")
+    # Newer versions of protobuf reject the generated code of etcd3, and newer versions of tenacity
+    # break its locks.
     return packages.venv(
-        "etcd3", "etcd3==0.12.0", "protobuf<3.21", "hypothesis==5.30.0", "tenacity==6.3.1",
+        "etcd3", "etcd3==0.12.0", "protobuf<3.21", "hypothesis==6.179.0", "tenacity==6.3.1",
         "mock", "six", "pytest", "pytest-timeout",
     )
 
@@ -29,6 +39,7 @@ def etcd3(server: Server, folder: Path) -> list[Case]:
     """Runs the tests of etcd3, which stop the nodes `pifpaf1` and `pifpaf2` to simulate a lost
     quorum."""
     shutil.copytree(packages.sdist("etcd3==0.12.0") / "tests", folder / "tests")
+    (folder / "conftest.py").write_text(ETCD3_CONFTEST)
     names = ["pifpaf0", "pifpaf1", "pifpaf2"]
     with Cluster(server, folder / "nodes", names, first_port=2379) as cluster:
         # The tests call `etcdctl`. Newer versions lack some of its commands.
@@ -43,7 +54,7 @@ def etcd3(server: Server, folder: Path) -> list[Case]:
 
 def gateway_tools() -> Path:
     return packages.venv(
-        "gateway", "etcd3gw==2.7.0", "tooz==9.1.0", "ddt", "fixtures", "oslotest", "pymemcache",
+        "gateway", "etcd3gw==2.8.0", "tooz==9.2.0", "ddt", "fixtures", "oslotest", "pymemcache",
         "pytest", "pytest-timeout", "redis", "sysv-ipc", "testtools",
     )
 
