@@ -1,12 +1,15 @@
-//! A service that starts other programs. Until a child process has loaded its program, it holds
+//! A service that starts other programs, or gets a signal. Until a child process has loaded its program, it holds
 //! copies of all descriptors. These tests have their own process, so that they disturb no others.
 #![cfg(target_os = "linux")]
 
+use std::pin::pin;
 use std::process::Command;
 use std::sync::mpsc::{self, TryRecvError};
 use std::thread;
+use std::time::Duration;
 
-use kontiki::{App, Builder, Context, Node};
+use futures_util::future::select;
+use kontiki::{App, Builder, Context, Node, StartErrorKind};
 use serde::{Deserialize, Serialize};
 
 #[derive(Default, Serialize, Deserialize)]
@@ -57,4 +60,21 @@ async fn a_restart_finds_its_directory_unlocked() {
 async fn a_restart_gets_its_address_back() {
     let [.., high, low] = std::process::id().to_be_bytes();
     restart(|builder| builder.listen(format!("127.77.{high}.{low}:7000"))).await;
+}
+
+#[tokio::test]
+async fn a_successor_starts_when_sigterm_has_ended_the_node() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let start = |id| Node::builder(id).data_dir(dir.path()).start_when_ready(Counter::default);
+    assert_eq!(start(0).await.expect_err("no retry can help").kind(), StartErrorKind::Settings);
+    let node = start(1).await.expect("starts");
+    assert_eq!(node.execute(()).await, Ok(1));
+
+    let (mut running, mut successor) = (pin!(node.run_until_signal()), pin!(start(1)));
+    let either = select(&mut running, &mut successor);
+    assert!(tokio::time::timeout(Duration::from_millis(100), either).await.is_err());
+
+    Command::new("sh").args(["-c", "kill -TERM $PPID"]).status().expect("sent");
+    running.await.expect("a clean end");
+    assert_eq!(successor.await.expect("starts").execute(()).await, Ok(2));
 }
