@@ -8,11 +8,9 @@
 //! | `surveys` | computes the digest of a copy, and tests its order if that is in doubt |
 //! | `steps` | records commands, so that a copy can replay them |
 //! | `pauses` | measures how long captures block commands |
-//! | `scratch` | keeps the memory into which those captures write |
 
 pub(super) mod pauses;
 pub(super) mod savepoint;
-pub(super) mod scratch;
 pub(super) mod standby;
 pub(super) mod steps;
 pub(super) mod surveys;

@@ -19,6 +19,7 @@
 //! writer has removed one of its fields.
 
 mod capture;
+pub(super) mod scratch;
 mod stream;
 
 use bytes::Bytes;

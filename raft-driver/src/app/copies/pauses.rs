@@ -8,8 +8,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
-use super::scratch::Scratch;
 use crate::app::contract::host::Host;
+use crate::app::snapshot::scratch::Scratch;
 
 /// The pause above which a warning names the remedies.
 const LONG: Duration = Duration::from_millis(100);

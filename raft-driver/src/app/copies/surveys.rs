@@ -6,8 +6,8 @@ use std::time::Duration;
 use kontiki_values::digest::Digest;
 use kontiki_values::survey::{Doubts, Findings, Sample, Survey};
 
-use super::scratch::Buffer;
 use crate::app::any::AnyApp;
+use crate::app::snapshot::scratch::Buffer;
 use crate::app::supervisor::Inquiry;
 use crate::timers;
 

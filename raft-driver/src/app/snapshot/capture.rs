@@ -16,11 +16,11 @@ use kontiki_values::digest::Digest;
 use kontiki_values::round_trip::{check_changed, refusal};
 use kontiki_values::survey::{Findings, Survey, Surveyor};
 
+use super::scratch::Buffer;
 use super::{Header, Parts, stream};
 use crate::app::any::{AnyApp, AppType};
 use crate::app::command::lists::ShapeLists;
 use crate::app::contract::host::Host;
-use crate::app::copies::scratch::Buffer;
 use crate::app::group::Group;
 use crate::panics::describe;
 use crate::sessions::Sessions;
