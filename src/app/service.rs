@@ -24,6 +24,7 @@ use tracing::Instrument;
 use super::decode_test::DecodeTests;
 use super::deployment::Deployment;
 use super::host::TokioHost;
+#[cfg(all(feature = "wal", feature = "grpc-plaintext"))]
 use super::querying::QueryQueue;
 use super::route::ReplicaRoute;
 use super::typed::Typed;
@@ -49,6 +50,7 @@ pub(crate) struct Service {
     pub(super) host: Arc<TokioHost>,
     pub(super) facts: watch::Sender<Facts>,
     pub(super) decode_tests: DecodeTests,
+    #[cfg(all(feature = "wal", feature = "grpc-plaintext"))]
     pub(super) queries: Arc<QueryQueue>,
     pub(super) deployment: Deployment,
     pub(super) arrivals: super::arrivals::Arrivals,
@@ -141,6 +143,7 @@ impl Unstarted {
             host,
             facts: watch::channel(Facts { closed: Some(Closed::Behind), ..Facts::default() }).0,
             decode_tests: DecodeTests::default(),
+            #[cfg(all(feature = "wal", feature = "grpc-plaintext"))]
             queries: Arc::new(QueryQueue::new()),
             deployment,
             arrivals: Default::default(),
