@@ -21,6 +21,7 @@ use kontiki_driver::{App, Query, View};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tokio::sync::{OwnedSemaphorePermit, oneshot};
+use tokio::task::yield_now;
 use tokio::time::{Instant, sleep, timeout_at};
 
 use super::Node;
@@ -292,6 +293,8 @@ impl Service {
         at_least: Option<Index>,
         deadline: Instant,
     ) -> Result<Turn<'_>, ReadError> {
+        // One confirmed read releases many queries. The first thread finds all of them if they queue before it starts.
+        yield_now().await;
         let slot = self.queries.slot().await;
         let mut waiter = self.host.register();
         let changed_at = self.look_through_gate(at_least, deadline, Replica::changed_at).await?;
