@@ -1,20 +1,21 @@
 //! The standby, snapshots that follow the size of the state, and the cache of tables.
 
 use std::collections::BTreeSet;
-use std::sync::RwLock;
-use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
+use std::io::{self, Read};
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering::SeqCst};
+use std::sync::{Arc, RwLock};
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use kontiki::machine::SnapshotError;
-use kontiki::{App, Builder, Context, Node, Table, Tables};
+use kontiki::machine::{Entry, Payload, SnapshotError, StateMachine};
+use kontiki::{App, Builder, Context, Index, Node, Table, Tables};
 use kontiki_testkit::nodes::Nodes;
 use serde::{Deserialize, Serialize, Serializer};
 use tokio::time::{sleep, timeout};
 
 use crate::kit::journals::{Journal, note};
 use crate::kit::site::Site;
-use crate::kit::{LIMIT, eventually, simulate};
+use crate::kit::{LIMIT, command, eventually, simulate};
 
 /// No [`Sum`] is serialized while this is locked.
 static SERIALIZING: RwLock<()> = RwLock::new(());
@@ -150,6 +151,67 @@ fn snapshots_follow_the_size_of_the_state_unless_a_threshold_is_set() {
     assert!(snapshots_with(|builder| builder.snapshot_entries(20)) >= 5);
     assert!(snapshots_with(|builder| builder.snapshot_bytes(64 << 20)) >= 5);
     kontiki_driver::threshold::set_shrunk(false);
+}
+
+/// A state machine whose snapshots have 40 MB. They cannot be read while the gate is locked.
+#[derive(Clone, Default)]
+struct Bulky {
+    applied: Index,
+    captures: Arc<AtomicU32>,
+    gate: Arc<RwLock<()>>,
+}
+
+impl Read for Bulky {
+    fn read(&mut self, _: &mut [u8]) -> io::Result<usize> {
+        drop(self.gate.read());
+        Ok(0)
+    }
+}
+
+impl StateMachine for Bulky {
+    type Response = ();
+    type Error = String;
+
+    fn applied(&self) -> Index {
+        self.applied
+    }
+
+    fn apply(&mut self, entries: &[Entry], responses: &mut Vec<()>) -> Result<(), String> {
+        for entry in entries {
+            self.applied = entry.index;
+            responses.extend(matches!(entry.payload, Payload::Command(_)).then_some(()));
+        }
+        Ok(())
+    }
+
+    fn snapshot(&self) -> Result<Box<dyn Read + Send>, String> {
+        self.captures.fetch_add(1, SeqCst);
+        Ok(Box::new(self.clone().chain(io::repeat(7).take(40_000_000))))
+    }
+
+    fn restore(&mut self, _: Index, _: &mut dyn Read) -> Result<(), String> {
+        Err("the test has no restart".into())
+    }
+}
+
+#[tokio::test]
+#[expect(clippy::await_holding_lock, reason = "only the thread that builds snapshots waits for it")]
+async fn the_size_of_a_snapshot_counts_as_soon_as_it_is_written() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let machine = Bulky::default();
+    let gate = machine.gate.write();
+    // The default is then a snapshot after 20 entries.
+    kontiki_driver::threshold::set_shrunk(true);
+    let started = Node::builder(1).data_dir(dir.path()).start_machine(machine.clone()).await;
+    let node = started.expect("starts");
+    for _ in 0..50 {
+        node.propose(command("")).await.expect("committed");
+    }
+    drop(gate);
+    eventually("the snapshot is written", || node.status().snapshot > Index::ZERO).await;
+    node.propose(command("")).await.expect("committed");
+    kontiki_driver::threshold::set_shrunk(false);
+    assert_eq!(machine.captures.load(SeqCst), 1);
 }
 
 const TEXTS: Table<u8, String> = Table::new("texts");

@@ -125,7 +125,8 @@ impl<W> Driver<W> {
     }
 
     /// Delays the snapshots that the policy asks for, until the log has outgrown the last one, or would take
-    /// long to replay. Call this before each `Input::Applied`, with the time that the batch has taken.
+    /// long to replay. Call this before each `Input::Applied`, with the time that the batch has taken, and
+    /// without any time before each `Input::Built`.
     pub fn follow_snapshot_size(&mut self, snapshot_bytes: u64, apply_time: Duration) {
         self.snapshots.follow_size(snapshot_bytes, apply_time);
     }

@@ -5,6 +5,8 @@
 //! nothing further. A failed snapshot is only reported. Damage that is found in the background
 //! begins an orderly shutdown, in which a leader first transfers its leadership.
 
+use std::time::Duration;
+
 use kontiki_core::{Index, Instant, PeerReport, Stop};
 use kontiki_driver::protocol::REPLY_TIME;
 use kontiki_driver::sessions::stopwatch::Laps;
@@ -51,6 +53,7 @@ impl<R: Send + 'static> Replica<R> {
             Completion::Built { snapshot, result: Ok(()) } => {
                 tracing::info!(last = ?snapshot.last, "wrote a snapshot");
                 self.status().snapshot_failure = None;
+                self.follow_snapshot_size(Duration::ZERO); // The next one may be due in this step.
                 Input::Built(Ok(snapshot))
             }
             Completion::Built { snapshot, result: Err(reason) } => {
@@ -95,6 +98,12 @@ impl<R: Send + 'static> Replica<R> {
         None
     }
 
+    fn follow_snapshot_size(&mut self, apply_time: Duration) {
+        if self.facilities.config.snapshots_follow_size() {
+            self.driver.follow_snapshot_size(self.worker.applier.snapshot_bytes(), apply_time);
+        }
+    }
+
     /// Handles the output of a task of the state machine.
     fn on_done(
         &mut self,
@@ -109,10 +118,7 @@ impl<R: Send + 'static> Replica<R> {
             TaskOutput::Applied { progress, answers } => {
                 let laps = laps.unwrap_or(Laps { total: busy_for, ..Laps::default() });
                 self.charge(ended_at, progress.applied, laps, &answers);
-                if self.facilities.config.snapshots_follow_size() {
-                    let snapshot_bytes = self.worker.applier.snapshot_bytes();
-                    self.driver.follow_snapshot_size(snapshot_bytes, busy_for);
-                }
+                self.follow_snapshot_size(busy_for);
                 self.proposals.on_answered(answers.len());
                 for (caller, applied) in answers {
                     if let Caller::Propose(seat) = caller {
