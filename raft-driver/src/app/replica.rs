@@ -102,7 +102,8 @@ pub struct Replica<A: ?Sized> {
     storage: Option<Box<saving::Storage>>,
     /// The index of the last check.
     checked: Index,
-    /// The durations of the last digests and the sizes of their states, the newest first.
+    /// The durations of the last digests and the sizes of their states, the newest first. The initial ones stand
+    /// for a nanosecond per byte, so that the first checks of a large state are paced too.
     digest_times: [(Duration, u64); 3],
     timers: TimerSummary,
     starts: u64,
@@ -249,7 +250,7 @@ impl<A: AnyApp> Replica<A> {
             view: None,
             storage: None,
             checked: Index::ZERO,
-            digest_times: Default::default(),
+            digest_times: [(Duration::from_nanos(1), 0); 3],
             timers: TimerSummary::default(),
             starts: 0,
             repairs: 0,

@@ -193,6 +193,16 @@ fn only_three_slow_digests_in_a_row_count_as_usual() {
 }
 
 #[test]
+fn the_first_digest_of_a_large_state_already_paces_the_next_one() {
+    let (mut log, mut node) = large();
+    node.execute(&mut log, Change::Grow(4_000_000));
+    log.check();
+    node.follow(&log);
+    let usual = node.0.view().look(Replica::usual_digest_time);
+    assert!((4..8).contains(&usual.as_millis()), "{usual:?}");
+}
+
+#[test]
 fn the_usual_time_of_a_digest_grows_with_the_state_at_once() {
     let (mut log, mut node) = large();
     for _ in 0..3 {
