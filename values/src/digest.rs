@@ -22,7 +22,6 @@ pub(crate) use fields::{Fields, WHOLE};
 pub(crate) use reader::Reader;
 pub(crate) use report::Class;
 pub use report::Digest;
-pub(crate) use response::of_name;
 pub use response::of_response;
 pub use usage::{Usage, is_tagged, outermost_names};
 

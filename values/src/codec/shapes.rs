@@ -18,8 +18,8 @@
 mod table;
 
 use std::io::Read;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::{Arc, OnceLock};
 
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -28,7 +28,6 @@ use super::markers::{NIL, SHAPE};
 use super::unpack::{Source, Unpacker};
 use super::{Codec, CodecError, Encoding};
 use crate::codec::Reason;
-use crate::digest;
 use crate::threshold::Threshold;
 pub(crate) use table::OpenStruct;
 pub use table::Table;
@@ -52,7 +51,7 @@ struct Names {
     names: Box<[Box<str>]>,
     hash: u64,
     /// The sum of each name in the digest of a response.
-    sums: Box<[u64]>,
+    sums: OnceLock<Box<[u64]>>,
     /// The last reader that was compared with these names. The lowest bit is set if it reads them by position.
     reader: AtomicU64,
 }
@@ -80,7 +79,7 @@ impl<'a> ReadTable<'a> {
 
 impl Shape {
     fn new(names: Box<[Box<str>]>) -> Self {
-        let sums = names.iter().map(|name| digest::of_name(name)).collect();
+        let sums = OnceLock::new();
         Self(Arc::new(Names { hash: hash_of(&names), sums, names, reader: AtomicU64::new(0) }))
     }
 
@@ -90,8 +89,8 @@ impl Shape {
     }
 
     #[inline]
-    pub(crate) fn name_sums(&self) -> &[u64] {
-        &self.0.sums
+    pub(crate) fn name_sums(&self, of_name: impl Fn(&str) -> u64) -> &[u64] {
+        self.0.sums.get_or_init(|| self.0.names.iter().map(|name| of_name(name)).collect())
     }
 
     /// Returns whether the visitor with this type name gets the same value from a sequence of the fields as from a

@@ -39,7 +39,8 @@ pub fn of_response(mut items: &[u8], shapes: &[Shape]) -> Result<u64, CodecError
             Token::Array(len) => begin(Keys::None, len as usize),
             Token::Map(len) => begin(Keys::Last(0), (len as usize).saturating_mul(2)),
             Token::Shaped(shape) => {
-                let names = shapes.get(usize::from(shape)).ok_or_else(malformed)?.name_sums();
+                let names =
+                    shapes.get(usize::from(shape)).ok_or_else(malformed)?.name_sums(of_name);
                 begin(Keys::Names(names), names.len());
             }
             Token::Integer(number) => open.add(number as u64), // `add` mixes it.
@@ -55,7 +56,7 @@ pub fn of_response(mut items: &[u8], shapes: &[Shape]) -> Result<u64, CodecError
 }
 
 /// Returns the sum of the name of a field.
-pub(crate) fn of_name(name: &str) -> u64 {
+fn of_name(name: &str) -> u64 {
     Sums::of_scalar(Token::Text(name.as_bytes()), Options::default()).outline
 }
 
