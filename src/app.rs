@@ -6,6 +6,7 @@
 pub(crate) mod announcing;
 mod arrivals;
 pub(crate) mod calls;
+mod capturing;
 mod decode_test;
 mod deployment;
 mod executing;

@@ -21,6 +21,7 @@ use tokio::task::JoinError;
 use tokio::time::{Instant, timeout, timeout_at};
 use tracing::Instrument;
 
+use super::capturing::Capturing;
 use super::decode_test::DecodeTests;
 use super::deployment::Deployment;
 use super::host::TokioHost;
@@ -61,7 +62,7 @@ pub(crate) struct Service {
 pub(super) struct Facts {
     pub(super) overview: Overview,
     pub(super) has_background_work: bool,
-    pub(super) has_unfinished_capture: bool,
+    pub(super) capturing: Capturing,
     pub(super) usual_digest_time: Duration,
     /// The reason why no call may begin.
     closed: Option<Closed>,
@@ -216,7 +217,11 @@ impl Service {
                 *self.link.changed_at.lock() = Some(facts.overview.changed_at);
                 self.link.is_unfounded.store(replica.phase() == Phase::New, Ordering::Release);
                 facts.has_background_work = replica.has_background_work();
-                facts.has_unfinished_capture = replica.has_unfinished_capture();
+                let unfinished = replica.unfinished_capture_bytes();
+                facts.capturing.follow(unfinished.is_some(), Instant::now());
+                self.link
+                    .unfinished_capture_bytes
+                    .store(unfinished.unwrap_or(0), Ordering::Relaxed);
                 self.warn_of_keys(facts, replica.key_bytes());
                 let Overview { active_version, repairs, rejected, state_bytes, .. } =
                     facts.overview;

@@ -12,7 +12,7 @@
 
 use std::fmt;
 use std::ops::Deref;
-use std::sync::atomic::AtomicBool;
+use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
@@ -108,6 +108,8 @@ pub(crate) struct LinkState<R> {
     pub(crate) changed_at: Mutex<Option<Index>>,
     /// True while an `App` lacks the initial state of its group.
     pub(crate) is_unfounded: AtomicBool,
+    /// The size of the capture of an `App` that another thread still reads, or zero.
+    pub(crate) unfinished_capture_bytes: AtomicU64,
     /// Set by a host before the callers of a replica that is down get their errors.
     pub(crate) down: Mutex<Option<Box<ReplicaDown>>>,
     /// Set by a host while the group counts as removed. The replica then refuses even stale reads.

@@ -10,7 +10,7 @@ use futures_util::future::join_all;
 use kontiki::machine::{Entry, Payload, SnapshotError, StateMachine};
 use kontiki::{App, Builder, Context, Index, Node, Table, Tables};
 use kontiki_testkit::nodes::Nodes;
-use serde::{Deserialize, Serialize, Serializer};
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use tokio::time::{sleep, timeout};
 
 use crate::kit::journals::{Journal, note};
@@ -212,6 +212,82 @@ async fn the_size_of_a_snapshot_counts_as_soon_as_it_is_written() {
     node.propose(command("")).await.expect("committed");
     kontiki_driver::threshold::set_shrunk(false);
     assert_eq!(machine.captures.load(SeqCst), 1);
+}
+
+/// No long [`Gated`] is decoded while this is locked.
+static DECODING: RwLock<()> = RwLock::new(());
+static ENCODINGS: AtomicU32 = AtomicU32::new(0);
+static IS_DECODING: AtomicBool = AtomicBool::new(false);
+
+#[derive(Default, Serialize, Deserialize)]
+struct Gated(
+    #[serde(serialize_with = "count_and_serialize", deserialize_with = "deserialize_and_wait")]
+    String,
+);
+
+fn count_and_serialize<S: Serializer>(text: &str, serializer: S) -> Result<S::Ok, S::Error> {
+    ENCODINGS.fetch_add(1, SeqCst);
+    text.serialize(serializer)
+}
+
+fn deserialize_and_wait<'de, D: Deserializer<'de>>(deserializer: D) -> Result<String, D::Error> {
+    let text = String::deserialize(deserializer)?;
+    if text.len() > 1_000_000 {
+        IS_DECODING.store(true, SeqCst);
+        drop(DECODING.read());
+    }
+    Ok(text)
+}
+
+impl App for Gated {
+    /// The bytes that the command adds, and the time that it takes.
+    type Command = (usize, Duration);
+    type Response = ();
+
+    fn apply(&mut self, _: &Context, (bytes, time): Self::Command) {
+        self.0 += &"x".repeat(bytes);
+        std::thread::sleep(time);
+    }
+}
+
+#[tokio::test]
+#[ignore = "slow: a large state"]
+#[expect(
+    clippy::await_holding_lock,
+    reason = "only the thread that verifies a capture waits for it"
+)]
+async fn checks_and_snapshots_wait_while_a_savepoint_is_verified() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let gate = DECODING.write();
+    // The default is then a snapshot after 20 entries.
+    kontiki_driver::threshold::set_shrunk(true);
+    let node = Node::builder(1).data_dir(dir.path()).start(Gated::default()).await.expect("starts");
+    let app = || node.status().app.expect("an app");
+    node.execute((300_000, Duration::ZERO)).await.expect("executed");
+    eventually("the size is known", || app().state_bytes > 200_000).await;
+    // A replay of this command would take too long, so it is followed by a savepoint.
+    node.execute((60_000_000, Duration::from_millis(400))).await.expect("executed");
+    node.execute(Default::default()).await.expect("executed");
+    eventually("the savepoint is being verified", || IS_DECODING.load(SeqCst)).await;
+    // A check may have been proposed before that.
+    node.execute(Default::default()).await.expect("executed");
+    assert!(node.status().applied < Index(20), "no snapshot is due yet");
+
+    let before = ENCODINGS.load(SeqCst);
+    for _ in 0..30 {
+        node.execute(Default::default()).await.expect("executed");
+        sleep(Duration::from_millis(10)).await;
+    }
+    assert_eq!(ENCODINGS.load(SeqCst), before);
+    drop(gate);
+    let until_snapshot = async {
+        while node.status().snapshot == Index::ZERO {
+            node.execute(Default::default()).await.expect("executed");
+            sleep(Duration::from_millis(10)).await;
+        }
+    };
+    timeout(LIMIT, until_snapshot).await.expect("the waiting snapshot is taken");
+    kontiki_driver::threshold::set_shrunk(false);
 }
 
 const TEXTS: Table<u8, String> = Table::new("texts");

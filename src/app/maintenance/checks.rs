@@ -9,6 +9,7 @@ use std::time::Duration;
 use kontiki_core::Index;
 use tokio::time::{Instant, sleep_until, timeout, timeout_at};
 
+use crate::app::capturing::Capturing;
 use crate::app::service::{LastCheck, Service};
 
 /// The number of entries after which the next check is due.
@@ -57,10 +58,21 @@ impl Service {
         self.wait_for_captures().await;
     }
 
-    /// Waits for a limited time until this node has finished its last digest or snapshot. The pause for a check
-    /// would otherwise share the processor with that work, and might need a second buffer.
+    /// Waits for a limited time until the members have probably finished their last digests or snapshots.
     async fn wait_for_captures(&self) {
-        let finished = self.until(|facts| (!facts.has_unfinished_capture).then_some(()));
+        let finished = async {
+            loop {
+                self.publish().await; // A snapshot is no news until it is encoded.
+                let seen = self.facts.borrow().capturing;
+                match seen {
+                    Capturing::Since(_) => {
+                        self.until(|facts| (facts.capturing != seen).then_some(())).await
+                    }
+                    Capturing::Until(end) if Instant::now() < end => sleep_until(end).await,
+                    Capturing::Until(_) | Capturing::Never => return,
+                }
+            }
+        };
         drop(timeout(CAPTURE_WAIT_MAX, finished).await);
     }
 

@@ -5,6 +5,7 @@
 //! nothing further. A failed snapshot is only reported. Damage that is found in the background
 //! begins an orderly shutdown, in which a leader first transfers its leadership.
 
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use kontiki_core::{Index, Instant, PeerReport, Stop};
@@ -98,9 +99,14 @@ impl<R: Send + 'static> Replica<R> {
         None
     }
 
+    /// A snapshot also waits for an unfinished capture, with which its pause would share the processor. The size of
+    /// the capture is added to that of the last snapshot, so the log stays bounded.
     fn follow_snapshot_size(&mut self, apply_time: Duration) {
         if self.facilities.config.snapshots_follow_size() {
-            self.driver.follow_snapshot_size(self.worker.applier.snapshot_bytes(), apply_time);
+            let unfinished =
+                self.link.upgrade().map_or(0, |it| it.unfinished_capture_bytes.load(Relaxed));
+            let bytes = self.worker.applier.snapshot_bytes() + unfinished;
+            self.driver.follow_snapshot_size(bytes, apply_time);
         }
     }
 

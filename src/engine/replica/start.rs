@@ -257,6 +257,7 @@ impl<R: Send + 'static> Replica<R> {
             save: Default::default(),
             changed_at: Default::default(),
             is_unfounded: AtomicBool::new(false),
+            unfinished_capture_bytes: Default::default(),
             down: Mutex::default(),
             remnant: Mutex::default(),
         });

@@ -52,9 +52,11 @@ impl<A: AnyApp + ?Sized> Replica<A> {
         self.app.pauses.total()
     }
 
-    /// Returns whether another thread still digests or verifies a capture of the state.
-    pub fn has_unfinished_capture(&self) -> bool {
-        self.app.pauses.scratch.is_in_use() || self.app.savepoint.offered().is_some()
+    /// Returns the size of the capture that another thread still digests or verifies, if there is one.
+    pub fn unfinished_capture_bytes(&self) -> Option<u64> {
+        let Executor { savepoint, pauses, state_bytes, .. } = &self.app;
+        let offered = savepoint.offered().map(|offered| offered.len_bytes() as u64);
+        offered.or(pauses.scratch.is_in_use().then_some(*state_bytes))
     }
 
     /// Returns the time that a digest of the state takes at the best rate of the last ones. A pause of the process makes

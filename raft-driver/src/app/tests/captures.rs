@@ -223,7 +223,8 @@ fn the_usual_time_of_a_digest_grows_with_the_state_at_once() {
 #[test]
 fn a_capture_is_unfinished_until_it_is_verified_or_digested() {
     let (mut log, mut node) = large();
-    let is_unfinished = |node: &Node<Large>| node.0.view().look(Replica::has_unfinished_capture);
+    let is_unfinished =
+        |node: &Node<Large>| node.0.view().look(Replica::unfinished_capture_bytes).is_some();
     node.execute(&mut log, Change::Grow(1 << 20));
     log.check();
     node.follow(&log);
