@@ -195,7 +195,6 @@ impl StateMachine for Bulky {
 }
 
 #[tokio::test]
-#[expect(clippy::await_holding_lock, reason = "only the thread that builds snapshots waits for it")]
 async fn the_size_of_a_snapshot_counts_as_soon_as_it_is_written() {
     let dir = tempfile::tempdir().expect("a directory");
     let machine = Bulky::default();
@@ -252,10 +251,6 @@ impl App for Gated {
 
 #[tokio::test]
 #[ignore = "slow: a large state"]
-#[expect(
-    clippy::await_holding_lock,
-    reason = "only the thread that verifies a capture waits for it"
-)]
 async fn checks_and_snapshots_wait_while_a_savepoint_is_verified() {
     let dir = tempfile::tempdir().expect("a directory");
     let gate = DECODING.write();
