@@ -4,7 +4,6 @@
 use std::fs::{self, File};
 use std::ops::RangeInclusive;
 use std::path::Path;
-use std::process::{Command, Stdio};
 use std::sync::atomic::{AtomicU16, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
@@ -12,8 +11,9 @@ use tempfile::TempDir;
 
 use crate::Error;
 use crate::eviction::Eviction;
+use crate::perf::{Count, Perf};
 use crate::plan::{Call, Setup, Workload};
-use crate::process::{Node, POLL, Process};
+use crate::process::{Node, POLL};
 use crate::programs::{command, with_slow_syncs};
 use crate::systems::{Language, System};
 
@@ -30,7 +30,7 @@ const COMPILING_MAX: Duration = Duration::from_secs(180);
 const WARM_CALLERS: u64 = 32;
 
 /// The figures of one run.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub struct Sample {
     pub calls_per_second: f64,
     pub failures_per_second: f64,
@@ -41,6 +41,8 @@ pub struct Sample {
     pub snapshots: f64,
     /// The CPU time of all processes for each call.
     pub cpu_micros: f64,
+    /// The events of all processes that `--count` names.
+    pub counts: Vec<Count>,
     /// The largest resident memory of any process.
     pub peak_megabytes: f64,
     /// Set if node 1 no longer leads every group in the term in which the run began.
@@ -129,8 +131,8 @@ impl Cluster {
         })
     }
 
-    /// Runs the workload. During the measurement, runs `perf` on the nodes with these arguments.
-    pub fn measure(self, timing: Timing, perf: Option<&str>) -> Result<Sample, Error> {
+    /// Runs the workload. `perf` watches the nodes only during the measurement.
+    pub fn measure(self, timing: Timing, perf: Option<Perf>) -> Result<Sample, Error> {
         let groups = self.workload.groups();
         self.elect()?;
         // Every leader applies an entry of its term before the first read.
@@ -173,7 +175,7 @@ impl Cluster {
         &self,
         workload: Workload,
         timing: Timing,
-        perf: Option<&str>,
+        perf: Option<Perf>,
         bytes: &mut RangeInclusive<u64>,
     ) -> Result<Sample, Error> {
         let tolerated = (timing.warm + timing.measure).mul_f64(COMPILING_SHARE_MAX);
@@ -204,7 +206,7 @@ impl Cluster {
         &self,
         workload: Workload,
         Timing { warm, measure }: Timing,
-        perf: Option<&str>,
+        perf: Option<Perf>,
     ) -> Result<Outcome, Error> {
         let Workload { setup, callers, .. } = workload;
         let bytes = workload.bytes();
@@ -220,15 +222,16 @@ impl Cluster {
         ))?;
         node.answer::<1>(warm + PATIENCE)?;
         let cpu_before = self.cpu_time()?;
-        let perf = perf.map(|arguments| self.start_perf(arguments, measure)).transpose()?;
+        let processes: Vec<_> = self.nodes.iter().map(|node| node.process.id()).collect();
+        let perf = perf.map(|perf| perf.attach(&processes, measure)).transpose()?;
         let [calls, failures, nanos] = node.answer(measure + patience)?.map(|it| it as f64);
         let cpu = self.cpu_time()? - cpu_before;
         let [p50, p99, succeeded, failed] = node.answer(PATIENCE)?;
-        if perf.map(Process::wait).transpose()?.is_some_and(|status| !status.success()) {
-            return Err("perf failed; check the value of --perf".into());
-        }
+        let calls_per_second = calls * 1e9 / nanos;
+        let counts = perf.map(|perf| perf.finish(calls_per_second)).transpose()?;
         let sample = Sample {
-            calls_per_second: calls * 1e9 / nanos,
+            calls_per_second,
+            counts: counts.unwrap_or_default(),
             failures_per_second: failures * 1e9 / nanos,
             p50_micros: p50 as f64 / 1e3,
             p99_micros: p99 as f64 / 1e3,
@@ -236,14 +239,6 @@ impl Cluster {
             ..Sample::default()
         };
         Ok(Outcome { sample, bytes: succeeded * bytes..=(succeeded + failed) * bytes })
-    }
-
-    fn start_perf(&self, arguments: &str, time: Duration) -> Result<Process, Error> {
-        let ids: Vec<_> = self.nodes.iter().map(|node| node.process.id().to_string()).collect();
-        let mut command = Command::new("perf");
-        command.args(arguments.split_whitespace()).args(["-p", &ids.join(",")]);
-        command.args(["--", "sleep", &time.as_secs_f64().to_string()]);
-        Process::start(command.stdin(Stdio::null()).stdout(std::io::stderr()))
     }
 
     fn check_counts(&self, expected: RangeInclusive<u64>) -> Result<(), Error> {

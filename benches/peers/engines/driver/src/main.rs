@@ -3,6 +3,7 @@
 
 mod cluster;
 mod eviction;
+mod perf;
 mod picture;
 mod plan;
 mod process;
@@ -21,6 +22,7 @@ use std::time::{Duration, Instant};
 use clap::{Parser, ValueEnum};
 
 use crate::cluster::{Cluster, Sample, Timing};
+use crate::perf::Perf;
 use crate::plan::Workload;
 use crate::results::{Results, number};
 use crate::systems::{Language, System};
@@ -84,11 +86,14 @@ struct Options {
     picture: Option<PathBuf>,
     /// Write the results into docs/internals/performance.md and engines.svg of this checkout. Runs
     /// all default systems and workloads, and uploads nothing
-    #[arg(long, conflicts_with_all = ["systems", "workloads", "earlier", "picture", "perf"])]
+    #[arg(long, conflicts_with_all = ["systems", "workloads", "earlier", "picture", "perf", "count"])]
     publish: bool,
     /// Attach perf to the nodes during each measurement, as in --perf 'record -o perf.data'
     #[arg(long, value_name = "ARGUMENTS")]
     perf: Option<String>,
+    /// Count these events of perf for each call, as in --count context-switches,raw_syscalls:sys_enter
+    #[arg(long, value_name = "EVENTS", conflicts_with = "perf")]
+    count: Option<String>,
     /// Skip the build, and take the node programs from this directory. An earlier run has left them
     /// in engines/ of its build directory
     #[arg(long, value_name = "DIR")]
@@ -186,6 +191,8 @@ fn run(
     let start = Instant::now();
     let mut results = Results::default();
     let mut failures = 0;
+    let perf =
+        options.perf.as_deref().map(Perf::Custom).or(options.count.as_deref().map(Perf::Count));
     for round in 1..=options.rounds {
         eprintln!("round {round} of {}, after {} s", options.rounds, start.elapsed().as_secs());
         for &(workload, ref systems) in plan {
@@ -208,7 +215,7 @@ fn run(
             }
             for (system, cluster) in clusters {
                 let cluster = cluster.unwrap_or_else(|| start(system));
-                let sample = cluster.and_then(|it| it.measure(timing, options.perf.as_deref()));
+                let sample = cluster.and_then(|it| it.measure(timing, perf));
                 process::check_signals()?;
                 let text =
                     sample.as_ref().map_or_else(|error| format!("FAILED: {error}"), describe);
@@ -243,6 +250,9 @@ fn describe(sample: &Sample) -> String {
         number(sample.cpu_micros),
         number(sample.peak_megabytes),
     );
+    for count in &sample.counts {
+        text += &format!("  {} {}", number(count.per_call), count.event);
+    }
     if sample.slowest_micros > 0.0 {
         let slowest = number(sample.slowest_micros);
         text += &format!("  slowest {slowest} µs  {} snapshots", sample.snapshots);
