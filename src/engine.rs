@@ -31,6 +31,7 @@ pub(crate) mod removal;
 pub(crate) mod replica;
 mod root;
 pub(crate) mod slots;
+mod slow_tasks;
 mod sources;
 
 use std::convert::Infallible;

@@ -16,6 +16,7 @@ mod abort;
 mod pool;
 mod simulated;
 mod task;
+mod watchdog;
 
 use std::cell::RefCell;
 use std::future::poll_fn;
@@ -28,6 +29,7 @@ pub use abort::AbortWatch;
 pub use pool::{Pool, Threads};
 pub use simulated::{Boxed, Listener, Preemption, Simulated, Socket, Work};
 pub use task::{JoinSet, in_task, spawn, spawn_blocking, spawn_pipe_thread, spawn_steps};
+pub use watchdog::Watchdog;
 
 thread_local! {
     static CURRENT: RefCell<Platform> = const { RefCell::new(Platform(None)) };

@@ -137,22 +137,14 @@ impl<S: StateMachine, L: LogReader> Applier<S, L> {
         look(&self.replica.lock().machine)
     }
 
-    /// Applies a small batch on the calling thread if the state machine says that this is
-    /// [quick](StateMachine::is_quick). This saves the switch to the apply thread and back. Returns
-    /// the task otherwise. Call this only while the apply thread has no tasks.
-    pub fn try_perform_inline<W>(&self, task: Task<W>) -> Result<TaskResult<W, S>, Task<W>> {
-        let Task::Apply(Batch { first, entries: Some(entries), .. }) = &task else {
-            return Err(task);
-        };
-        // A machine that calls its entries quick relies on getting them next.
-        let is_quick = |replica: &MachineState<S>| {
+    /// Returns whether the task is a batch that the state machine calls [quick](StateMachine::is_quick). The
+    /// calling thread must then perform it next, which saves the switch to the apply thread and back. Call this
+    /// only while the apply thread has no tasks.
+    pub fn is_quick<W>(&self, task: &Task<W>) -> bool {
+        let Task::Apply(Batch { first, entries: Some(entries), .. }) = task else { return false };
+        self.replica.try_lock().is_some_and(|replica| {
             *first == replica.index.next() && replica.machine.is_quick(entries)
-        };
-        if self.replica.try_lock().is_some_and(|replica| is_quick(&replica)) {
-            Ok(self.perform(task))
-        } else {
-            Err(task)
-        }
+        })
     }
 
     /// Performs a task. A panic of the state machine counts as its failure.

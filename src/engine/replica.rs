@@ -163,7 +163,7 @@ impl<R: Send + 'static> Replica<R> {
             reason = self.complete(now, completion).or(reason);
         }
         if self.queued > 0 {
-            self.facilities.warn_if_slow(now.since(self.busy_since));
+            self.facilities.slow_tasks.on_busy(now.since(self.busy_since));
         }
         self.count_committed();
         let requests = mem::take(&mut self.taken_requests);

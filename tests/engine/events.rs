@@ -1,10 +1,11 @@
 //! The log messages and the `tracing` events about commands.
 
 use std::io::Write;
-use std::sync::{Arc, Mutex};
-use std::time::Duration;
+use std::sync::{Arc, Mutex, OnceLock};
+use std::time::{Duration, Instant};
 
 use kontiki::{App, Context, Timers};
+use kontiki_testkit::nodes::Nodes;
 use serde::{Deserialize, Serialize};
 use tracing::subscriber::DefaultGuard;
 use tracing::{Instrument, Level};
@@ -181,4 +182,37 @@ fn a_state_that_is_held_for_seconds_is_reported_once() {
             assert_eq!(log.lines_with("the state is held for seconds").len(), warnings);
         }
     });
+}
+
+/// Blocks the thread of the engine until its log has the warning, and returns whether it has.
+#[derive(Default, Serialize, Deserialize)]
+struct Stuck {}
+
+static LOG_OF_STUCK: OnceLock<Log> = OnceLock::new();
+
+impl App for Stuck {
+    const IS_QUICK: bool = true;
+    type Command = ();
+    type Response = bool;
+
+    fn apply(&mut self, _: &Context, (): ()) -> bool {
+        let has_warned = || !LOG_OF_STUCK.wait().lines_with("the state is held").is_empty();
+        let deadline = Instant::now() + Duration::from_secs(60);
+        while !has_warned() && Instant::now() < deadline {
+            std::thread::sleep(Duration::from_millis(10));
+        }
+        has_warned()
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_quick_command_is_reported_while_it_blocks_the_only_thread_of_the_runtime() {
+    let (log, _guard) = Log::capture(Level::WARN);
+    let log = LOG_OF_STUCK.get_or_init(|| log);
+    let nodes = Nodes::start(1, Stuck::default);
+    nodes[1].read(|_| ()).await.expect("read");
+    tokio::time::sleep(Duration::from_secs(1)).await; // The first check ends.
+    std::thread::sleep(Duration::from_secs(5));
+    assert_eq!(log.lines_with("the state is held"), [""; 0], "no task is running");
+    assert_eq!(nodes[1].execute(()).await, Ok(true));
 }

@@ -119,7 +119,7 @@ impl<R: Send + 'static> Replica<R> {
     ) -> Option<StopReason> {
         let ended_at = self.now(); // A quick task has run since the turn began.
         let busy_for = ended_at.since(std::mem::replace(&mut self.busy_since, ended_at));
-        self.facilities.warn_if_slow(busy_for);
+        self.facilities.slow_tasks.on_busy(busy_for);
         let input = match done {
             TaskOutput::Applied { progress, answers } => {
                 let laps = laps.unwrap_or(Laps { total: busy_for, ..Laps::default() });

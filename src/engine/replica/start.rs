@@ -32,6 +32,7 @@ use crate::engine::mailbox::{Mailbox, Wakeup};
 use crate::engine::pacer::Pacer;
 use crate::engine::proposing::{OpenRuns, ProposalGate};
 use crate::engine::slots::Slots;
+use crate::engine::slow_tasks::SlowTasks;
 use crate::engine::sources::Sources;
 use crate::error::{StartError, StopReason};
 use crate::peers::{Peers, ReportReceiver, Rpcs};
@@ -57,8 +58,6 @@ const FETCHING_MAX: usize = 4;
 const CHECK_SPACING: Duration = Duration::from_millis(10);
 const CHECK_DELAY_MAX: Duration = Duration::from_secs(10);
 const STALL_WARNING_PAUSE: Duration = Duration::from_secs(30);
-/// The time from which a task of a state machine is reported as slow.
-const SLOW_TASK_TIME: Duration = Duration::from_secs(3);
 
 /// The threads and budgets of replicas. The root has its own, and all other groups share one set.
 pub(crate) struct Facilities {
@@ -83,8 +82,7 @@ pub(crate) struct Facilities {
     host_load: HostLoad,
     /// The earliest time of the next warning about a stalled disk.
     stall_warning_at: Mutex<kontiki_core::Instant>,
-    /// The earliest time of the next warning of a slow task.
-    slow_task_warning_at: Mutex<kontiki_core::Instant>,
+    pub(super) slow_tasks: SlowTasks,
 }
 
 /// The durable state of a replica, and its connections.
@@ -116,23 +114,6 @@ impl Facilities {
         }
     }
 
-    /// Warns if a task of a state machine has taken seconds, once for all replicas of a host.
-    pub(super) fn warn_if_slow(&self, busy_for: Duration) {
-        if busy_for < SLOW_TASK_TIME {
-            return;
-        }
-        let now = self.clock.now();
-        let mut due = self.slow_task_warning_at.lock();
-        if *due <= now {
-            *due = now + STALL_WARNING_PAUSE;
-            tracing::warn!(
-                busy_for_ms = busy_for.as_millis() as u64,
-                "the state is held for seconds, so calls wait; unless this node saves or loads a large \
-                 state, look for an apply or a read that blocks, or that calls its own node"
-            );
-        }
-    }
-
     /// Starts the threads. They end when the facilities are dropped.
     pub(crate) fn start(
         mut config: Config,
@@ -157,7 +138,7 @@ impl Facilities {
             building: Blocking::new(BUILDING_MAX),
             slots,
             stall_warning_at: Mutex::default(),
-            slow_task_warning_at: Mutex::default(),
+            slow_tasks: SlowTasks::new(clock),
             request_permits: permits(REQUESTS_MAX.get()),
             budget: permits(config.proposing_bytes_max),
             fetching: permits(FETCHING_MAX),

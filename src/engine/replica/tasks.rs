@@ -84,15 +84,13 @@ impl<R: Send + 'static> Replica<R> {
                     self.busy_since = self.now();
                 }
                 let applier = &self.worker.applier;
-                let done =
-                    if self.queued == 0 { applier.try_perform_inline(task) } else { Err(task) };
-                match done {
-                    Ok(done) => {
-                        if let Some(reason) = self.complete(now, Completion::Task(done, None)) {
-                            return Some(reason);
-                        }
-                    }
-                    Err(task) => self.hand_over(task),
+                if self.queued > 0 || !applier.is_quick(&task) {
+                    self.hand_over(task);
+                    continue;
+                }
+                let done = self.facilities.slow_tasks.watch(|| applier.perform(task));
+                if let Some(reason) = self.complete(now, Completion::Task(done, None)) {
+                    return Some(reason);
                 }
             }
             if !tasks.is_empty() {
