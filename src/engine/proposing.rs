@@ -69,7 +69,7 @@ pub(crate) struct Seat {
 
 impl<R: Send + 'static> Link<R> {
     pub(crate) async fn propose(&self, command: Bytes) -> Proposed<R> {
-        let mut run = self.propose_run(Proposal::of_entry(command), self.deadline()).await;
+        let mut run = self.propose_run(Proposal::of_entries(vec![command]), self.deadline()).await;
         run.results.pop().expect("each command has a result").map_err(|error| self.explain(error))
     }
 

@@ -184,9 +184,9 @@ enum State<F> {
 }
 
 impl Proposal {
-    /// Returns the proposal of an entry that belongs to no batch.
-    pub fn of_entry(entry: Bytes) -> Self {
-        Self { entries: vec![entry], linger: LINGER_MAX, ..Self::default() }
+    /// Returns the proposal of entries that belong to no batch.
+    pub fn of_entries(entries: Vec<Bytes>) -> Self {
+        Self { entries, linger: LINGER_MAX, ..Self::default() }
     }
 
     /// Returns whether a replica may refuse the entries because of its backlog.

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use bytes::Bytes;
 use futures_util::future::join_all;
 use kontiki_driver::protocol::Overview;
 use kontiki_driver::sessions::{Clocks, Outcome};
@@ -13,6 +14,8 @@ use crate::app::service::Service;
 
 /// The most timers that are fired at once.
 const FIRED_MAX: Threshold = Threshold { usual: 2048, shrunk: 64 };
+/// The most entries in one proposal. With the longest commands, they are as large as a full batch.
+const RUN_MAX: Threshold = Threshold { usual: 128, shrunk: 8 };
 /// The longest time between two looks at the clocks, which may jump ahead.
 const PAUSE_MAX: Duration = Duration::from_secs(1);
 
@@ -37,7 +40,7 @@ impl Service {
         }
     }
 
-    /// Returns the number of entries that have taken effect.
+    /// Returns the number of entries that have taken effect. The next round repeats those that have failed.
     async fn fire(&self, now: Clocks, count_max: usize) -> usize {
         let bytes_max = self.link.entry_bytes_max;
         let entries = self.blocking(move |view| {
@@ -45,8 +48,9 @@ impl Service {
         });
         let entries = entries.await.unwrap_or_default();
         let deadline = self.link.deadline();
-        let proposals = entries.into_iter().map(|entry| self.session.propose(entry, deadline));
-        let outcomes = join_all(proposals).await.into_iter().flatten();
-        outcomes.filter(|outcome| *outcome != Outcome::Forgotten).count()
+        let propose = |run: &[Bytes]| self.session.sender.propose_once(run.to_vec(), deadline);
+        let results = join_all(entries.chunks(RUN_MAX.get()).map(propose)).await;
+        let answers = results.iter().flatten().flatten();
+        answers.filter(|answer| answer.outcome != Outcome::Forgotten).count()
     }
 }

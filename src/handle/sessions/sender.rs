@@ -14,12 +14,12 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt};
-use kontiki_driver::sessions::Outcome;
 use kontiki_driver::sessions::linger::Linger;
 use kontiki_driver::sessions::queue::{
     self, Attempt, CommandResult, Commands, Effects, Frames, NextPoll, Progress, Proposal, Queue,
     RETRY_AFTER, Submission,
 };
+use kontiki_driver::sessions::{Answer, Outcome};
 use kontiki_platform::Platform;
 use parking_lot::{Mutex, MutexGuard};
 use tokio::runtime;
@@ -209,12 +209,8 @@ impl Sender {
     ) -> Result<Outcome, ExecuteError> {
         let mut progress = Progress::Open;
         loop {
-            let mut replies = self.route.propose(Proposal::of_entry(entry.clone()), deadline).await;
-            match replies.results.remove(0) {
-                Ok(answer) => {
-                    self.state.lock().queue.session.on_answer(self.now(), answer.clock_ms);
-                    return Ok(answer.outcome);
-                }
+            match self.propose_once(vec![entry.clone()], deadline).await.remove(0) {
+                Ok(answer) => return Ok(answer.outcome),
                 Err(failure) => progress.on_failure(failure, deadline - Instant::now()),
             }
             if let Progress::Ended(Err(failure)) = progress {
@@ -222,6 +218,19 @@ impl Sender {
             }
             sleep(RETRY_AFTER).await;
         }
+    }
+
+    /// Makes one attempt with entries that need no numbers, and returns a result for each.
+    pub(crate) async fn propose_once(
+        &self,
+        entries: Vec<Bytes>,
+        deadline: Instant,
+    ) -> Vec<Result<Answer, Unanswered>> {
+        let results = self.route.propose(Proposal::of_entries(entries), deadline).await.results;
+        if let Some(answer) = results.iter().flatten().next_back() {
+            self.state.lock().queue.session.on_answer(self.now(), answer.clock_ms);
+        }
+        results
     }
 
     /// Returns whether the session should learn or advance the replicated clock.
@@ -296,7 +305,7 @@ impl Sender {
         let Some(closing) = closing else { return };
         let route = Arc::clone(&self.route);
         let deadline = self.home.deadline();
-        let closing = Proposal::of_entry(closing);
+        let closing = Proposal::of_entries(vec![closing]);
         self.home.spawn(async move { drop(route.propose(closing, deadline).await) });
     }
 }
