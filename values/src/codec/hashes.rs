@@ -129,7 +129,8 @@ impl Hashes {
     pub(super) fn add_leading_name(&mut self, name: &str) {
         let hash = xxh3_64(name.as_bytes());
         self.types = self.types.wrapping_add(hash);
-        self.structure = self.structure.wrapping_add(hash);
+        // Two plain additions would become one on a vector, whose load stalls after the separate stores.
+        self.structure = self.structure.rotate_left(1).wrapping_add(hash);
     }
 
     #[inline(always)]
