@@ -179,9 +179,10 @@ pub fn unpack<'de, S: DeserializeSeed<'de>>(
 /// # Errors
 /// Serde cannot serialize the value.
 pub fn encode<T: Serialize>(value: &T) -> Result<Bytes, CodecError> {
-    bincode::serde::encode_to_vec(value, bincode::config::standard())
-        .map(Bytes::from)
-        .map_err(CodecError::encoding)
+    let mut bytes = Vec::with_capacity(64); // Most values are small messages.
+    bincode::serde::encode_into_std_write(value, &mut bytes, bincode::config::standard())
+        .map_err(CodecError::encoding)?;
+    Ok(bytes.into())
 }
 
 /// Decodes a value from bincode. The memory that this takes is bounded by the number of bytes.

@@ -112,7 +112,8 @@ impl Calls {
         {
             return Ok(connection.clone());
         }
-        let connection = self.open(peer, &address).await?;
+        // Boxed, because connecting would add kilobytes to the future of each call.
+        let connection = Box::pin(self.open(peer, &address)).await?;
         *slot = Some((control, connection.clone()));
         Ok(connection)
     }
