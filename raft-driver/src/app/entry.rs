@@ -238,7 +238,7 @@ pub(super) fn format_begun_by(entry: &[u8]) -> Option<Format> {
 
 /// Returns the bytes that precede the label of a command with this key.
 pub(super) fn key_prefix(key: CommandKey<'_>) -> Vec<u8> {
-    [&MAGIC[..], &[KEYED], &key.encode()].concat()
+    key.encode_after(&[MAGIC[0], MAGIC[1], KEYED])
 }
 
 /// Returns the [origin](Control::encode_with_origin) that an entry names.

@@ -95,10 +95,12 @@ impl<'a> CommandKey<'a> {
         Self { name, fingerprint, retention_ms, memory_bytes: A::KEY_MEMORY_BYTES }
     }
 
-    pub(crate) fn encode(self) -> Vec<u8> {
+    /// Returns `head`, followed by the key.
+    pub(crate) fn encode_after(self, head: &[u8]) -> Vec<u8> {
         let Fingerprint(data, halves, whole) = self.fingerprint;
         let numbers = [data, halves, whole, self.retention_ms, self.memory_bytes];
-        [&[self.name.len() as u8], self.name, numbers.map(u64::to_le_bytes).as_flattened()].concat()
+        let numbers = numbers.map(u64::to_le_bytes);
+        [head, &[self.name.len() as u8], self.name, numbers.as_flattened()].concat()
     }
 
     /// Returns the key with which the bytes begin, and the rest.

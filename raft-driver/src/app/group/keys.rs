@@ -11,6 +11,7 @@
 //!   [exempts](crate::App::uses_key).
 
 use std::collections::BTreeMap;
+use std::ops::ControlFlow::{self, Break, Continue};
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -35,6 +36,13 @@ pub(crate) struct Keys {
 struct Name {
     hash: u64,
     bytes: Arc<[u8]>,
+}
+
+/// The key of a command that must be executed.
+pub(crate) struct NewKey {
+    name: Name,
+    fingerprint: Fingerprint,
+    expiry: Expiry,
 }
 
 /// A key without a fingerprint is of an earlier format, and matches by its name alone.
@@ -64,30 +72,33 @@ impl Keys {
         true
     }
 
-    /// Returns the stored response or a refusal, or `None` if the command must be executed. It is not executed
+    /// Breaks with the stored response or a refusal, unless the command must be executed. It is not executed
     /// whatever `keeps_order` returns, so replicas that disagree on that keep the same state.
-    pub(crate) fn response(
+    pub(crate) fn look_up(
         &mut self,
         key: CommandKey<'_>,
         clock_ms: u64,
         keeps_order: impl FnOnce() -> bool,
-    ) -> Option<&[u8]> {
+    ) -> ControlFlow<&[u8], NewKey> {
         self.expire(clock_ms);
-        match self.records.get(&Name::new(key.name)) {
+        let name = Name::new(key.name);
+        match self.records.get(&name) {
             Some(Record(_, Some(first), _)) if !key.fingerprint.repeats(*first, keeps_order) => {
-                Some(&[KeyRefusal::Reused as u8])
+                Break(&[KeyRefusal::Reused as u8])
             }
-            Some(Record(.., response)) => Some(response),
-            None if self.size_bytes >= key.memory_bytes => Some(&[KeyRefusal::Full as u8]),
-            None => None,
+            Some(Record(.., response)) => Break(response),
+            None if self.size_bytes >= key.memory_bytes => Break(&[KeyRefusal::Full as u8]),
+            None => {
+                let expiry = clock_ms.saturating_add(key.retention_ms);
+                Continue(NewKey { name, fingerprint: key.fingerprint, expiry })
+            }
         }
     }
 
-    /// Stores the response to a command whose key is new.
-    pub(crate) fn insert(&mut self, key: CommandKey<'_>, clock_ms: u64, response: &[u8]) {
-        let expiry = clock_ms.saturating_add(key.retention_ms);
-        let record = Record(expiry, Some(key.fingerprint), Bytes::copy_from_slice(response));
-        self.add(Name::new(key.name), record);
+    /// Stores the response to the command with this key.
+    pub(crate) fn insert(&mut self, key: NewKey, response: &[u8]) {
+        let record = Record(key.expiry, Some(key.fingerprint), Bytes::copy_from_slice(response));
+        self.add(key.name, record);
     }
 
     /// Forgets the fingerprints of commands, which an earlier format has computed in another way.

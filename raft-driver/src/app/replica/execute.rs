@@ -12,6 +12,7 @@
 
 use kontiki_values::codec::Reason;
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::ControlFlow;
 use std::panic::{self, AssertUnwindSafe};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -90,10 +91,14 @@ impl<A: AnyApp + ?Sized> Executor<A> {
             let test = self.state.app_type().keeps_order;
             without_panic(|| test(&group.listed, encoding, bytes)) == Ok(true)
         };
-        if let Some(known) = key.and_then(|key| group.keys.response(key, clock_ms(), keeps_order)) {
-            responses.extend_from_slice(known);
-            return Ok(());
-        }
+        let key = match key.map(|key| group.keys.look_up(key, clock_ms(), keeps_order)) {
+            Some(ControlFlow::Break(known)) => {
+                responses.extend_from_slice(known);
+                return Ok(());
+            }
+            Some(ControlFlow::Continue(new)) => Some(new),
+            None => None,
+        };
         self.follow_format(group);
         let context = &context.with_version(group.active_version);
         let is_new = |it: &Label| !self.complete_usages.contains(&(it.version, it.usage));
@@ -116,7 +121,7 @@ impl<A: AnyApp + ?Sized> Executor<A> {
                     self.complete_usages.insert((label.version, label.usage));
                 }
                 if let Some(key) = key.filter(|_| uses_key) {
-                    group.keys.insert(key, clock_ms(), &responses[start..]);
+                    group.keys.insert(key, &responses[start..]);
                 }
                 self.record(StateChange::Command(encoding, response), context, bytes, group);
                 return Ok(());
