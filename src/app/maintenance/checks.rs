@@ -18,8 +18,8 @@ const ENTRIES_BETWEEN: u64 = 128;
 const TIME_BETWEEN: Duration = Duration::from_secs(2);
 /// The number of checks that may be ahead of that pace.
 const BURST: u32 = 8;
-/// The longest time for which a check waits for an earlier capture of the state.
-const CAPTURE_WAIT_MAX: Duration = Duration::from_secs(10);
+/// The time in which a check should find a divergence. Only a state whose digests are too slow for that takes longer.
+const DETECTION_TIME: Duration = Duration::from_secs(10);
 
 impl Service {
     /// Proposes checks while this node leads.
@@ -73,14 +73,35 @@ impl Service {
                 }
             }
         };
-        drop(timeout(CAPTURE_WAIT_MAX, finished).await);
+        let wait_max = capture_wait_max(self.facts.borrow().usual_digest_time);
+        drop(timeout(wait_max, finished).await);
     }
 
-    /// Returns the least time between two checks. Digests take a hundredth of the time, or up to a twentieth
-    /// where that finds a divergence within ten seconds.
+    /// Returns the least time between two checks.
     pub(super) fn check_interval(&self) -> Duration {
-        let digest_time = self.facts.borrow().usual_digest_time;
-        let usual = (100 * digest_time).clamp(Duration::from_millis(100), Duration::from_secs(10));
-        usual.max(20 * digest_time)
+        interval(self.facts.borrow().usual_digest_time)
+    }
+}
+
+/// Digests take a hundredth of the time, or up to a twentieth where that keeps the [`DETECTION_TIME`].
+fn interval(digest_time: Duration) -> Duration {
+    let usual = (100 * digest_time).clamp(Duration::from_millis(100), DETECTION_TIME);
+    usual.max(20 * digest_time)
+}
+
+/// Returns the longest time for which a check waits for an earlier capture. The verification of a snapshot takes
+/// many times as long as a digest, so the limit grows with the state.
+fn capture_wait_max(digest_time: Duration) -> Duration {
+    interval(digest_time).max(DETECTION_TIME)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_state_with_slow_digests_waits_longer_for_a_capture() {
+        let waits = [0, 500, 4000].map(|ms| capture_wait_max(Duration::from_millis(ms)).as_secs());
+        assert_eq!(waits, [10, 10, 80]);
     }
 }
