@@ -6,6 +6,7 @@
 use serde::Serialize;
 use xxhash_rust::xxh3::xxh3_64;
 
+use super::shapes::NameHashes;
 use super::{CodecError, Encoder, Packer};
 
 /// The crates whose sets and heaps are known by their names.
@@ -123,14 +124,22 @@ impl Hashes {
         self.add_to_structure(hash);
     }
 
-    /// Works like [`add_name`](Self::add_name) for a struct or a field. A sum suffices, because a value or the end
-    /// of the struct follows, which is mixed in. That halves the chain of multiplications.
+    /// Works like [`add_name`](Self::add_name) for a struct. A sum suffices, because a value or the end
+    /// of the struct follows, which is mixed in.
     #[cfg_attr(not(debug_assertions), inline(always))]
     pub(super) fn add_leading_name(&mut self, name: &str) {
         let hash = xxh3_64(name.as_bytes());
         self.types = self.types.wrapping_add(hash);
         // Two plain additions would become one on a vector, whose load stalls after the separate stores.
         self.structure = self.structure.rotate_left(1).wrapping_add(hash);
+    }
+
+    /// Ends a tuple or a struct, which tells which of two nested ones has the next field. The names of all fields
+    /// are added here, as constants, so that no field pays for its name.
+    #[inline(always)]
+    pub(super) fn end_fields(&mut self, names: NameHashes) {
+        self.types = self.types.wrapping_add(names.sum);
+        self.add_to_structure(Kind::End.fact(true) ^ names.family);
     }
 
     #[inline(always)]
@@ -200,4 +209,48 @@ pub(crate) fn is_decimal(text: &[u8]) -> bool {
 pub(crate) const fn mix(one: u64, other: u64) -> u64 {
     let product = (one ^ 0x9e37_79b9_7f4a_7c15) as u128 * (other ^ 0xd605_bbb5_8c8a_bbfd) as u128;
     product as u64 ^ (product >> 64) as u64
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use serde::ser::{SerializeStruct, Serializer};
+
+    use super::*;
+
+    /// A struct whose fields have these names.
+    struct Named<T>(Vec<(&'static str, T)>);
+
+    impl<T: Serialize> Serialize for Named<T> {
+        fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+            let mut fields = serializer.serialize_struct("Named", self.0.len())?;
+            self.0.iter().try_for_each(|(name, value)| fields.serialize_field(name, value))?;
+            fields.end()
+        }
+    }
+
+    fn hashes(value: impl Serialize) -> Hashes {
+        Hashes::of(&value).expect("hashed")
+    }
+
+    #[test]
+    fn the_structure_has_the_name_and_the_place_of_each_field() {
+        let flat = |names: [_; 2]| Named(names.map(|name| (name, 1)).into());
+        let structures = [
+            hashes(flat(["a", "b"])),
+            hashes(flat(["b", "a"])),
+            hashes(flat(["a", "c"])),
+            hashes(Some(Named(vec![("a", 1)]))),
+            hashes(Named(vec![("a", Some(1))])),
+            hashes(Named(vec![("a", Named(vec![("b", 1)]))])),
+            hashes(Named(vec![("b", Named(vec![("a", 1)]))])),
+        ]
+        .map(|hashes| hashes.structure());
+        assert_eq!(BTreeSet::from(structures).len(), structures.len());
+
+        let types = |names| hashes(flat(names)).types;
+        assert_eq!(types(["a", "b"]), types(["b", "a"]));
+        assert_ne!(types(["a", "b"]), types(["a", "c"]));
+    }
 }

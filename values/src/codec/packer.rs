@@ -10,7 +10,7 @@ use std::mem;
 use rmp::encode::{self, ByteBuf, ValueWriteError};
 
 use super::markers::{Marks, NIL, SHAPE, SHORT_ARRAY, SHORT_MAP, SHORT_TEXT, U8, U16, U32, U64};
-use super::shapes::{OpenStruct, Table};
+use super::shapes::{NameHashes, Table};
 use super::{Codec, CodecError, Encoding};
 use crate::codec::Reason;
 
@@ -40,6 +40,10 @@ pub(crate) enum Collection {
     Array,
     Map,
 }
+
+/// The place in the buffer for the position of a struct's shape.
+#[derive(Clone, Copy)]
+pub(crate) struct OpenStruct(usize);
 
 /// The length of a collection whose parts are being written.
 #[derive(Clone, Copy)]
@@ -193,27 +197,25 @@ impl<'a> Packer<'a> {
         }
         let at = self.buffer().len() + 1;
         let table = self.table.as_mut().filter(|_| len > 0);
-        let Some(open) = table.and_then(|table| table.begin_struct(at)) else {
+        if !table.is_some_and(|table| table.begin_struct()) {
             return self.begin(Collection::Map, Some(len)).map(|_| None);
-        };
+        }
         self.buffer().extend_from_slice(&[SHAPE, 0]);
-        Ok(Some(open))
+        Ok(Some(OpenStruct(at)))
     }
 
     /// Writes the name of a field, or adds it to the shape of its struct.
     #[cfg_attr(not(debug_assertions), inline(always))]
-    pub(crate) fn name(&mut self, open: &mut Option<OpenStruct>, name: &'static str) -> Done {
-        let (Some(open), Some(table)) = (open, &mut self.table) else { return self.text(name) };
-        table.add_name(open, name);
+    pub(crate) fn name(&mut self, open: Option<OpenStruct>, name: &'static str) -> Done {
+        let (Some(_), Some(table)) = (open, &mut self.table) else { return self.text(name) };
+        table.add_name(name);
         Ok(())
     }
 
     /// Notes a field that `skip_serializing_if` leaves out.
     #[cfg_attr(not(debug_assertions), inline(always))]
-    pub(crate) fn skip(&mut self, open: &mut Option<OpenStruct>, name: &'static str) -> Done {
-        if let Some(open) = open {
-            open.skip(name);
-        } else if self.is_marked {
+    pub(crate) fn skip(&mut self, name: &'static str) -> Done {
+        if self.is_marked {
             self.text(name)?;
             self.write_mark(Marks::SKIPPED);
         }
@@ -222,10 +224,10 @@ impl<'a> Packer<'a> {
 
     /// Ends a struct with `count` fields.
     #[inline]
-    pub(crate) fn end_struct(&mut self, open: Option<OpenStruct>, count: usize) {
+    pub(crate) fn end_struct(&mut self, open: Option<OpenStruct>, names: NameHashes, count: usize) {
         match (open, &mut self.table) {
-            (Some(open), Some(table)) => {
-                self.buffer.as_mut_vec()[open.at] = table.end_struct(open, count);
+            (Some(OpenStruct(at)), Some(table)) => {
+                self.buffer.as_mut_vec()[at] = table.end_struct(names, count);
             }
             _ => self.mark(Marks::END),
         }

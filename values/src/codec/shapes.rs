@@ -29,7 +29,7 @@ use super::unpack::{Source, Unpacker};
 use super::{Codec, CodecError, Encoding};
 use crate::codec::Reason;
 use crate::threshold::Threshold;
-pub(crate) use table::OpenStruct;
+pub(crate) use table::NameHashes;
 pub use table::Table;
 use table::hash_of;
 

@@ -8,8 +8,8 @@ use super::{Done, Encoder, pack_part};
 use crate::codec::hashes::Kind;
 use crate::codec::json::{NUMBER_NAME, Number};
 use crate::codec::markers::Marks;
-use crate::codec::packer::{Collection, Length};
-use crate::codec::shapes::OpenStruct;
+use crate::codec::packer::{Collection, Length, OpenStruct};
+use crate::codec::shapes::NameHashes;
 use crate::codec::{CodecError, mix};
 
 /// The serializer of the elements of a sequence, or the entries of a map.
@@ -29,6 +29,7 @@ pub struct Fields<'a, 'b> {
     encoder: &'a mut Encoder<'b>,
     len: usize,
     count: usize,
+    names: NameHashes,
     /// Set for a struct that is written with a shape.
     open: Option<OpenStruct>,
     /// True for a number of serde_json, of which nothing is written yet.
@@ -127,7 +128,7 @@ impl ser::SerializeMap for Elements<'_, '_> {
 impl<'a, 'b> Fields<'a, 'b> {
     #[inline]
     fn new(encoder: &'a mut Encoder<'b>, len: usize) -> Self {
-        Self { encoder, len, count: 0, open: None, is_number: false }
+        Self { encoder, len, count: 0, names: NameHashes::default(), open: None, is_number: false }
     }
 
     #[inline]
@@ -167,8 +168,7 @@ impl<'a, 'b> Fields<'a, 'b> {
 
     #[cfg_attr(not(debug_assertions), inline(always))]
     fn finish(&mut self) -> Done {
-        // The end tells which of two nested structs has the next field.
-        self.encoder.hashes.add_to_structure(Kind::End.fact(true));
+        self.encoder.hashes.end_fields(self.names);
         self.encoder
             .write(|packer| packer.end(Collection::Array, Length::Written(self.len), self.count))
     }
@@ -212,9 +212,9 @@ macro_rules! structs {
                 if name == NUMBER_NAME && self.is_number {
                     return self.add_number(&pack_part(value)?);
                 }
-                self.encoder.hashes.add_leading_name(name);
+                self.names.add(name);
                 if let Some(packer) = &mut self.encoder.packer {
-                    packer.name(&mut self.open, name)?;
+                    packer.name(self.open, name)?;
                 }
                 self.count += 1;
                 self.encoder.visit(value)
@@ -222,9 +222,9 @@ macro_rules! structs {
 
             #[cfg_attr(not(debug_assertions), inline(always))]
             fn skip_field(&mut self, name: &'static str) -> Done {
-                self.encoder.hashes.add_leading_name(name);
+                self.names.skip(name);
                 self.encoder.hashes.add_scalar(Kind::Skipped, 0, 0);
-                self.encoder.write(|packer| packer.skip(&mut self.open, name))
+                self.encoder.write(|packer| packer.skip(name))
             }
 
             #[cfg_attr(not(debug_assertions), inline(always))]
@@ -234,7 +234,7 @@ macro_rules! structs {
                 }
                 self.finish()?;
                 if let Some(packer) = &mut self.encoder.packer {
-                    packer.end_struct(self.open, self.count);
+                    packer.end_struct(self.open, self.names, self.count);
                 }
                 Ok(())
             }

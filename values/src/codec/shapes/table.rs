@@ -35,20 +35,27 @@ pub struct Table {
     encoded: Vec<u8>,
 }
 
-/// A struct whose fields are being written.
-#[derive(Clone, Copy)]
-pub(crate) struct OpenStruct {
-    /// The place in the buffer for the position of its shape.
-    pub(in crate::codec) at: usize,
+/// The hashes of the names in a struct so far. The compiler computes them for a derived `Serialize`.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct NameHashes {
     hash: u64,
     /// The hash that also covers the names of the skipped fields.
-    family: u64,
+    pub(in crate::codec) family: u64,
+    /// The sum over the same names, which does not depend on their order.
+    pub(in crate::codec) sum: u64,
 }
 
-impl OpenStruct {
+impl NameHashes {
+    #[cfg_attr(not(debug_assertions), inline(always))]
+    pub(in crate::codec) fn add(&mut self, name: &'static str) {
+        self.hash = hash_with(self.hash, name);
+        self.skip(name);
+    }
+
     #[cfg_attr(not(debug_assertions), inline(always))]
     pub(in crate::codec) fn skip(&mut self, name: &'static str) {
         self.family = hash_with(self.family, name);
+        self.sum = self.sum.wrapping_add(xxh3_64(name.as_bytes()));
     }
 }
 
@@ -123,36 +130,32 @@ impl Table {
         self.open_count = 0;
     }
 
-    /// Begins a struct, unless the table may have no room for its shape.
+    /// Begins a struct, and returns true, unless the table may have no room for its shape.
     #[inline]
-    pub(in crate::codec) fn begin_struct(&mut self, at: usize) -> Option<OpenStruct> {
-        if self.shapes.len() + self.open_count >= SHAPES_MAX.get() {
-            return None;
-        }
-        self.open_count += 1;
-        Some(OpenStruct { at, hash: 0, family: 0 })
+    pub(in crate::codec) fn begin_struct(&mut self) -> bool {
+        let has_room = self.shapes.len() + self.open_count < SHAPES_MAX.get();
+        self.open_count += usize::from(has_room);
+        has_room
     }
 
     #[cfg_attr(not(debug_assertions), inline(always))]
-    pub(in crate::codec) fn add_name(&mut self, open: &mut OpenStruct, name: &'static str) {
-        open.hash = hash_with(open.hash, name);
-        open.family = hash_with(open.family, name);
+    pub(in crate::codec) fn add_name(&mut self, name: &'static str) {
         self.open_names.push(name);
     }
 
     /// Ends a struct with this many fields, and returns the position of its shape.
     #[inline]
-    pub(in crate::codec) fn end_struct(&mut self, open: OpenStruct, count: usize) -> u8 {
+    pub(in crate::codec) fn end_struct(&mut self, names: NameHashes, count: usize) -> u8 {
         let first = self.open_names.len() - count;
-        let position = self.shapes.iter().position(|(hash, ..)| *hash == open.hash);
-        let position = position.unwrap_or_else(|| self.add_shape(open, first));
+        let position = self.shapes.iter().position(|(hash, ..)| *hash == names.hash);
+        let position = position.unwrap_or_else(|| self.add_shape(names, first));
         self.open_names.truncate(first);
         self.open_count -= 1;
         position as u8
     }
 
     /// Adds the shape whose names are the open ones from `first` on, and returns its position.
-    fn add_shape(&mut self, OpenStruct { hash, family, .. }: OpenStruct, first: usize) -> usize {
+    fn add_shape(&mut self, NameHashes { hash, family, .. }: NameHashes, first: usize) -> usize {
         let start = self.names.len();
         self.names.extend(&self.open_names[first..]);
         let listed_as = family >> 32 << 32 | hash << 32 >> 32;
