@@ -4,6 +4,8 @@ use core::time::Duration;
 
 use kontiki_core::Instant;
 
+/// The time since 1970 at which each run begins: the start of 2030.
+pub(crate) const BEGINNING: Duration = Duration::from_secs(1_893_456_000);
 const MILLION: i128 = 1_000_000;
 
 /// A clock with an offset and a rate error.

@@ -9,10 +9,9 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use crate::Dice;
+use crate::clock::BEGINNING;
 use crate::disk::SimDisk;
 
-/// The time since 1970 at which each run begins: the start of 2030.
-pub(crate) const BEGINNING: Duration = Duration::from_secs(1_893_456_000);
 /// The size of a file of the log. It is small, because the simulated disk keeps it in memory.
 const SEGMENT_BYTES: u64 = 64 << 10;
 

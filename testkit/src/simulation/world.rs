@@ -23,8 +23,8 @@ use super::outcome::{Outcome, Refused};
 use super::release::{Checks, Release};
 use super::service::{Command, Kind, Service};
 use super::wall_clock::Stopwatch;
+use crate::clock::BEGINNING;
 use crate::panics;
-use crate::seeded::BEGINNING;
 use crate::sim::{
     Action, AnyMachine, GroupKey, Layout, ROOT, Reply, Setup, Simulator, Submission, subject,
 };
