@@ -176,7 +176,7 @@ impl<R: Send + 'static> Engine<R> {
             time::sleep(send_grace).await;
         }
         writes.close().await;
-        jobs_ended.await;
+        slow_tasks::wait_in_shutdown(jobs_ended).await;
         // The threads complete their queues. Panics were reported before.
         for threads in threads {
             threads.join().await;

@@ -3,12 +3,14 @@
 //! The engine reports a task in the pool while it runs, and every task when it has ended. A quick task blocks the
 //! engine itself, perhaps for ever, so a [`Watchdog`] reports that one.
 
+use std::pin::pin;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use kontiki_core::Instant;
 use kontiki_platform::Watchdog;
 use parking_lot::Mutex;
+use tokio::time::timeout;
 use tracing::{Dispatch, dispatcher};
 
 use crate::clock::Clock;
@@ -55,6 +57,18 @@ impl SlowTasks {
         let log = dispatcher::get_default(Dispatch::clone);
         let report = move |busy_for| dispatcher::with_default(&log, || warning.on_busy(busy_for));
         Watchdog::start(report).ok()
+    }
+}
+
+/// Waits for the last jobs of a replica. No thread can be interrupted, so this only says why a shutdown takes long.
+pub(super) async fn wait_in_shutdown(jobs_ended: impl Future<Output = ()>) {
+    let mut jobs_ended = pin!(jobs_ended);
+    if timeout(SLOW, &mut jobs_ended).await.is_err() {
+        tracing::warn!(
+            "the shutdown waits for an apply, a read or a snapshot; if that never ends, kill the \
+             process, which loses no acknowledged command"
+        );
+        jobs_ended.await;
     }
 }
 

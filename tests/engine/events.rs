@@ -216,3 +216,20 @@ async fn a_quick_command_is_reported_while_it_blocks_the_only_thread_of_the_runt
     assert_eq!(log.lines_with("the state is held"), [""; 0], "no task is running");
     assert_eq!(nodes[1].execute(()).await, Ok(true));
 }
+
+#[test]
+fn a_shutdown_says_that_it_waits_only_if_a_command_holds_it_up() {
+    simulate(async {
+        let (log, _guard) = Log::capture(Level::WARN);
+        for (seconds, warnings) in [(1, 0), (30, 1)] {
+            let node = Site::new(1).founder(1).start(Slow::default()).await.expect("starts");
+            node.execute(Duration::ZERO).await.expect("executed");
+            let stopping = async {
+                tokio::time::sleep(Duration::from_millis(500)).await;
+                node.shutdown().await
+            };
+            drop(tokio::join!(biased; node.execute(Duration::from_secs(seconds)), stopping));
+            assert_eq!(log.lines_with("the shutdown waits for an apply").len(), warnings);
+        }
+    });
+}
