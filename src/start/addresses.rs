@@ -60,6 +60,10 @@ impl<R: Send + 'static> Addresses<R> {
             if stored == new || current_id(group, self.id) != self.id {
                 return None;
             }
+            // A new member learns its address only when it has caught up.
+            if group.member(self.id).is_none() {
+                continue;
+            }
             // A wildcard leads here only from this machine.
             let is_outdated = (self.has_both || is_wildcard(stored)) && !is_wildcard(new);
             if !is_outdated && self.is_at(stored).await? {
