@@ -6,6 +6,7 @@
 //! layer, and chooses between events at random.
 
 use std::future::poll_fn;
+use std::io::ErrorKind::{ConnectionReset, UnexpectedEof};
 use std::pin::pin;
 use std::sync::Arc;
 
@@ -129,6 +130,8 @@ impl Server {
                 client.certificate = certificate.map(Arc::new);
                 Some((stream, client))
             }
+            // A probe of the port, or a peer that has cancelled its attempt, is no fault of TLS.
+            Err(error) if matches!(error.kind(), UnexpectedEof | ConnectionReset) => None,
             Err(error) => {
                 if self.routes.handshaker.should_log(&error.to_string()) {
                     let remote = client.remote();
