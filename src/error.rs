@@ -543,8 +543,8 @@ pub enum StopReason {
     /// data, unless it is a host, whose directory may have the only replicas of other groups. The node can
     /// return as [another member](crate::Node::builder).
     #[error(
-        "this node has left its group, or was removed from it; you may delete its data directory, \
-         unless it has replicas of other groups"
+        "this node has left its group, or the group has removed or replaced it; if it was replaced, \
+         start it with its newer data directory"
     )]
     Removed,
     /// The group knows this member with another disk, or its committed

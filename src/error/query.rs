@@ -10,9 +10,7 @@ use super::{Retry, error_from, lost, no_group};
 #[non_exhaustive]
 pub enum QueryError {
     /// No replica has answered within the call timeout. The text has the last failure.
-    #[error(
-        "the query has timed out ({0}); check that a majority of the group runs and is reachable, and retry"
-    )]
+    #[error("the query has no answer: {0}")]
     Unavailable(String),
     /// The replicas do not know the query or its argument, it has panicked, it exceeds a limit, or
     /// its stale read has an [unknown index](super::ReadError::UnknownIndex).

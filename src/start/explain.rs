@@ -73,7 +73,7 @@ pub(super) fn explain(cause: Cause, settings: &Settings, discovery: &Discovery) 
                 // Without an address to ask, another start cannot help.
                 Kind::DiskLost.error(format!("{called} list its members. \
              If its vote and its log are lost, replace it with a new member: call \
-             `Handle::replace_member`, or start all nodes with `Builder::rejoin`"))
+             `replace_member` on a running node, or start all nodes with `Builder::rejoin`"))
             } else {
                 Kind::Unreachable.error(format!("{called} pass the addresses of running members"))
             }
@@ -111,7 +111,7 @@ fn not_expected(settings: &Settings, group: &Reply, id: NodeId, need: Need) -> S
             "member {id:#} has already joined with another disk, says node {node:#}, and {} is \
              empty. Mount its volume, or stop that node if its group was given up. \
              If its vote and its log are lost, replace it with a new member: call \
-             `Handle::replace_member`, or start all nodes with `Builder::rejoin`",
+             `replace_member` on a running node, or start all nodes with `Builder::rejoin`",
             settings.data_dir.display()
         )),
     }

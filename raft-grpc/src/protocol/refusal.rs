@@ -91,8 +91,8 @@ pub(crate) enum HandshakeError {
     )]
     Sender { found: NodeId, expected: NodeId, node: NodeId },
     #[error(
-        "node {from:#} was removed from the cluster, says node {node:#}; unless it is rejoining with a \
-         new disk, stop it; to add it again, give it a new id and a new data directory"
+        "node {from:#} was removed from the cluster, says node {node:#}; if it was replaced, start it \
+         with its newer data directory; to add it again, give it a new id and a new data directory"
     )]
     Removed { from: NodeId, node: NodeId },
     #[error(
@@ -123,7 +123,7 @@ pub(crate) enum HandshakeError {
     #[error(
         "node {from:#} has another data directory than before, says node {node:#}: incarnation \
          {theirs} instead of {known}; its data was lost or it runs twice: a new member must \
-         replace it, which Builder::rejoin arranges; without that, call Handle::replace_member"
+         replace it, which Builder::rejoin arranges; without that, call replace_member on a running node"
     )]
     Incarnation { from: NodeId, known: Incarnation, theirs: Incarnation, node: NodeId },
     #[error(

@@ -153,7 +153,10 @@ impl RemoteCaller {
         Err(match origin.refusal() {
             Some(NotExecuted::Refused(reason)) => QueryError::Refused { name: call.name, reason },
             _ if origin.has_stopped() => QueryError::Stopped,
-            _ => QueryError::Unavailable(failure.unwrap_or_else(|| "no replica answers".into())),
+            _ => QueryError::Unavailable(format!(
+                "it has timed out ({}); check that a majority of the group runs and is reachable, and retry",
+                failure.as_deref().unwrap_or("no replica answers")
+            )),
         })
     }
 
