@@ -8,10 +8,11 @@ use std::{error, fmt, io};
 use kontiki_core::{ConfigError, Contradiction, Index, RestoreError};
 use kontiki_driver::codec::CodecError;
 
-use super::Retry;
+use super::{Retry, write_with_causes};
 
 /// The reason why a node cannot start. [`kind`](Self::kind) tells the causes apart.
-#[derive(Debug)]
+///
+/// `Debug` prints a sentence with all causes, so `main` may return this error, also in a `Box`.
 pub struct StartError {
     kind: StartErrorKind,
     retry: Retry,
@@ -142,6 +143,12 @@ impl fmt::Display for StartError {
     }
 }
 
+impl fmt::Debug for StartError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write_with_causes(self, f)
+    }
+}
+
 impl error::Error for StartError {
     fn source(&self) -> Option<&(dyn error::Error + 'static)> {
         Some(self.source.as_deref()?)
@@ -167,5 +174,17 @@ impl From<RestoreError> for StartError {
             RestoreError::Contradiction(contradiction) => contradiction.into(),
             error => StartErrorKind::Damaged.error(error),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn main_prints_a_boxed_error_as_a_sentence_with_its_cause() {
+        let cause = io::Error::other("too many threads");
+        let error: Box<dyn error::Error> = StartError::thread(cause).into();
+        assert_eq!(format!("{error:?}"), "cannot start a thread: too many threads");
     }
 }
