@@ -70,7 +70,7 @@ pub enum OldLog {
         /// The end of the backup from which the group was restored too, or zero.
         shared: LogPosition,
     },
-    /// The log is that of a removed member.
+    /// The log is that of a removed member, or the group has recorded another disk for the member.
     SetAside,
 }
 

@@ -15,9 +15,9 @@
 //!
 //! The disk decides first. With an empty one, the node asks its peers, and then founds or joins.
 //! With a log, it resumes, unless all groups that reply *supersede* the log: they will never count
-//! it. The log of a removed member is then set aside. Among several groups, the node prefers one
-//! that has had a leader and expects it, then one that it can ask to take it back, and then one
-//! that expects it but has had no leader.
+//! it. A log with entries is then set aside, once the group expects the node again. Among several
+//! groups, the node prefers one that has had a leader and expects it, then one that it can ask to
+//! take it back, and then one that expects it but has had no leader.
 
 use kontiki_core::{Index, LogPosition, NodeId};
 
@@ -249,11 +249,17 @@ fn supersedes(intent: &Intent, group: &Reply, log: &Log, senders: Senders) -> bo
     let id = log.id;
     let is_same_cluster = group.cluster == log.cluster;
     let is_removed = is_same_cluster && group.membership.was_removed(id);
+    let has_other_disk =
+        is_same_cluster && group.marks.get(&id).is_some_and(|mark| *mark != log.mark);
     let Some(provisional) = log.provisional else {
         // The own group shares no disk either, once it has replaced them all.
         let is_renewed = senders == Senders::Certified
             && log.marks.keys().all(|id| group.membership.was_removed(*id));
-        return intent.returns && is_removed && (shares_disk(group, log) || is_renewed);
+        // The disk was away before its record was committed, and another one has taken its id.
+        let is_supplanted = has_other_disk && intent.rejoins;
+        let is_given_up =
+            (is_removed || is_supplanted) && shares_disk(group, log) || is_removed && is_renewed;
+        return intent.returns && is_given_up;
     };
     if !is_same_cluster && intent.is_deliberate(log) {
         return false;
@@ -264,8 +270,6 @@ fn supersedes(intent: &Intent, group: &Reply, log: &Log, senders: Senders) -> bo
         && intent.yields_to(group.cluster, group.has_majority);
     // A stale reply knows only the generations before this one.
     let is_replaced = is_known(&group.membership, id) && intent.id_in(&group.membership, id) != id;
-    let has_lost_disk =
-        is_same_cluster && group.marks.get(&id).is_some_and(|mark| *mark != log.mark);
     let has_other_founders = provisional == Provisional::Unused
         && !intent.founders.is_empty()
         && !is_founder_of(intent, group, id)
@@ -273,7 +277,7 @@ fn supersedes(intent: &Intent, group: &Reply, log: &Log, senders: Senders) -> bo
     has_missed_restore
         || has_restored_in_vain
         || is_replaced
-        || has_lost_disk
+        || has_other_disk
         || has_other_founders
         || is_removed
 }

@@ -46,7 +46,7 @@ pub struct Intent {
     pub rejoins: bool,
     /// True if the node asks to join a group that does not expect it.
     pub auto_joins: bool,
-    /// True if the node gives up the log of a removed member, to join again.
+    /// True if the node gives up a log that its group no longer counts, to join again.
     pub returns: bool,
     /// True if the directory was put back from a copy.
     pub is_rolled_back: bool,

@@ -171,7 +171,8 @@ impl Builder {
     /// Each start first asks the other members. Once they have added the next
     /// [generation](crate::status::GivenId) of its id, the node moves its log and its tables to
     /// `kontiki-removed-*` in its directory. They stay there until its next return, or for ever if
-    /// they include replicas of other groups.
+    /// they include replicas of other groups. With [`rejoin`](Self::rejoin), a node also returns in this way
+    /// if the group has recorded another disk for its id.
     ///
     /// If the group has replaced all disks that the node knows, the node returns only with a
     /// [`secret`](Self::secret) or [certificates](Self::tls). Otherwise it logs a warning, and keeps its log.

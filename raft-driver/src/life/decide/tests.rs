@@ -251,7 +251,7 @@ fn a_node_that_has_met_its_group_founds_none_when_that_falls_silent() {
 }
 
 #[test]
-fn a_used_log_is_set_aside_only_after_its_own_group_has_removed_it() {
+fn a_used_log_is_set_aside_after_its_own_group_has_removed_it() {
     assert_eq!(outcome("used", "removed", "return"), "request");
     for group in ["silent", "recorded", "replaced", "unknown", "restored"] {
         assert_eq!(outcome("used", group, "return"), "resume", "{group}");
@@ -262,6 +262,30 @@ fn a_used_log_is_set_aside_only_after_its_own_group_has_removed_it() {
     assert_eq!(step(used_log()), StartAction::Join { reply: 0, id: id(3 + ID_STEP), old });
     let of_other_group = Log { marks: [(id(1), 7)].into(), ..used_log() };
     assert_eq!(step(of_other_group), StartAction::Resume(Standing::Expected));
+}
+
+#[test]
+fn a_used_log_is_set_aside_once_the_member_with_another_disk_is_replaced() {
+    let mut own_marks = marks(2);
+    own_marks.insert(id(3), 9);
+    let log = Log { mark: 9, marks: own_marks, ..used_log() };
+    let returns = Intent { rejoins: true, ..intent("return") };
+    let step = |intent: &Intent, log: &Log, group| {
+        decide(intent, &Disk::Open(log.clone()), Heard::First(&replies(group)))
+    };
+    let request = StartAction::Request { reply: 0, id: id(3), need: Need::Replacement };
+    assert_eq!(step(&returns, &log, "recorded"), request);
+    let join = StartAction::Join { reply: 0, id: id(3 + ID_STEP), old: Some(OldLog::SetAside) };
+    assert_eq!(step(&returns, &log, "replaced"), join);
+
+    let resume = StartAction::Resume(Standing::Expected);
+    for setting in ["rejoin", "return"] {
+        assert_eq!(step(&intent(setting), &log, "recorded"), resume, "only {setting}");
+    }
+    assert_eq!(step(&returns, &log, "late"), resume, "no disk is recorded yet");
+    assert_eq!(step(&returns, &used_log(), "recorded"), resume, "its own disk is recorded");
+    let of_other_group = Log { marks: [(id(3), 9)].into(), ..log };
+    assert_eq!(step(&returns, &of_other_group, "recorded"), resume);
 }
 
 #[test]
