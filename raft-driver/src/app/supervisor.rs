@@ -95,6 +95,8 @@ pub struct Supervisor {
     /// True if no check has followed the replacement of the state. Another member may wait for the vote that the
     /// old state did not give.
     owes_check: bool,
+    /// True if the last replacement has ended an outvoted state, whose report may still be on its way to the log.
+    has_replaced_outvoted: bool,
     /// The number of states that were replaced while their responses could still be held.
     epoch: u64,
     /// The commands that have a `Reject` ahead in the log.
@@ -228,11 +230,15 @@ impl Supervisor {
     pub(super) fn on_report(&mut self, node: u64, check: Index, digests: Digests) -> Tally {
         if let Some(index) = self.rejections.on_report(check.0) {
             let reporter = self.comparison.naming.of(node);
+            let cause = if self.has_replaced_outvoted && self.comparison.node() == Some(node) {
+                Cause::Outvoted
+            } else {
+                Cause::Overruled { command: index.0, reporter: node }
+            };
             let divergence = match self.skips.get(index) {
                 Some(_) => Divergence::of_executed_skip(index, &reporter),
                 None if self.doubts(index) => Divergence::of_changed_release(index, &reporter),
-                None => Divergence::of_executed_panic(index, &reporter)
-                    .by(Cause::Overruled { command: index.0, reporter: node }),
+                None => Divergence::of_executed_panic(index, &reporter).by(cause),
             };
             self.comparison.overrule(index, divergence);
             self.review_undecided();
@@ -285,7 +291,9 @@ impl Supervisor {
         for command in Vec::from_iter(rejections.undecided().filter(|index| self.defends(*index))) {
             self.earlier_runs.on_execution_lost(command);
         }
-        self.confirming.on_replaced();
+        self.has_replaced_outvoted = self.cause() == Some(Cause::Outvoted);
+        let panics = self.rejections.undecided();
+        self.confirming.on_replaced(panics.filter(|index| rejections.would_contradict(*index)));
         self.rejections = rejections;
         self.is_founded = is_founded;
         self.owes_check = self.joining != Joining::CatchingUp; // A check follows each start anyway.

@@ -3,8 +3,9 @@
 //! A majority does not wait for a member that is busy or paused. So that member must not rely on its veto in two
 //! cases:
 //!
-//! - A command is *contested* if a [poll](super::veto) has named it. Responses and linearizable reads that show it
-//!   wait until the log has decided.
+//! - A command is *contested* if a [poll](super::veto) has named it, or if it has panicked in a state that was replaced
+//!   since, which may have consented to its rejection. Responses and linearizable reads that show it wait until the
+//!   log has decided.
 //! - A command is *late* if the replica has executed it more than [`REPLY_TIME`] after it learned of the commit, or
 //!   has paused meanwhile. A poll may have ended by then without having arrived. Responses wait until the log has a
 //!   report that covers the command, so the replica proposes a *confirmation*: a report without digests. A
@@ -29,7 +30,7 @@ pub const REPLY_TIME: Duration = Duration::from_millis(500);
 
 #[derive(Clone, Debug, Default, Hash)]
 pub(super) struct Confirming {
-    /// The commands that polls have named, until a report covers them.
+    /// The commands that others may be rejecting, until a report covers them.
     pub(super) contested: BTreeSet<Index>,
     /// The last command that the present state has executed by itself.
     pub(super) executed: Index,
@@ -46,8 +47,9 @@ impl Confirming {
         }
     }
 
-    /// Forgets the executions of a state that was replaced.
-    pub(super) fn on_replaced(&mut self) {
+    /// Forgets the executions of a state that was replaced, and contests those of its panics that the new one has executed.
+    pub(super) fn on_replaced(&mut self, panics: impl Iterator<Item = Index>) {
+        self.contested.extend(panics);
         *self = Self { contested: std::mem::take(&mut self.contested), ..Self::default() };
     }
 }

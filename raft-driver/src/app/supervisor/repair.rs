@@ -10,6 +10,7 @@
 //! state if they are a majority, and every other member says that it is outvoted, including the one that has
 //! overruled them.** No member that serves has executed the command then. A replica whose
 //! [earlier run](super::earlier_runs) may have executed it does not count as overruled. A vote that is missing for that comes from the [evidence](super::evidence).
+//! The wrong replica may be repaired before its report is applied. That report then makes it say again that it is outvoted.
 
 use bytes::Bytes;
 use kontiki_core::Index;

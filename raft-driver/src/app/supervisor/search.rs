@@ -114,6 +114,19 @@ fn two_commands_may_panic_on_different_members() {
 }
 
 #[test]
+fn a_member_that_has_consented_to_a_rejection_may_fetch_a_state_with_the_command() {
+    let only_polls = Budget { polls: 2, ..Budget::default() };
+    let commands = [[Executes, Panics, Panics], [Panics, Panics, Executes]];
+    scenario(commands, only_polls, 7).assert_holds(&[]);
+}
+
+#[test]
+fn a_wrong_member_may_be_repaired_before_its_report_overrules_the_others() {
+    let only_checks = Budget { checks: 2, ..Budget::default() };
+    scenario(WRONG_THEN_PANICS, only_checks, 8).assert_holds(&[]);
+}
+
+#[test]
 fn a_member_may_restart_between_crosswise_panics() {
     let polls_and_restart = Budget { checks: 0, delays: 0, refusals: 0, ..ALL_FAULTS };
     scenario(CROSSWISE, polls_and_restart, 6).assert_holds(&[DOUBT]);
