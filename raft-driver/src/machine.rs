@@ -9,7 +9,7 @@
 use std::fmt::Display;
 use std::io::Read;
 
-use kontiki_core::{Entry, Index};
+use kontiki_core::{Entry, Index, NodeId};
 
 /// A deterministic state machine. Every replica applies the same commands in the same order and
 /// must reach the same state: use no clock, no randomness, and nothing that only one node knows.
@@ -48,6 +48,11 @@ pub trait StateMachine: Send + 'static {
     fn is_quick(&self, entries: &[Entry]) -> bool {
         let _ = entries;
         false
+    }
+
+    /// Tells the id of this member, once, before the first entry is applied. Does nothing by default.
+    fn identify(&mut self, member: NodeId) {
+        let _ = member;
     }
 
     /// Shows the entries that the log has after the snapshot, once, before the first one is applied.

@@ -67,7 +67,7 @@ pub enum StartFailed {
 }
 
 impl Start {
-    /// Shows the log to the state machine, and returns the driver. Reads the log and the snapshots.
+    /// Shows the id and the log to the state machine, and returns the driver. Reads the log and the snapshots.
     ///
     /// # Errors
     /// See [`StartFailed`].
@@ -80,6 +80,7 @@ impl Start {
     ) -> Result<Driver<W>, StartFailed> {
         let Self { kind, config, saved, policy, call_timeout, seed } = self;
         let Config { election_timeout, heartbeat_interval, .. } = config;
+        machine.identify(config.id);
         let short_log = read_short_log(reader, &saved);
         match &short_log {
             Some(entries) => machine.preview(&mut entries.iter().cloned()),

@@ -96,9 +96,6 @@ impl Service {
 
     /// Performs the duties of a node, or of the root of a host. These never pause.
     async fn maintain_node(self: &Arc<Self>) {
-        let id = self.id.get();
-        // Ignore the error: the runtime is shutting down.
-        let _ = self.blocking(move |view| view.change(|replica| replica.identify(id))).await;
         tokio::join!(self.session.learn_time(), self.perform_duties(), self.withhold_old_entries());
     }
 

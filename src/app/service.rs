@@ -126,10 +126,6 @@ impl Unstarted {
         }
         *link.changed_at.lock() = Some(Index::ZERO);
         link.is_unfounded.store(true, Ordering::Release);
-        if let Deployment::Hosted { .. } = deployment {
-            // Its host does not run it yet.
-            view.change(|replica| replica.identify_on_host(id.get()));
-        }
         let service = Arc::new_cyclic(|service| Service {
             app,
             id,
@@ -166,6 +162,9 @@ impl Service {
     ) -> Unstarted {
         let host = Arc::new(TokioHost::new());
         view.change(|replica| replica.set_host(host.clone()));
+        if let Deployment::Hosted { .. } = deployment {
+            view.change(Replica::name_hosts);
+        }
         let supervision = view.look(|replica| replica.supervision().clone());
         let shapes = view.look(|replica| replica.shape_lists().clone());
         let has_tables = view.look(Replica::has_tables);

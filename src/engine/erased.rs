@@ -5,7 +5,7 @@ use std::fmt::Display;
 use std::io::Read;
 use std::sync::Arc;
 
-use kontiki_core::{Entry, Index, LogReader};
+use kontiki_core::{Entry, Index, LogReader, NodeId};
 use kontiki_driver::StateMachine;
 
 /// Any state machine whose responses are `R`.
@@ -53,6 +53,10 @@ impl<S: StateMachine + ?Sized> StateMachine for BoxedMachine<S> {
 
     fn is_quick(&self, entries: &[Entry]) -> bool {
         self.0.is_quick(entries)
+    }
+
+    fn identify(&mut self, member: NodeId) {
+        self.0.identify(member);
     }
 
     fn preview(&mut self, entries: &mut dyn Iterator<Item = Entry>) {

@@ -195,10 +195,9 @@ impl<A: ?Sized> Replica<A> {
         self.is_news = true;
     }
 
-    /// Works like [`identify`](Self::identify) for a hosted group, whose findings name hosts.
-    pub fn identify_on_host(&mut self, member: u64) {
+    /// Lets the findings of a hosted group name hosts.
+    pub fn name_hosts(&mut self) {
         self.tell(Supervisor::name_hosts);
-        self.identify(member);
     }
 
     pub(super) fn take_news(&mut self) -> (Option<Arc<dyn Host>>, bool) {

@@ -10,7 +10,7 @@ use std::io::Read;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, Weak};
 
-use kontiki_core::{Entry, Index};
+use kontiki_core::{Entry, Index, NodeId};
 use parking_lot::{RwLock, RwLockWriteGuard};
 
 use crate::app::App;
@@ -196,6 +196,10 @@ impl<A: AnyApp + ?Sized> StateMachine for Runner<A> {
         self.is_quick && self.erased.reserve_if_quick(entries)
     }
 
+    fn identify(&mut self, member: NodeId) {
+        self.erased.identify(member);
+    }
+
     fn preview(&mut self, entries: &mut dyn Iterator<Item = Entry>) {
         self.erased.preview(entries);
     }
@@ -229,6 +233,10 @@ impl View<dyn AnyApp> {
             is_quick
         };
         self.0.replica.try_write().is_some_and(|replica| with_lock(replica, reserve))
+    }
+
+    fn identify(&self, member: NodeId) {
+        self.change(|replica| replica.identify(member.get()));
     }
 
     fn preview(&self, entries: &mut dyn Iterator<Item = Entry>) {
