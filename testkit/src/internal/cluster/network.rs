@@ -73,6 +73,13 @@ impl Network {
         self.held.insert(link);
     }
 
+    /// Cuts all held links, as a transport gives up a connection that stays silent.
+    pub(super) fn cut_held(&mut self) {
+        for link in std::mem::take(&mut self.held) {
+            self.cut(link);
+        }
+    }
+
     /// Drops all future appends on the link that carry commands.
     pub fn narrow(&mut self, link: Link) {
         self.narrow.insert(link);

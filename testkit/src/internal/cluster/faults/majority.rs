@@ -34,6 +34,8 @@ impl RandomRun {
         for &id in &faulty {
             self.add_lasting_fault(id);
         }
+        // The core relies on the transport to fail a snapshot transfer that stalls.
+        self.cluster.network().cut_held();
         let steps = STEADY_STEPS + SETTLING_STEPS + STEPS_PER_FAULTY_NODE * faulty.len() as u32;
         let first_term = self.cluster.term();
         let mut steady = 0;
