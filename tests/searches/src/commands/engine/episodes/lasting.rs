@@ -10,7 +10,7 @@ use kontiki_testkit::world::Machine;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::{Episode, FAULTY_TIME};
-use crate::commands::engine::cluster::{Member, retry};
+use crate::commands::engine::cluster::{Member, retry, until, within};
 use crate::commands::engine::plan::Need;
 use crate::commands::engine::service::Command;
 
@@ -53,6 +53,7 @@ pub(super) async fn heal_majority(episode: &Episode) {
 pub(super) async fn hinder_leader(episode: &Episode) {
     let Some(voters) = Voters::of(episode, episode.pick(episode.groups())).await else { return };
     voters.expect_leader_while_disks_hang().await;
+    voters.catch_up().await;
     let (minority, majority) = voters.all.split_at(voters.minority_len());
     let network = episode.world.network();
     let leader = minority[0].machine.id();
@@ -167,6 +168,17 @@ impl<'a> Voters<'a> {
         sleep((STUCK_TIMEOUTS + CALM_TIMEOUTS) * episode.plan.election_timeout).await;
         assert_eq!(leaders(), 1, "the leader of term {term} resigns, although all disks hang");
         episode.world.heal().await;
+    }
+
+    /// Waits until all voters have the committed entries. Small old entries would otherwise slip through a
+    /// wrong MTU one by one, and each of them is progress, after which a leader may wait for a larger append.
+    async fn catch_up(&self) {
+        self.write().await;
+        let statuses = || self.all.iter().map(|member| member.node.status());
+        let committed = statuses().map(|status| status.committed).max();
+        let has_caught_up = async || statuses().all(|status| Some(status.last) >= committed);
+        let time = PROGRESS_TIMEOUTS * self.episode.plan.election_timeout;
+        within(time, "the catch-up after all disks have hung", until(has_caught_up)).await;
     }
 
     /// Heals all machines but those of the minority, and waits for a calm period.
