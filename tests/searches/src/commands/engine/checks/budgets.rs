@@ -27,6 +27,7 @@ const CONTROL_ENTRIES: u64 = 64;
 
 pub(crate) async fn watch(cluster: Cluster) {
     let mut led_at = Instant::now();
+    let mut applied = BTreeMap::new();
     loop {
         sleep(SECOND / 2).await;
         let mut roots = cluster.world.machines().into_iter().filter_map(|machine| root(&machine));
@@ -40,7 +41,7 @@ pub(crate) async fn watch(cluster: Cluster) {
         cluster.world.machines().iter().for_each(|machine| check_space(machine, row_bytes));
         // A frozen host does not answer.
         let statuses = timeout(SECOND / 10, cluster.statuses()).await.unwrap_or_default();
-        check_backlog(&cluster, &statuses);
+        check_backlog(&cluster, &statuses, &mut applied);
         if cluster.plan.has(Need::Placed) {
             check_voters(&cluster, &statuses);
         }
@@ -55,8 +56,13 @@ fn check_space(machine: &Machine, row_bytes: u64) {
     assert!(length <= length_max, "the tables of {machine:?} take {length} bytes");
 }
 
-/// Checks the entries that are committed, and that no replica has applied.
-fn check_backlog(cluster: &Cluster, statuses: &[(GroupId, Status)]) {
+/// Checks the entries that are committed, and that no replica has applied. `applied_before` has the progress at
+/// the last sample, because the only replica that has applied the entries may have moved away since.
+fn check_backlog(
+    cluster: &Cluster,
+    statuses: &[(GroupId, Status)],
+    applied_before: &mut BTreeMap<GroupId, u64>,
+) {
     let mut progress = BTreeMap::<_, (u64, u64)>::new();
     for (group, status) in statuses.iter().filter(|(_, status)| status.replay_target.is_none()) {
         let (committed, applied) = progress.entry(*group).or_default();
@@ -73,6 +79,10 @@ fn check_backlog(cluster: &Cluster, statuses: &[(GroupId, Status)]) {
     };
     let backlog_max = commands_max + CONTROL_ENTRIES;
     for (group, (committed, applied)) in progress {
+        // A group that has begun again has fewer entries.
+        let before = applied_before.get(&group).copied().filter(|before| *before <= committed);
+        let applied = applied.max(before.unwrap_or_default());
+        applied_before.insert(group, applied);
         let backlog = committed.saturating_sub(applied);
         assert!(backlog <= backlog_max, "group {group} has {backlog} entries to apply");
     }
