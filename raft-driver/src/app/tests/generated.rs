@@ -141,8 +141,12 @@ fn values_have_equal_digests_exactly_if_they_are_equal() {
             }
             let Some((theirs, changed)) = fingerprint(&changed) else { continue };
             let is_found = own.difference(&theirs).is_some();
+            // No order counts in a field that writes a hash set as a list.
+            let has_only_other_order =
+                layers.contains(&Layer::Converted) && value.sorted() == changed.sorted();
+            let may_hide = has_only_other_order || layers.iter().any(Layer::may_hide);
             assert!(
-                is_found == (value != changed) || !is_found && layers.iter().any(Layer::may_hide),
+                is_found == (value != changed) || !is_found && may_hide,
                 "{value:?} and {changed:?}"
             );
         }

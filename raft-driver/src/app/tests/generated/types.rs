@@ -3,6 +3,7 @@
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, HashMap, HashSet, VecDeque};
 use std::hash::{Hash, Hasher};
+use std::mem::take;
 
 use bytes::Bytes;
 use rand::RngExt;
@@ -184,6 +185,29 @@ impl Layer {
 impl Any {
     pub(super) fn from_choices(choices: &[u8]) -> Self {
         Self::choose(&mut Choices { left: choices.iter().cycle(), depth: 0 })
+    }
+
+    /// Returns the debug text, with the parts in each pair of brackets sorted.
+    pub(super) fn sorted(&self) -> String {
+        let mut outer = Vec::new();
+        let mut parts = Vec::new();
+        let mut part = String::new();
+        for symbol in format!("{self:?}").chars() {
+            match symbol {
+                '(' | '[' | '{' => outer.push((take(&mut parts), take(&mut part))),
+                ',' => parts.push(take(&mut part)),
+                ')' | ']' | '}' => {
+                    parts.push(part);
+                    parts.sort();
+                    let inner = parts.join(",");
+                    (parts, part) = outer.pop().expect("a bracket is open");
+                    part.extend(["(", &inner, ")"]);
+                }
+                ' ' => {}
+                _ => part.push(symbol),
+            }
+        }
+        part
     }
 }
 
