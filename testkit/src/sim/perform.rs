@@ -208,7 +208,10 @@ impl Simulator {
 
     /// Selects a byte of the node's log or snapshots to damage. The damage shows at the next start.
     fn damage(&mut self, id: NodeId, seed: u64) -> Option<(PathBuf, u64)> {
-        if !self.expendable.contains(&id) {
+        // A new group needs every founder, so it rightly waits for one whose log is damaged.
+        let is_new = matches!(self.setup.layout, Layout::Nodes)
+            && self.monitor(ROOT).oracles.ledger().committed().0 == 0;
+        if !self.expendable.contains(&id) || is_new {
             return None;
         }
         let place = used_byte(&self.nodes[&id].disk, seed)?;
