@@ -10,7 +10,7 @@ use kontiki_testkit::world::Machine;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::{Episode, FAULTY_TIME};
-use crate::commands::engine::cluster::{Member, retry, until, within};
+use crate::commands::engine::cluster::{Member, retry};
 use crate::commands::engine::plan::Need;
 use crate::commands::engine::service::Command;
 
@@ -20,6 +20,9 @@ const PROGRESS_TIMEOUTS: u32 = 60;
 const CALM_TIMEOUTS: u32 = 15;
 /// The further election timeouts for each faulty voter, which may lead until its disk counts as stuck.
 const STUCK_TIMEOUTS: u32 = 30;
+/// The further time for each peer, in which the leader of a hosted group waits for its largest append: 1 MiB at
+/// a sixteenth of 1 Mbit/s. A small entry may slip through a wrong MTU, and the next append then has all retries.
+const SHARED_APPEND_TIME: Duration = Duration::from_secs(135);
 /// The largest packet on a link with a wrong MTU.
 const PACKET_BYTES_MAX: usize = 1400;
 /// The delay of a disk that hangs.
@@ -53,7 +56,6 @@ pub(super) async fn heal_majority(episode: &Episode) {
 pub(super) async fn hinder_leader(episode: &Episode) {
     let Some(voters) = Voters::of(episode, episode.pick(episode.groups())).await else { return };
     voters.expect_leader_while_disks_hang().await;
-    voters.catch_up().await;
     let (minority, majority) = voters.all.split_at(voters.minority_len());
     let network = episode.world.network();
     let leader = minority[0].machine.id();
@@ -170,17 +172,6 @@ impl<'a> Voters<'a> {
         episode.world.heal().await;
     }
 
-    /// Waits until all voters have the committed entries. Small old entries would otherwise slip through a
-    /// wrong MTU one by one, and each of them is progress, after which a leader may wait for a larger append.
-    async fn catch_up(&self) {
-        self.write().await;
-        let statuses = || self.all.iter().map(|member| member.node.status());
-        let committed = statuses().map(|status| status.committed).max();
-        let has_caught_up = async || statuses().all(|status| Some(status.last) >= committed);
-        let time = PROGRESS_TIMEOUTS * self.episode.plan.election_timeout;
-        within(time, "the catch-up after all disks have hung", until(has_caught_up)).await;
-    }
-
     /// Heals all machines but those of the minority, and waits for a calm period.
     async fn expect_progress(&self, minority: &[Member]) {
         let Self { episode, group, .. } = self;
@@ -192,7 +183,10 @@ impl<'a> Voters<'a> {
 
         let election_timeout = episode.plan.election_timeout;
         let timeouts = PROGRESS_TIMEOUTS + STUCK_TIMEOUTS * faulty.len() as u32;
-        let deadline = Instant::now() + timeouts * election_timeout;
+        let peers = episode.world.machines().len() as u32 - 1;
+        let on_the_wire =
+            if *group == GroupId::ROOT { Duration::ZERO } else { peers * SHARED_APPEND_TIME };
+        let deadline = Instant::now() + timeouts * election_timeout + on_the_wire;
         let mut calm_since = Instant::now();
         let mut terms = Vec::new();
         while calm_since.elapsed() < CALM_TIMEOUTS * election_timeout {
