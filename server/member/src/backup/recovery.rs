@@ -1,4 +1,4 @@
-//! The mark with which `kontiki recover` asks the next start to [raise the revision](super::continuation).
+//! The mark with which `kontiki recover` asks the next start to raise the revision; see `continuation`.
 //!
 //! The mark is an empty file whose name has the id of the lost cluster. It is durable before the log
 //! changes, and counts only once the log has another id. So a recovery that fails or is interrupted
