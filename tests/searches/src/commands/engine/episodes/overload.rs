@@ -117,13 +117,14 @@ pub(super) async fn hasty_beside_slow(episode: &Episode) {
     let team = Team::create(episode).await;
     let entrances = [any_entrance(episode, &team)];
     let per_second = episode.pick([10, 100]);
-    let calls = Calls { patience: 700 * MILLI, ..Calls::steady(per_second, Duration::ZERO) };
+    let calls = Calls { patience: 480 * MILLI, ..Calls::steady(per_second, Duration::ZERO) };
     let load = async {
         let during_stall = Calls { time: 2 * SECOND, ..calls }.offer(&entrances);
         tokio::join!(biased; during_stall, stall(episode, SECOND));
         calls.offer(&entrances).await
     };
-    let import = Background::Import { at: 1, streams: 1, each: 320 * MILLI };
+    // A call may wait for two of these. After half a second, it would also wait for a confirmation.
+    let import = Background::Import { at: 1, streams: 1, each: 220 * MILLI };
     let answered = beside(import, &members_of(&team), load).await.answered as u64;
     let offered = u64::from(per_second) * calls.time.as_secs();
     assert!(100 * answered >= 98 * offered, "only {answered} of {offered} calls are answered");
