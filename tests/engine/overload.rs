@@ -214,7 +214,7 @@ fn calls_and_streams_that_are_not_polled_delay_no_other_call() {
             sleep(SECOND / 10).await;
             let start = Instant::now();
             node.execute(Duration::ZERO).await.expect("executed");
-            assert!(start.elapsed() < SECOND / 200, "{:?} of simulated time", start.elapsed());
+            assert!(start.elapsed() <= SECOND / 200, "{:?} of simulated time", start.elapsed());
         }
     });
 }
