@@ -83,7 +83,8 @@ pub(crate) fn run(arguments: &Arguments) -> super::Outcome {
 fn fails(name: &str, test: &str) -> Result<bool, String> {
     let root = root();
     let copy = copy_with(&root, "tested", &mutations::sources_with(&root, name)?)?;
-    let target = env::var_os("CARGO_TARGET_DIR").map_or(root.join("target"), PathBuf::from);
+    // In the directory of the checkout, cargo would take the mutated crates for those of the checkout.
+    let target = root.join("target/mutations/tests");
     let passes = |last: &[&str]| {
         let mut cargo = cargo();
         cargo.args(["test", "--workspace", "--locked", "--target-dir"]).arg(&target);
