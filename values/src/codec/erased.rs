@@ -10,7 +10,7 @@ pub trait Walk {
     /// Passes the value to an encoder.
     fn walk(&self, encoder: Encoder<'_>) -> Result<Hashes, CodecError>;
 
-    /// Returns the hashes of the value, and its MessagePack with [marks](super::markers::Marks).
+    /// Returns the hashes of the value, and its MessagePack with marks; see `markers`.
     fn marked(&self) -> Result<(Hashes, Vec<u8>), CodecError> {
         let mut bytes = Vec::with_capacity(256);
         Ok((self.append_marked(&mut bytes)?, bytes))

@@ -9,7 +9,7 @@
 //!
 //! Invariant: **a shape only abbreviates.** A reader presents each struct as the map with the names that its writer has
 //! passed, so every rule for changing a type holds as it does with names. It goes by position only where that is
-//! [known](Shape::fits) to give the same value.
+//! known to give the same value; see `Shape::fits`.
 //!
 //! A writer leaves the names out of its table only if a [list](Shapes) has those names under their hash.
 //! A list never changes or removes a shape. So a full list or two shapes with one hash cost only bytes, and a
