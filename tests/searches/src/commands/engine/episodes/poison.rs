@@ -224,7 +224,8 @@ pub(super) async fn keep_majority(episode: &Episode) {
     for command in [Command::Glitch, Command::Abort(!trap.sequence)] {
         episode.execute(leader, group, command).await.expect("there is no fault");
     }
-    sleep(20 * SECOND).await; // A check then follows each command at once.
+    // Checks may be ten seconds apart. After two such pauses, a check follows the next command at once.
+    sleep(25 * SECOND).await;
     let delay = SECOND * 3 / 10;
     let network = episode.world.network();
     voters[1..].iter().for_each(|voter| network.delay(voter.id(), spared, delay));
