@@ -3,12 +3,12 @@
 //!
 //! | Module | Checks | Shared with |
 //! |---|---|---|
-//! | [`ledger`] | the [invariants between nodes](crate::invariants) | the trace checker |
-//! | [`local`] | promises, applying and monotonic state of one node | the model checker |
-//! | [`configurations`] | one membership change at a time; promotions | the model checker, in part |
-//! | [`commits`] | committed entries are on the disks of a majority | |
-//! | [`bounded_requests`] | the outcomes of requests, and linearizable reads | |
-//! | [`leases`] | leases are exclusive in true time | |
+//! | `ledger` | the invariants between nodes, from `invariants` | the trace checker |
+//! | `local` | promises, applying and monotonic state of one node | the model checker |
+//! | `configurations` | one membership change at a time; promotions | the model checker, in part |
+//! | `commits` | committed entries are on the disks of a majority | |
+//! | `bounded_requests` | the outcomes of requests, and linearizable reads | |
+//! | `leases` | leases are exclusive in true time | |
 //!
 //! The last three need the disks of other nodes, request IDs or true time. A trace has none of
 //! these.
