@@ -254,6 +254,10 @@ pub(super) async fn keep_majority(episode: &Episode) {
     network.heal();
     forgetful.iter().for_each(|voter| drop(voter.start()));
     serve_again(episode, &voters, "a call after a wrong member has overruled the others").await;
+    // With slow digests, the others may copy the wrong state before they outvote it. The member that has made
+    // the mistake cannot repeat it to undo a later panic, so it must continue from a snapshot.
+    episode.snapshot(leader, group).await;
+    episode.restart(leader).await;
 }
 
 /// Lets the leader execute a command on which all others panic, and panic on the next one, which they execute. Each
