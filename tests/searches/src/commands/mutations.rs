@@ -87,7 +87,7 @@ fn fails(name: &str, test: &str) -> Result<bool, String> {
     let target = root.join("target/mutations/tests");
     let passes = |last: &[&str]| {
         let mut cargo = cargo();
-        cargo.args(["test", "--workspace", "--locked", "--target-dir"]).arg(&target);
+        cargo.args(["test", "--locked", "--target-dir"]).arg(&target);
         let output = cargo.args(test.split(' ')).args(last).current_dir(&copy).output();
         output
             .map(|output| output.status.success())
