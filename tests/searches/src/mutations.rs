@@ -12,22 +12,6 @@ pub const VARIABLE: &str = "KONTIKI_MUTATION";
 
 const LIST: &str = include_str!("mutations.txt");
 
-/// The file that the switches are added to.
-const CORE: &str = "raft-core/src/lib.rs";
-
-const SWITCHES: &str = r#"
-extern crate self as kontiki_core;
-
-pub mod mutation {
-    static ON: std::sync::LazyLock<String> =
-        std::sync::LazyLock::new(|| std::env::var("VARIABLE").unwrap_or_default());
-
-    pub fn is_on(name: &str) -> bool {
-        *ON == name
-    }
-}
-"#;
-
 /// A change of one place in the source code. Those with the same name belong together.
 #[derive(Clone, Debug, Default)]
 pub struct Mutation {
@@ -134,7 +118,6 @@ pub fn sources(root: &Path) -> Result<BTreeMap<PathBuf, String>, String> {
         let advice = "adapt the mutations in tests/searches/src/mutations.txt to the source code";
         return Err(format!("{advice}\n\n{}", problems.join("\n\n")));
     }
-    sources.insert(CORE, read(root, CORE)? + &SWITCHES.replace("VARIABLE", VARIABLE));
     Ok(sources.into_iter().map(|(file, source)| (root.join(file), source)).collect())
 }
 
@@ -159,9 +142,15 @@ fn read(root: &Path, file: &str) -> Result<String, String> {
 fn switch(find: &str, mutations: &[&Mutation]) -> String {
     let mut switch = String::new();
     for Mutation { name, replace, .. } in mutations {
-        switch += &format!("if kontiki_core::mutation::is_on({name:?}) {{ {replace} }} else ");
+        switch += &format!("if {} {{ {replace} }} else ", is_on(name));
     }
     switch += &format!("{{ {find} }}");
     // An expression may be an operand.
     if find.ends_with(';') { switch } else { format!("({switch})") }
+}
+
+/// Returns the condition of a switch. It needs only `std`, so that it compiles in each crate.
+fn is_on(name: &str) -> String {
+    let read = format!("|| std::env::var({VARIABLE:?}).is_ok_and(|on| on == {name:?})");
+    format!("{{ static ON: std::sync::LazyLock<bool> = std::sync::LazyLock::new({read}); *ON }}")
 }
