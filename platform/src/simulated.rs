@@ -50,7 +50,12 @@ pub trait Simulated: Debug + Send + Sync {
         Box::pin(std::future::ready(()))
     }
 
-    /// Returns and clears the time until which the code that has just run keeps its thread busy.
+    /// Returns the time until which the code that has just run keeps its thread busy.
+    fn busy_until(&self) -> Option<Instant> {
+        None
+    }
+
+    /// Returns and clears [that time](Self::busy_until).
     fn take_busy_until(&self) -> Option<Instant> {
         None
     }

@@ -45,6 +45,16 @@ impl Platform {
         self.spawn(async move { simulate_job(&*process, Work::Background, job).await })
     }
 
+    /// Passes on a result from inside a job that goes on. A simulation first lets the work so far take its time.
+    #[inline]
+    pub fn report(&self, report: impl FnOnce() + Send + 'static) {
+        let Some(end) = self.simulated().and_then(Simulated::busy_until) else { return report() };
+        self.spawn(async move {
+            sleep_until(end).await;
+            report();
+        });
+    }
+
     /// Lets a simulation pause the calling task. On the real machine, it returns at once.
     #[inline]
     pub async fn allow_preemption(&self) {

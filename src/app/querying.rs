@@ -256,10 +256,12 @@ impl Service {
     ) -> Result<JobResult, ReadError> {
         let (sender, mut result) = oneshot::channel();
         let attempt = self.job_of(open.clone(), pass);
+        let platform = self.link.platform.clone();
         let queued = self.queries.push(Box::new(move || {
             let result = attempt();
             let is_unready = matches!(result, JobResult::Unready);
-            drop(sender.send(result)); // The caller may have cancelled the query.
+            // The caller may have cancelled the query.
+            platform.report(move || drop(sender.send(result)));
             if is_unready { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
         }));
         let turn = tokio::select! {

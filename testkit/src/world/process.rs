@@ -243,6 +243,10 @@ impl Simulated for Process {
         })
     }
 
+    fn busy_until(&self) -> Option<Instant> {
+        threads::busy_until()
+    }
+
     fn take_busy_until(&self) -> Option<Instant> {
         self.wait_for_syncs();
         threads::take_busy_until()

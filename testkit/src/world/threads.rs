@@ -51,6 +51,10 @@ pub(super) fn busy_time() -> Duration {
     BUSY_TIME.get()
 }
 
+pub(super) fn busy_until() -> Option<Instant> {
+    BUSY_UNTIL.get()
+}
+
 pub(super) fn take_busy_until() -> Option<Instant> {
     BUSY_UNTIL.take()
 }
