@@ -115,6 +115,9 @@ impl Observer {
         ids.extend(groups.iter().flat_map(|it| it.membership.members()).map(|it| it.id.host()));
         let host = |id| self.host(now, id, surveys.get(&id), &root.membership, directives);
         let hosts: Vec<_> = ids.into_iter().map(host).collect();
+        // The absence of a host explains its failed moves, and placement no longer waits for it.
+        let is_gone = |id| hosts.iter().any(|it| it.id == id && it.state == HostState::Gone);
+        self.avoided_until.retain(|(_, host), _| !is_gone(*host));
 
         let is_known = |id: &GroupId| groups.binary_search_by_key(id, |it| it.id).is_ok();
         let is_settled = |(id, it): (&NodeId, &Survey)| {

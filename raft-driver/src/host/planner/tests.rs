@@ -1,9 +1,11 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::time::Duration;
 
-use kontiki_core::{Founding, GroupId, Index, NodeId};
+use kontiki_core::{Founding, GroupId, Index, Instant, NodeId, Term};
 
 use super::*;
+use crate::app::protocol::Directives;
 use crate::host::placement::plan_priority;
 
 const RULES: Rules = Rules { replicas: 3, moves_max: 32 };
@@ -207,4 +209,39 @@ fn a_new_group_takes_all_zones_and_silent_hosts_last() {
         counts[host.get() as usize - 1] += 1;
     }
     assert!(matches!(counts, [170..230, 170..230, 170..230, 300, 0]), "{counts:?}");
+}
+
+#[test]
+fn the_host_of_a_failed_move_is_avoided_until_it_is_gone() {
+    let View { mut root, groups, .. } = view("aaaa", 1);
+    let hosts = Founding::new("", [1, 2, 3, 4].map(id)).expect("valid");
+    root.membership = Arc::new(hosts.membership(GroupId::ROOT));
+    let before = &groups[0].membership;
+    let changes = replacement(before.member(id(3)).expect("a founder"), id(4));
+    let moving = before.changed(&changes, |_| true).expect("valid");
+    let survey = |host| {
+        let report = ReplicaReport {
+            group: GroupId(1),
+            member: host,
+            is_sound: true,
+            is_leader: host == id(1),
+            term: Term(1),
+            index: Index(1),
+            membership: Some(moving.encode().into()),
+            missing_hosts: vec![4],
+        };
+        let live = [1, 2, 3].map(id).into();
+        (host, Survey { live, replicas: vec![report], ..Survey::default() })
+    };
+    let surveys = BTreeMap::from([1, 2, 3].map(id).map(survey));
+    let directives = Directives { movable: [1].into(), ..Directives::default() };
+    let mut observer = Observer::new(Duration::from_secs(20), Duration::from_secs(1));
+    let mut avoided_after = |seconds| {
+        let now = Instant(0) + Duration::from_secs(seconds);
+        let view = observer.view(now, surveys.clone(), root.clone(), &directives, &[]);
+        Vec::from_iter(view.avoided)
+    };
+    assert_eq!(avoided_after(0), []);
+    assert_eq!(avoided_after(10), [(GroupId(1), id(4))]);
+    assert_eq!(avoided_after(20), []);
 }
