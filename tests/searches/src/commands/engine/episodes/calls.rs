@@ -144,8 +144,10 @@ pub(super) async fn repeat_keys(episode: &Episode) {
         .await
     };
     assert_eq!(verdict(0, step(sequence, 1, 0)).await, Some(NotExecuted::KeyReused));
+    // These commands change the state, so a replica that refuses one of them by itself diverges.
+    let filler = |position| step(sequence, position, 0);
     let mut refused = 20;
-    while verdict(refused, Command::Echo(0)).await != Some(NotExecuted::KeysFull) {
+    while verdict(refused, filler(refused)).await != Some(NotExecuted::KeysFull) {
         refused += 1;
         assert!(refused < 200, "the keys have no limit");
     }
@@ -157,7 +159,7 @@ pub(super) async fn repeat_keys(episode: &Episode) {
     let late = call(episode, group, key(0), step(sequence, 0, 0)).await;
     assert_eq!(late, again, "a key is forgotten before its time");
     sleep(KEY_RETENTION * 11 / 10 - rest).await;
-    assert_eq!(verdict(refused, Command::Echo(0)).await, None, "the keys do not expire");
+    assert_eq!(verdict(refused, filler(refused)).await, None, "the keys do not expire");
     call(episode, group, Method::List, Command::ClearSteps).await;
 }
 
