@@ -10,7 +10,10 @@ const PRESETS: [&str; 5] = ["placement", "beginnings", "growth", "runs", "tables
 /// The other families, each with some of its kinds. A seed of a whole family would play three episodes.
 const FAMILIES: &[(&str, &[&str])] = &[
     ("absences", &["replace_majority", "miss_removal", "miss_activation", "remove_silent"]),
-    ("overload", &["beside_slow", "control_run", "stall_repeatedly", "hasty_beside_patient"]),
+    (
+        "overload",
+        &["beside_slow", "control_run", "stall_repeatedly", "hasty_beside_patient", "fill_window"],
+    ),
     ("advice", &["one_address"]),
     ("calls", &["repeat_keys"]),
     ("clocks", &["preempt"]),

@@ -156,6 +156,7 @@ pub(super) const KINDS: &[Kind] = kinds! {
     overload::hasty_beside_slow [Usual, Hosts, FullSize],
     overload::hasty_overload [Usual, Hosts, FullSize],
     overload::patient_overload [Usual, Hosts, FullSize, DefaultCalls],
+    overload::fill_window [Usual, Hosts, Shrunk, DefaultCalls],
     overload::endless_calls [Usual, Hosts, FullSize, Last],
     poison::undo_on_copy [Usual, Last],
     poison::undo_after_slow [Usual],

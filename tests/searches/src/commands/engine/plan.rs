@@ -144,6 +144,8 @@ pub(super) enum Need {
     Recovered,
     /// The engine has the thresholds that ship.
     FullSize,
+    /// The engine has small thresholds, which a run can reach.
+    Shrunk,
     /// The run ends with this episode, without a recovery.
     Last,
 }
@@ -309,6 +311,7 @@ impl Plan {
             Need::Snapshots => !self.has(Need::Tables) && self.log_retention.is_zero(),
             Need::OldRelease => self.version == 1,
             Need::FullSize => !self.shrinks_thresholds,
+            Need::Shrunk => self.shrinks_thresholds,
             Need::OwnLog => {
                 let is_founded =
                     matches!(self.beginning, Beginning::Founded | Beginning::Staggered);

@@ -18,12 +18,12 @@ use crate::commands::engine::service::{TABLES, scattered};
 /// The room for the pages that a flush copies. The manual's figure is for far larger flushes.
 const FLUSH_BYTES: u64 = 1 << 20;
 /// The most commands of one session in flight, and those of other processes at which a replica refuses more.
-const WINDOW_MAX: Threshold<u64> = Threshold { usual: 16_384, shrunk: 256 };
+pub(crate) const WINDOW_MAX: Threshold<u64> = Threshold { usual: 16_384, shrunk: 256 };
 const RELAYED_MAX: Threshold<u64> = Threshold { usual: 65_536, shrunk: 256 };
 /// The least limit that a measured `apply` is checked against. A session may have so many commands of a new load.
 const FIRST_WINDOW: Threshold<u64> = Threshold { usual: 1024, shrunk: 64 };
 /// The room in a backlog for the entries that the nodes propose themselves.
-const CONTROL_ENTRIES: u64 = 64;
+pub(crate) const CONTROL_ENTRIES: u64 = 64;
 
 pub(crate) async fn watch(cluster: Cluster) {
     let mut led_at = Instant::now();

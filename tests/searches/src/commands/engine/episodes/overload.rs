@@ -6,15 +6,17 @@
 //! | a control run: the same load without admission is not served clearly better | `control_run` |
 //! | no memory of old faults: each stall costs as little as the first | `stall_repeatedly`, `hasty_beside_slow` |
 //! | the guard fires: most work of an overload reaches its callers | `hasty_overload`, `patient_overload` |
+//! | the guard fires: quick commands fill no more than a window | `fill_window` |
 
 use std::time::Duration;
 
 use futures_util::future::join_all;
 use kontiki::{ExecuteError, NotExecuted};
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::Episode;
 use super::slowness::Team;
+use crate::commands::engine::checks::budgets::{CONTROL_ENTRIES, WINDOW_MAX};
 use crate::commands::engine::cluster::within;
 use crate::commands::engine::cluster::{host_of, retry};
 use crate::commands::engine::mixed_load::{Background, Calls, Entrance, MILLI, beside};
@@ -170,6 +172,30 @@ pub(super) async fn patient_overload(episode: &Episode) {
     );
 }
 
+/// Lets quick calls grow a window to its largest size, and then keeps twice as many behind a slow command.
+pub(super) async fn fill_window(episode: &Episode) {
+    let team = Team::create(episode).await;
+    let node = &team.nodes[0];
+    let call = async |time| node.execute(time).await.expect("there is no fault");
+    let quick_calls = || join_all((0..2 * WINDOW_MAX.get()).map(|_| call(Duration::ZERO)));
+    for _ in 0..3 {
+        quick_calls().await;
+    }
+    let counting = async {
+        let before = node.status().last;
+        sleep(100 * MILLI).await;
+        let in_flight = node.status().last.0 - before.0;
+        let in_flight_max = WINDOW_MAX.get() + CONTROL_ENTRIES;
+        assert!(in_flight <= in_flight_max, "one session has {in_flight} commands in flight");
+    };
+    let later = async {
+        // Concurrent calls have no order, so the quick ones could pass the slow one.
+        sleep(20 * MILLI).await;
+        tokio::join!(biased; counting, quick_calls());
+    };
+    tokio::join!(biased; call(200 * MILLI), later);
+}
+
 /// Turns the call timeout off. Calls must still be executed, and leave only a short backlog.
 pub(super) async fn endless_calls(episode: &Episode) {
     episode.facts().deployment.call_timeout = Some(Duration::MAX);
@@ -181,6 +207,8 @@ pub(super) async fn endless_calls(episode: &Episode) {
     let team = Team::create(episode).await;
     let entrances = [any_entrance(episode, &team)];
     let probing = async {
+        // The session computes the patience of this caller from the call timeout.
+        drop(timeout(5 * MILLI, entrances[0].execute(10 * MILLI)).await);
         sleep(3 * SECOND).await;
         let probe = within(SECOND, "a call beside endless ones", team.nodes[2].execute(MILLI));
         probe.await.expect("there is no fault");
