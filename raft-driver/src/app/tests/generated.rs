@@ -144,7 +144,13 @@ fn values_have_equal_digests_exactly_if_they_are_equal() {
             // No order counts in a field that writes a hash set as a list.
             let has_only_other_order =
                 layers.contains(&Layer::Converted) && value.sorted() == changed.sorted();
-            let may_hide = has_only_other_order || layers.iter().any(Layer::may_hide);
+            // An empty field does not count in the key of a map, so that a release may add one.
+            let has_only_other_empties = layers.contains(&Layer::Keys)
+                && value.sorted() != changed.sorted()
+                && value.sorted_with_nulls() == changed.sorted_with_nulls();
+            let may_hide = has_only_other_order
+                || has_only_other_empties
+                || layers.iter().any(Layer::may_hide);
             assert!(
                 is_found == (value != changed) || !is_found && may_hide,
                 "{value:?} and {changed:?}"

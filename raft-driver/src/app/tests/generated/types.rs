@@ -189,10 +189,23 @@ impl Any {
 
     /// Returns the debug text, with the parts in each pair of brackets sorted.
     pub(super) fn sorted(&self) -> String {
+        Self::sort(&format!("{self:?}"))
+    }
+
+    /// Works like [`sorted`](Self::sorted), with `Null` for each empty JSON value.
+    pub(super) fn sorted_with_nulls(&self) -> String {
+        let mut text = format!("{self:?}");
+        for empty in [json!(0), json!(false), json!(""), json!([]), json!({})] {
+            text = text.replace(&format!("Json({empty:?})"), "Json(Null)");
+        }
+        Self::sort(&text)
+    }
+
+    fn sort(text: &str) -> String {
         let mut outer = Vec::new();
         let mut parts = Vec::new();
         let mut part = String::new();
-        for symbol in format!("{self:?}").chars() {
+        for symbol in text.chars() {
             match symbol {
                 '(' | '[' | '{' => outer.push((take(&mut parts), take(&mut part))),
                 ',' => parts.push(take(&mut part)),
