@@ -38,6 +38,7 @@ use super::placement::{member_for, on_host, replacement};
 pub use first_hosts::{Candidate, first_hosts};
 pub use observer::{Observer, ReplicaReport, Survey};
 pub use report::{HostPlacement, Move, MoveReason, PlacementStatus};
+pub use root::has_vote_to_pass;
 pub use view::{GroupView, HostState, HostView, View};
 
 /// The priority of a leader that the application has chosen. Placement itself uses 1.

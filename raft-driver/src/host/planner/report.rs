@@ -4,9 +4,10 @@
 //! Moves are not recorded anywhere, so the report derives them from the members of each group, and
 //! infers their reasons in this order: repair, drain, zones, request, and then balance or growth.
 //!
-//! A host is *drained* only when it has no replica, no group that has left it has a voter down, and
-//! no change of the root is due. A silent host is never drained. The obstacle of a host is a pause,
-//! or a reason for an operator to act that is given only when none of its groups can proceed.
+//! A host is *drained* only when it has no replica and no vote to pass on, no group that has left it
+//! has a voter down, and no change of the root is due. A silent host is never drained. The obstacle
+//! of a host is a pause, or a reason for an operator to act that is given only when none of its
+//! groups can proceed.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -15,8 +16,11 @@ use kontiki_core::{GroupId, MemberState, Membership, NodeId};
 use serde::{Deserialize, Serialize};
 
 use super::PlannedChange;
+use super::root::has_vote_to_pass;
 use super::view::{GroupView, HostState, HostView, View, is_coming, is_leaving};
 use crate::host::placement::on_host;
+
+const PAUSED: &str = "placement is paused; resume it";
 
 /// The state of placement, as the leader of the root sees it.
 // Hosts exchange it in MessagePack, so a new field needs a default.
@@ -247,7 +251,17 @@ impl View {
                 obstacle: self.obstacle_on(host, awaited, &broken, is_paused),
             }
         };
-        self.hosts.iter().zip(groups).map(describe).collect()
+        let mut hosts: Vec<_> = self.hosts.iter().zip(groups).map(describe).collect();
+        for at in 0..hosts.len() {
+            if has_vote_to_pass(&hosts[at], &hosts, &self.root.membership) {
+                let host = &mut hosts[at];
+                host.is_drained = false;
+                if is_paused {
+                    host.obstacle = Some(PAUSED.to_owned());
+                }
+            }
+        }
+        hosts
     }
 
     /// Returns the groups that have left a host which is being drained, and now have a voter that is
@@ -271,7 +285,7 @@ impl View {
     ) -> Option<String> {
         let first = groups.first().filter(|_| host.is_draining || host.state == HostState::Gone)?;
         if is_paused {
-            return Some("placement is paused; resume it".to_owned());
+            return Some(PAUSED.to_owned());
         }
         let reason_to_stay = |group| self.reason_to_stay(group, host.id, broken);
         let reason = reason_to_stay(first)?;

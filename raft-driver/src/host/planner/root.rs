@@ -6,10 +6,26 @@
 //!    vote goes to a running learner that is not being drained, in the zone with the fewest votes.
 //! 2. While all voters are up and the cluster is stable, a vote moves to a zone that has at least
 //!    two votes fewer than its own.
+//!
+//! The drain of a voter does not end while a learner could take its vote, even if that move has to
+//! wait. The removal of the host would otherwise shrink the root for good.
 
-use kontiki_core::Change;
+use kontiki_core::{Change, Membership, NodeId};
 
-use super::{HostState, HostView, PlannedChange, Planner, View};
+use super::{HostPlacement, HostState, HostView, PlannedChange, Planner, View};
+
+/// Returns whether a host is being drained, and has a vote in the root that one of the `hosts` can take.
+pub fn has_vote_to_pass(host: &HostPlacement, hosts: &[HostPlacement], root: &Membership) -> bool {
+    let can_take = |it: &HostPlacement| {
+        may_get_vote(it.state, it.is_draining)
+            && NodeId::new(it.id).is_some_and(|id| root.is_learner(id))
+    };
+    host.is_draining && root.voters().any(|id| id.get() == host.id) && hosts.iter().any(can_take)
+}
+
+fn may_get_vote(state: HostState, is_draining: bool) -> bool {
+    state == HostState::Up && !is_draining
+}
 
 impl Planner<'_> {
     /// Moves at most one vote.
@@ -34,7 +50,7 @@ impl Planner<'_> {
         let must_leave =
             |host: &HostView| host.state == HostState::Gone || host.is_draining && are_up;
         let old = voters.iter().copied().find(|at| must_leave(&hosts[*at]))?;
-        let is_fit = |host: &HostView| host.state == HostState::Up && !host.is_draining;
+        let is_fit = |host: &HostView| may_get_vote(host.state, host.is_draining);
         let learners = others.iter().copied().filter(|at| is_fit(&hosts[*at]));
         Some((old, learners.min_by_key(|at| self.in_zone(voters, Some(old), *at))?))
     }

@@ -153,6 +153,25 @@ fn the_votes_in_the_root_spread_over_the_zones_and_its_leader_keeps_its_own() {
 }
 
 #[test]
+fn a_drain_does_not_end_while_a_learner_could_take_the_vote_in_the_root() {
+    let mut view = view("aaaa", 0);
+    add_learners(&mut view);
+    view.hosts[2].is_draining = true;
+    let drained = |view: &View, is_paused| {
+        let host = view.status(&plan(view, RULES), is_paused).hosts.swap_remove(2);
+        (host.is_drained, host.obstacle)
+    };
+    assert_eq!(drained(&view, true), (false, Some("placement is paused; resume it".to_owned())));
+    view.hosts[1].state = HostState::Silent;
+    assert_eq!(root_changes(&view), [], "the silent voter may need the learner");
+    assert_eq!(drained(&view, false), (false, None));
+
+    view.hosts[3].is_draining = true;
+    assert_eq!(drained(&view, false), (true, None), "no learner is left");
+    assert_eq!(drained(&view, true), (true, None));
+}
+
+#[test]
 fn a_group_is_at_risk_if_one_zone_has_its_majority() {
     let mut view = view("aab", 1);
     assert_eq!(view.status(&[], false).at_risk, [GroupId::ROOT, GroupId(1)]);
