@@ -2,17 +2,19 @@
 //!
 //! `ensure` retries without a timeout until a new group exists. It does not let a group that was
 //! registered earlier block the start: it succeeds if that group is down or lost, and continues a
-//! creation that times out in the background. `leave` first gives up this host's replicas, and only
-//! then removes the host from the root (the group of all hosts).
+//! creation that times out in the background. `leave` first passes on this host's votes, then gives
+//! up its replicas, and only then removes the host from the root (the group of all hosts).
 
 use std::sync::Arc;
 
 use kontiki_core::{Founding, GroupId, Membership, NodeId};
 use kontiki_driver::App;
+use kontiki_driver::protocol::Directive;
 use tokio::time::sleep;
 
 use super::Host;
 use super::erased::Call;
+use super::placement::DrainGoal;
 use crate::error::{ChangeMembershipError, StopReason};
 use crate::host::error::HostError;
 use crate::host::service::HostService;
@@ -50,12 +52,13 @@ impl<R: App> Host<R> {
     }
 
     /// Removes this host from the cluster for good, and waits until it has stopped. With placement, the host
-    /// is [drained](Self::drain) first.
+    /// is [drained](Self::drain) first. If it votes in a group of `ensure_everywhere`, it waits until all
+    /// other voters of the root vote there too.
     ///
     /// # Errors
     /// [`HostError::CannotDrain`], or [`ChangeMembershipError::HostInUse`] without placement, if replicas are
-    /// left. The host then stays a member, and the call can be repeated. After a failed drain, it
-    /// stays draining, and its groups of `ensure_everywhere` get new replicas, so [open](Self::open) them again.
+    /// left. The host then stays a member, and the call can be repeated. After a failed drain, it stays
+    /// draining, and its groups of `ensure_everywhere` may get new replicas, so [open](Self::open) them again.
     #[doc(alias = "decommission")]
     pub async fn leave(&self) -> Result<(), HostError> {
         if self.root.status().stopped == Some(StopReason::Removed) {
@@ -63,12 +66,18 @@ impl<R: App> Host<R> {
         }
         let everywhere = &self.service.everywhere;
         let has_others = self.groups().await?.iter().any(|group| !everywhere.has(group.id));
-        if has_others && self.service.controller.is_none() {
+        let is_placed = self.service.controller.is_some();
+        if has_others && !is_placed {
             return Ok(self.root.leave().await?); // It fails before any replica is given up.
         }
+        let host = self.service.local.cluster.this_host.get();
+        if is_placed {
+            self.service.direct(Directive::Drain(host)).await?;
+            self.await_drain(host, DrainGoal::VotePassed).await?;
+        }
         let _withdrawn = everywhere.withdraw().await?;
-        if self.service.controller.is_some() {
-            self.drain(self.id().get()).await?;
+        if is_placed {
+            self.await_drain(host, DrainGoal::Empty).await?;
         }
         Ok(self.root.leave().await?)
     }

@@ -7,7 +7,7 @@
 
 use kontiki_core::GroupId;
 use kontiki_driver::App;
-use kontiki_driver::host::planner::PlacementStatus;
+use kontiki_driver::host::planner::{PlacementStatus, has_vote_to_pass};
 use kontiki_driver::protocol::Directive;
 use tokio::time::sleep;
 
@@ -15,6 +15,15 @@ use super::Host;
 use crate::host::error::HostError;
 use crate::host::messages::Freshness;
 use crate::status::GivenId;
+
+/// The stage of a drain for which a caller waits.
+#[derive(Clone, Copy)]
+pub(super) enum DrainGoal {
+    /// The host no longer votes in the root, or no learner can take its vote.
+    VotePassed,
+    /// The host is drained.
+    Empty,
+}
 
 /// [`Placement`](crate::Placement). Any host accepts these calls. They need a majority of the root,
 /// which stores their effects, and they fail with [`HostError::NoPlacement`] without the setting.
@@ -49,12 +58,27 @@ impl<R: App> Host<R> {
     pub async fn drain(&self, host: u64) -> Result<(), HostError> {
         let host = self.service.present_id(host);
         self.service.direct(Directive::Drain(host)).await?;
+        self.await_drain(host, DrainGoal::Empty).await
+    }
+
+    pub(super) async fn await_drain(&self, host: u64, goal: DrainGoal) -> Result<(), HostError> {
         loop {
-            let hosts = self.service.placement(Freshness::Next).await?.hosts;
-            let found = hosts.into_iter().find(|state| state.id == host);
+            let status = self.service.placement(Freshness::Next).await?;
+            let found = status.hosts.iter().find(|state| state.id == host);
             let Some(state) = found.filter(|it| !it.is_drained) else { return Ok(()) };
-            let cancelled = (!state.is_draining).then(|| "undrain was called".to_owned());
-            if let Some(reason) = cancelled.or(state.obstacle) {
+            let obstacle = match goal {
+                _ if !state.is_draining => Some("undrain was called".to_owned()),
+                DrainGoal::Empty => state.obstacle.clone(),
+                DrainGoal::VotePassed => {
+                    let root = self.service.local.cluster.root().link().newest_members().await?;
+                    if !has_vote_to_pass(state, &status.hosts, &root.membership) {
+                        return Ok(());
+                    }
+                    // The other obstacles concern replicas.
+                    state.obstacle.clone().filter(|_| status.is_paused)
+                }
+            };
+            if let Some(reason) = obstacle {
                 return Err(HostError::CannotDrain {
                     host: self.service.given_id(host).id,
                     reason,
