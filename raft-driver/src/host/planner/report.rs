@@ -65,14 +65,14 @@ pub struct HostPlacement {
     pub state: HostState,
     /// True if the host is to be empty.
     pub is_draining: bool,
-    /// True if the host is to be empty, and is.
+    /// True if the host is to be empty, and has neither a replica nor a vote to pass on.
     pub is_drained: bool,
     /// The number of groups with a member on this host, without the root. A group of which no replica
     /// answers counts for no host.
     pub replicas: u64,
     /// The number of them that it leads.
     pub leaders: u64,
-    /// The reason why a host that is gone or being drained cannot become empty.
+    /// The reason why a host that is gone or being drained cannot give up its replicas or its vote.
     pub obstacle: Option<String>,
 }
 
@@ -205,8 +205,8 @@ impl View {
                 "host {host} is silent, and may have the only replica of group {group}; start it"
             )),
             (Some(host), None) => Some(format!(
-                "host {host} is silent; balancing, and the end of a drain of that host, wait until \
-                 it answers or gone_after has passed"
+                "host {host} is silent; balancing, the end of a drain of that host, and the move \
+                 of a vote in the root may wait until it answers or gone_after has passed"
             )),
             (None, _) if !self.is_calm => Some(
                 "balancing waits while a host cannot reach another one, is starting, or takes a \

@@ -8,7 +8,7 @@
 //!    two votes fewer than its own.
 //!
 //! The drain of a voter does not end while a learner could take its vote, even if that move has to
-//! wait. The removal of the host would otherwise shrink the root for good.
+//! wait for a silent host. The removal of the voter would otherwise shrink the root for good.
 
 use kontiki_core::{Change, Membership, NodeId};
 
@@ -16,15 +16,16 @@ use super::{HostPlacement, HostState, HostView, PlannedChange, Planner, View};
 
 /// Returns whether a host is being drained, and has a vote in the root that one of the `hosts` can take.
 pub fn has_vote_to_pass(host: &HostPlacement, hosts: &[HostPlacement], root: &Membership) -> bool {
-    let can_take = |it: &HostPlacement| {
-        may_get_vote(it.state, it.is_draining)
-            && NodeId::new(it.id).is_some_and(|id| root.is_learner(id))
+    let is_in = |it: &HostPlacement, role: fn(&Membership, NodeId) -> bool| {
+        NodeId::new(it.id).is_some_and(|id| role(root, id))
     };
-    host.is_draining && root.voters().any(|id| id.get() == host.id) && hosts.iter().any(can_take)
-}
-
-fn may_get_vote(state: HostState, is_draining: bool) -> bool {
-    state == HostState::Up && !is_draining
+    let can_take = |it: &HostPlacement| {
+        it.state != HostState::Gone && !it.is_draining && is_in(it, Membership::is_learner)
+    };
+    // A joint phase can still be reverted.
+    host.is_draining
+        && is_in(host, Membership::is_voter)
+        && (root.is_joint() || hosts.iter().any(can_take))
 }
 
 impl Planner<'_> {
@@ -50,7 +51,7 @@ impl Planner<'_> {
         let must_leave =
             |host: &HostView| host.state == HostState::Gone || host.is_draining && are_up;
         let old = voters.iter().copied().find(|at| must_leave(&hosts[*at]))?;
-        let is_fit = |host: &HostView| may_get_vote(host.state, host.is_draining);
+        let is_fit = |host: &HostView| host.state == HostState::Up && !host.is_draining;
         let learners = others.iter().copied().filter(|at| is_fit(&hosts[*at]));
         Some((old, learners.min_by_key(|at| self.in_zone(voters, Some(old), *at))?))
     }

@@ -165,8 +165,17 @@ fn a_drain_does_not_end_while_a_learner_could_take_the_vote_in_the_root() {
     view.hosts[1].state = HostState::Silent;
     assert_eq!(root_changes(&view), [], "the silent voter may need the learner");
     assert_eq!(drained(&view, false), (false, None));
+    view.hosts[1].state = HostState::Up;
+    view.hosts[3].state = HostState::Silent;
+    assert_eq!(drained(&view, false), (false, None), "the learner may be restarting");
 
-    view.hosts[3].is_draining = true;
+    let mut moving = view.clone();
+    let exchange = [Change::Promote(id(4)), Change::Demote(id(3))];
+    let joint = view.root.membership.changed(&exchange, |_| true).expect("valid");
+    moving.root.membership = Arc::new(joint);
+    assert_eq!(drained(&moving, false), (false, None), "the move may be reverted");
+
+    view.hosts[3].state = HostState::Gone;
     assert_eq!(drained(&view, false), (true, None), "no learner is left");
     assert_eq!(drained(&view, true), (true, None));
 }
