@@ -204,7 +204,7 @@ pub enum HostError {
     /// The group was never created, or was removed.
     #[error("{}", crate::error::no_group(*.0))]
     NoGroup(GroupId),
-    /// The remaining replicas cannot leave a host. They do once the cause is corrected.
+    /// A host cannot give up its remaining replicas, or pass on a vote, until the cause is corrected.
     #[error("the drain of host {host} cannot finish: {reason}")]
     CannotDrain {
         /// The host.

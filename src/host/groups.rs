@@ -8,7 +8,7 @@
 //! |---|---|
 //! | `creating`, `health` | create and remove a group |
 //! | `arranging`, `moving` | move a replica, or prefer a leader |
-//! | `everywhere` | keeps a replica of some groups on every host |
+//! | `everywhere`, `succession` | keep a replica of some groups on every host |
 //! | `locating`, `search`, `lost`, `status` | find and describe replicas |
 //! | `departure`, `majorities` | refuse to remove a host that a group needs |
 //! | `reclaiming`, `recovery`, `restored` | recover from a lost, damaged or restored disk |
@@ -29,3 +29,4 @@ pub(super) mod remnants;
 pub(super) mod restored;
 pub(super) mod search;
 pub(super) mod status;
+mod succession;

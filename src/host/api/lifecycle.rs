@@ -41,8 +41,9 @@ impl<R: App> Host<R> {
     /// host has its own. A service runs a second group on the port of its root in this way.
     ///
     /// Call it on every host, at each start. While the host runs, its replica votes if the host votes in the
-    /// root. The replica of a host that has left the root is removed. Placement does not move these replicas,
-    /// so remove a running host with [`leave`](Self::leave).
+    /// root. After a demotion there, it votes until all voters of the root do. The replica of a host that has
+    /// left the root is removed. Placement does not move these replicas, so remove a running host with
+    /// [`leave`](Self::leave).
     ///
     /// # Errors
     /// See `ensure`; also [`HostError::Lost`]. While the group has no leader, a host without a replica waits.
@@ -52,13 +53,15 @@ impl<R: App> Host<R> {
     }
 
     /// Removes this host from the cluster for good, and waits until it has stopped. With placement, the host
-    /// is [drained](Self::drain) first. If it votes in a group of `ensure_everywhere`, it waits until all
-    /// other voters of the root vote there too.
+    /// is [drained](Self::drain) first. If it votes in a group of `ensure_everywhere`, it waits until the
+    /// other voters of the root vote there too, including those that are still catching up. It passes over
+    /// one that is unreachable for ten election timeouts.
     ///
     /// # Errors
     /// [`HostError::CannotDrain`], or [`ChangeMembershipError::HostInUse`] without placement, if replicas are
-    /// left. The host then stays a member, and the call can be repeated. After a failed drain, it stays
-    /// draining, and its groups of `ensure_everywhere` may get new replicas, so [open](Self::open) them again.
+    /// left. `CannotDrain` also if the host cannot pass on a vote. The host then stays a member, and the call
+    /// can be repeated. With placement it stays draining, and its groups of `ensure_everywhere` may get new
+    /// replicas, so [open](Self::open) them again.
     #[doc(alias = "decommission")]
     pub async fn leave(&self) -> Result<(), HostError> {
         if self.root.status().stopped == Some(StopReason::Removed) {
@@ -75,6 +78,7 @@ impl<R: App> Host<R> {
             self.service.direct(Directive::Drain(host)).await?;
             self.await_drain(host, DrainGoal::VotePassed).await?;
         }
+        everywhere.await_successors().await?;
         let _withdrawn = everywhere.withdraw().await?;
         if is_placed {
             self.await_drain(host, DrainGoal::Empty).await?;

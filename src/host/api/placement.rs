@@ -3,7 +3,7 @@
 //!
 //! Any host accepts these calls. Each order is stored in the root (the group of all hosts), so it
 //! needs a majority there, and outlasts its caller. A drain waits without a timeout until the host
-//! is empty. It fails if it is cancelled, or if only replicas are left that cannot move.
+//! is drained. It fails if it is cancelled, or if what is left on the host cannot move.
 
 use kontiki_core::GroupId;
 use kontiki_driver::App;
@@ -49,11 +49,12 @@ impl<R: App> Host<R> {
     /// host can then be removed from the root. Until [`undrain`](Self::undrain), it gets only the new groups
     /// that would otherwise have too few replicas.
     ///
-    /// The call waits until the host is empty, without a timeout. The moves continue if the future is
+    /// The call waits for both, without a timeout. The moves continue if the future is
     /// dropped, and [`placement`](Self::placement) shows their progress.
     ///
     /// # Errors
-    /// [`HostError::CannotDrain`] if only replicas are left that cannot move.
+    /// [`HostError::CannotDrain`] if only replicas are left that cannot move, or if placement is paused
+    /// before the host is drained.
     #[doc(alias("decommission", "evacuate", "cordon"))]
     pub async fn drain(&self, host: u64) -> Result<(), HostError> {
         let host = self.service.present_id(host);

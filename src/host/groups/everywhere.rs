@@ -9,8 +9,7 @@
 //! - If the group has a voter whose host no longer votes in the root, a host becomes a voter in the
 //!   same change in which that one loses its vote. If it were added beside a dead voter, the quorum
 //!   would grow, and its next failure would stop the group.
-//! - No host gives up its vote alone while a voter of the root has yet to get one. The group would
-//!   otherwise be smaller than the root, and could stop at a failure that the root survives.
+//! - No host gives up its vote before [its successor](super::succession) has one.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -22,6 +21,7 @@ use parking_lot::Mutex;
 use tokio::time::{Instant, sleep};
 
 use super::locating::{Located, locate, own_report};
+use super::succession::{await_successors, lacks_vote};
 use crate::host::error::HostError;
 use crate::host::replicas::LocalHost;
 
@@ -69,46 +69,24 @@ impl Everywhere {
         self.groups.lock().contains(&group)
     }
 
-    /// Removes this host's replicas from their groups, as soon as none of them needs its vote. The
-    /// host asks for them again once the returned guard is dropped.
+    /// Waits until no group needs the vote of this host, which is about to leave.
+    pub(in crate::host) async fn await_successors(&self) -> Result<(), HostError> {
+        let groups = self.groups.lock().clone();
+        for group in groups.into_iter().filter(|group| self.local.table.running(*group).is_some()) {
+            await_successors(&self.local.cluster, group).await?;
+        }
+        Ok(())
+    }
+
+    /// Removes this host's replicas from their groups. The host asks for them again once the
+    /// returned guard is dropped.
     pub(in crate::host) async fn withdraw(&self) -> Result<impl Send + '_, HostError> {
-        let cluster = &self.local.cluster;
-        let link = cluster.root().link();
-        let mut warn_at = link.deadline();
-        let turn = loop {
-            let turn = self.turn.lock().await;
-            let Some((group, awaited)) = self.first_awaited_voter().await? else { break turn };
-            // The awaited host may be leaving too, and wait for this one in another group.
-            drop(turn);
-            if Instant::now() >= warn_at {
-                tracing::warn!(%group, host = %awaited.display(),
-                    "waiting to leave until a voter of the root votes in this group too; it has to \
-                     run, and to call ensure_everywhere");
-                warn_at = link.deadline();
-            }
-            sleep(cluster.election_timeout / 4).await;
-        };
+        let turn = self.turn.lock().await;
         let groups = self.groups.lock().clone();
         for replica in groups.into_iter().filter_map(|group| self.local.table.running(group)) {
             replica.handle.leave().await?;
         }
         Ok(turn)
-    }
-
-    /// Returns the first group that still needs the vote of this host, and the host that it awaits.
-    async fn first_awaited_voter(&self) -> Result<Option<(GroupId, NodeId)>, HostError> {
-        let cluster = &*self.local.cluster;
-        let groups = self.groups.lock().clone();
-        for group in groups {
-            let root = cluster.root().link().newest_members().await?.membership;
-            if let Some(Located { membership, .. }) = locate(cluster, group).await
-                && votes_in(&membership, cluster.this_host)
-                && let Some(awaited) = awaited_voter(&root, &membership)
-            {
-                return Ok(Some((group, awaited)));
-            }
-        }
-        Ok(None)
     }
 
     async fn has_capacity_for(&self, group: GroupId) -> bool {
@@ -158,7 +136,7 @@ fn plan(root: &Membership, host: NodeId, group: &Located) -> Vec<Change> {
     };
     match own.state {
         MemberState::LEARNER if is_voter => take_vote(Change::Promote(own.id)),
-        MemberState::VOTER if !is_voter && awaited_voter(root, members).is_none() => {
+        MemberState::VOTER if !is_voter && !root.voters().any(|it| lacks_vote(members, it)) => {
             vec![Change::Demote(own.id)]
         }
         _ if group.report.is_leader && group.report.member == own.id => {
@@ -173,19 +151,6 @@ fn plan(root: &Membership, host: NodeId, group: &Located) -> Vec<Change> {
         }
         _ => Vec::new(),
     }
-}
-
-/// Returns a voter of the root that has yet to get its vote in the group. A host that has given up
-/// its replica is about to leave, and gets none.
-fn awaited_voter(root: &Membership, group: &Membership) -> Option<NodeId> {
-    let has_withdrawn = |host: NodeId| {
-        on_host(group, host.get()).is_none() && group.removed().iter().any(|id| id.host() == host)
-    };
-    root.voters().find(|host| !votes_in(group, *host) && !has_withdrawn(*host))
-}
-
-fn votes_in(group: &Membership, host: NodeId) -> bool {
-    group.voters().any(|voter| voter.host() == host)
 }
 
 /// Returns the changes that free a vote for `host`. They remove its earlier generations, or else retire one

@@ -4,7 +4,7 @@ use std::pin::pin;
 use std::time::Duration;
 
 use futures_util::FutureExt;
-use kontiki::membership::{Change, ChangeSet};
+use kontiki::membership::{Change, ChangeSet, NewMember};
 use kontiki::{Builder, GroupId, Host, JoinAs, Node, Placement, StartError};
 use kontiki_testkit::world::{Cluster, World};
 use tokio::time::{sleep, timeout};
@@ -116,17 +116,50 @@ fn a_host_that_leaves_passes_its_vote_to_a_learner() {
 }
 
 #[test]
-fn a_host_that_leaves_waits_for_a_new_voter_of_the_root() {
+fn a_host_that_leaves_waits_for_a_new_voter_however_long_it_catches_up() {
+    World::run(0, async |world| {
+        let (hosts, node) = found(&world, 3, unplaced).await;
+        let root = hosts.get(1).await.root().clone();
+        let four = world.machine(4);
+        let new = NewMember { id: id(4), address: four.address() };
+        root.change_membership(Change::AddVoter(new).into()).await.expect("added");
+        let seed = world.machine(1).address();
+        four.install(move |it| start(it.join([&seed])));
+        four.start().await.expect("it starts");
+        four.delay_disk(2 * LONG);
+        assert!(root.status().members.membership.is_learner(id(4)));
+        let slow = async {
+            sleep(LONG).await;
+            four.heal();
+        };
+        let both = async { _ = tokio::join!(biased; leave(&hosts, 3), slow) };
+        assert_eq!(fewest_voters(&node, both).await, 3);
+        assert_eq!(voters(&node), [1, 2, 4]);
+    });
+}
+
+#[test]
+fn a_host_cannot_leave_while_a_voter_of_the_root_runs_without_a_replica() {
     World::run(0, async |world| {
         let (hosts, node) = found(&world, 3, unplaced).await;
         let four = join(&world, 4, unplaced).await;
-        let late = async {
-            sleep(LONG).await;
-            four.ensure_everywhere(GROUP, "").await.expect("added");
-        };
-        let both = async { _ = tokio::join!(biased; leave(&hosts, 3), late) };
-        assert_eq!(fewest_voters(&node, both).await, 3);
-        assert_eq!(voters(&node), [1, 2, 4]);
+        let error = hosts.get(3).await.leave().await.expect_err("the group would shrink");
+        let cause = "host 4 votes in the root, but has no replica of group 7";
+        assert!(error.to_string().contains(cause), "{error}");
+        assert_eq!(voters(&node), [1, 2, 3]);
+
+        four.ensure_everywhere(GROUP, "").await.expect("added");
+        assert_eq!(fewest_voters(&node, leave(&hosts, 3)).await, 3);
+    });
+}
+
+#[test]
+fn a_host_that_leaves_passes_over_a_successor_that_is_down() {
+    World::run(0, async |world| {
+        let (hosts, node) = found(&world, 3, unplaced).await;
+        join(&world, 4, unplaced).await;
+        world.machine(4).kill();
+        assert_eq!(fewest_voters(&node, leave(&hosts, 3)).await, 2);
     });
 }
 
