@@ -151,6 +151,7 @@ pub(super) fn run_seed(
 ) -> Result<Run<History<ListAppend>>, Failure> {
     let (plan, episodes) = episodes::draw(seed, focus);
     kontiki_driver::threshold::set_shrunk(plan.shrinks_thresholds);
+    service::EPISODE.set(0);
     service::GLITCH.set(false);
     service::PANICKED.take();
     service::worker::BROKEN.set(None);

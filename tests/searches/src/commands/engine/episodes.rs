@@ -13,6 +13,7 @@ use kontiki_testkit::world::{Fault, Machine};
 
 use super::cluster::{Cluster, OUTSIDE};
 use super::plan::{CRAWLING, Need, PACED, Plan, SECOND};
+use super::service::EPISODE;
 
 mod absences;
 mod advice;
@@ -257,6 +258,7 @@ pub(super) fn draw(seed: u64, focus: Option<&str>) -> (Plan, Vec<&'static Kind>)
 impl Kind {
     pub(super) async fn play(&self, cluster: &Cluster) {
         cluster.world.note(format_args!("episode {}", self.name));
+        EPISODE.set(EPISODE.get() + 1);
         let mut faults = cluster.shuffled(Fault::ALL.to_vec());
         faults.truncate(cluster.pick([0, 1, 2, 4, faults.len()]));
         let mut others = cluster.shuffled(cluster.world.machines());

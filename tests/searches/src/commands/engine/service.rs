@@ -43,6 +43,8 @@ pub(super) type Outcome = Result<Response, ExecuteError>;
 type Abort = Box<dyn Fn(Index, u64)>;
 
 thread_local! {
+    /// The number of episodes that have begun in this run.
+    pub(super) static EPISODE: Cell<u32> = const { Cell::new(0) };
     /// Makes the next replica that executes [`Command::Glitch`] diverge, like a flipped bit.
     pub(super) static GLITCH: Cell<bool> = const { Cell::new(false) };
     /// The entries in which [`Command::Panic`] was executed, in any group.
@@ -93,7 +95,11 @@ pub(crate) enum Command {
     Panic(u8),
     /// Responds with its number.
     Echo(u64),
-    Compute(Duration),
+    /// Takes this time during its episode. Later ones expect a restart to replay the log quickly.
+    Compute {
+        time: Duration,
+        episode: u32,
+    },
     /// Notes its position in its sequence. The text gives the entry its size.
     Step {
         sequence: u64,
@@ -127,6 +133,10 @@ pub(crate) enum Command {
 }
 
 impl Command {
+    pub(super) fn compute(time: Duration) -> Self {
+        Self::Compute { time, episode: EPISODE.get() }
+    }
+
     /// Gives right hints, wrong ones, and one that panics.
     fn name_rows(&self, prefetch: &mut Prefetch) {
         match self {
@@ -173,7 +183,8 @@ impl<const RELEASE: u32> App for Lists<RELEASE> {
                 PANICKED.with_borrow_mut(|entries| entries.insert(context.index.0));
                 panic!("as requested");
             }
-            Command::Compute(time) => drop(compute(time)),
+            Command::Compute { time, episode } if episode == EPISODE.get() => drop(compute(time)),
+            Command::Compute { .. } => {}
             Command::Step { sequence, position, .. } => {
                 self.steps.entry(sequence).or_default().push(position)
             }

@@ -198,7 +198,7 @@ pub(super) async fn overload(episode: &Episode) {
         let cluster = episode.cluster.clone();
         let via = via.clone();
         episode.begin(async move {
-            let commands = vec![Command::Compute(time); 1000];
+            let commands = vec![Command::compute(time); 1000];
             let outcomes = cluster.execute_all(via, group, Method::List, commands).await;
             let failure = outcomes.into_iter().find_map(Result::err);
             assert_eq!(failure, None, "a command fails although its timeout suffices");
@@ -222,7 +222,7 @@ pub(super) async fn abandon(episode: &Episode) {
     for _ in 0..40 {
         let cluster = episode.cluster.clone();
         let via = via.clone();
-        let commands = vec![Command::Compute(COMMAND_TIME); 300];
+        let commands = vec![Command::compute(COMMAND_TIME); 300];
         callers.spawn(async move {
             timeout(patience, cluster.execute_all(via, group, Method::List, commands)).await
         });

@@ -45,7 +45,7 @@ pub(super) async fn undo_after_slow(episode: &Episode) {
     let group = episode.pick(episode.groups());
     let leader = episode.members(group).await.remove(0).machine;
     for _ in 0..30 * episode.plan.call_time().as_secs() {
-        let slow = episode.execute(&leader, group, Command::Compute(SECOND / 20));
+        let slow = episode.execute(&leader, group, Command::compute(SECOND / 20));
         slow.await.expect("there is no fault");
     }
     let outcome = episode.execute(episode.any_way(), group, Command::Panic(0)).await;
