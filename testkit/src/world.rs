@@ -228,10 +228,12 @@ impl World {
         for goal in [service::Goal::Serving, service::Goal::AtRest] {
             while let Some(obstacle) = self.obstacle(goal).await {
                 assert!(Instant::now() < deadline, "the world does not settle: {obstacle}");
-                // A write may have failed just before the healing, and stop its node only now.
+                // A failed write or a power cut just before the healing may end a node only now.
                 for machine in self.machines() {
-                    let has_failed =
-                        matches!(machine.end(), Some(End::Stopped(StopReason::Storage(_))));
+                    let has_failed = matches!(
+                        machine.end(),
+                        Some(End::Killed | End::Stopped(StopReason::Storage(_)))
+                    );
                     if has_failed && restarted.insert(machine.id()) {
                         drop(machine.start());
                     }

@@ -124,6 +124,19 @@ fn the_panic_of_a_plain_tokio_task_fails_the_run() {
 }
 
 #[test]
+fn a_world_settles_although_a_majority_loses_its_power_right_after_the_healing() {
+    World::run(0, async |world| {
+        let nodes = world.start(3, |builder| builder.start(Journal::default())).await;
+        let cutting = async {
+            sleep(SECOND / 20).await;
+            world.machines()[1..].iter().for_each(|machine| machine.cut_power());
+        };
+        tokio::join!(biased; world.settle(), cutting);
+        assert_eq!(nodes.running().len(), 3);
+    });
+}
+
+#[test]
 fn a_test_that_hangs_or_cannot_settle_fails() {
     let stuck = World::try_run(0, async |_| std::future::pending::<()>().await);
     assert!(stuck.expect_err("it fails").reason.starts_with("the test is stuck after 3600s"));
