@@ -49,8 +49,8 @@ impl<R: App> Host<R> {
     /// host can then be removed from the root. Until [`undrain`](Self::undrain), it gets only the new groups
     /// that would otherwise have too few replicas.
     ///
-    /// The call waits for both, without a timeout. The moves continue if the future is
-    /// dropped, and [`placement`](Self::placement) shows their progress.
+    /// The call waits without a timeout until the replicas and the vote have moved. The moves continue
+    /// if the future is dropped, and [`placement`](Self::placement) shows their progress.
     ///
     /// # Errors
     /// [`HostError::CannotDrain`] if only replicas are left that cannot move, or if placement is paused
