@@ -57,7 +57,6 @@ fn the_scrub_reads_the_device_of_a_file_system_that_journals_its_data() {
             std::fs::write(&file, [7; 1 << 16]).expect("written");
             run("umount", &[&disk])?;
             mount()?;
-            std::fs::read(&file).expect("it is in the cache now");
             let from_devices = || {
                 let counts = std::fs::read_to_string("/proc/thread-self/io")
                     .map_err(|error| error.to_string())?;
@@ -66,11 +65,17 @@ fn the_scrub_reads_the_device_of_a_file_system_that_journals_its_data() {
                     .find_map(|line| line.strip_prefix("read_bytes: ")?.parse::<u64>().ok());
                 count.ok_or_else(|| "the kernel counts no reads".to_owned())
             };
-            let before = from_devices()?;
-            let read = RealDisk
-                .open(&file, Access::Read)
-                .and_then(|file| file.read_from_device(&mut vec![0; 1 << 16], 0));
-            assert_eq!((read.ok(), from_devices()? - before), (Some(1 << 16), 1 << 16));
+            let scrub = || {
+                std::fs::read(&file).expect("it is in the cache now");
+                let before = from_devices()?;
+                let read = RealDisk
+                    .open(&file, Access::Read)
+                    .and_then(|file| file.read_from_device(&mut vec![0; 1 << 16], 0));
+                from_devices().map(|after| (read.ok(), after - before))
+            };
+            // The first run may also load its own code from a device.
+            scrub()?;
+            assert_eq!(scrub()?, (Some(1 << 16), 1 << 16));
             run("umount", &[&disk])
         },
     );
