@@ -19,7 +19,7 @@ use crate::host::error::HostError;
 /// The limit of a delay, in election timeouts.
 const DELAY_TIMEOUTS: u32 = 10;
 
-/// What a host that leaves is waiting for.
+/// The reason why a host cannot leave yet.
 enum Awaited {
     /// A successor catches up, in the root or in the group.
     CatchingUp(NodeId),
